@@ -13,6 +13,7 @@
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`service`], [`health`] | a component's process and its probes |
 //! | [`scrape`] | reads a component's metrics endpoint, and asks a Prometheus server |
+//! | `measure` | samples a running version, for rules, the error budget and scaling |
 //! | [`snapshots`] | a component's state folders, as they were |
 //! | [`copies`] | snapshots, encrypted, on other members |
 //! | [`joining`] | asks to be admitted, and hears who else does |
@@ -43,6 +44,7 @@ pub mod health;
 pub mod history;
 pub mod joining;
 pub mod link;
+mod measure;
 mod notify;
 pub mod scrape;
 pub mod self_update;

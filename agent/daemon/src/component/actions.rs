@@ -42,6 +42,11 @@ impl Worker {
             Action::Start if self.is_running() && !self.supervisor.has_ended_instance() => {
                 return Ok(ActionOutcome { what: format!("{name} runs already"), snapshot: None });
             }
+            Action::ScaleAuto => {
+                self.hand_back_to_scaling(&self.load(tree).await?)?;
+                self.note(ServiceStep::Command, "left to scale by its load by an operator".to_owned()).await;
+                return Ok(ActionOutcome { what: format!("{name} scales by its load"), snapshot: None });
+            }
             Action::Stop => {
                 (self.record.stopped, self.shares) = (Some(StoppedBy::Operator), None);
                 self.save_or_warn().await;
@@ -58,7 +63,12 @@ impl Worker {
         self.start_probes().await;
         let done = done?;
         self.note(ServiceStep::Command, format!("{done} by an operator")).await;
-        Ok(ActionOutcome { what: format!("{name} was {done}"), snapshot: None })
+        let mut what = format!("{name} was {done}");
+        let has_scaling = self.running.as_ref().is_some_and(|version| version.definition.scaling.is_some());
+        if has_scaling && matches!(action, Action::Scale { .. }) {
+            what += &format!(", and stays there until `swell component scale {name} auto`");
+        }
+        Ok(ActionOutcome { what, snapshot: None })
     }
 
     async fn restore_before_first_version(&mut self, id: u64) -> Result<ActionOutcome, ActionError> {

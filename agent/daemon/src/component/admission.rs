@@ -96,7 +96,7 @@ fn check_snapshot(manifest: &Manifest, data: &Path) -> Result<(), String> {
 pub(super) fn check_memory_for(definition: &Definition, instances: u16) -> Result<(), String> {
     let Some(each) = definition.resources.memory else { return Ok(()) };
     let wanted_mib = each.saturating_mul(instances.into()) >> 20;
-    match total_memory_mib() {
+    match memory_mib("MemTotal:") {
         Some(total) if wanted_mib > total => Err(format!(
             "it wants {wanted_mib} MiB of memory, and this machine has {total} MiB: lower `memory` in its resources"
         )),
@@ -104,9 +104,11 @@ pub(super) fn check_memory_for(definition: &Definition, instances: u16) -> Resul
     }
 }
 
-fn total_memory_mib() -> Option<u64> {
+/// A line of /proc/meminfo.
+pub(super) fn memory_mib(key: &str) -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
+    let kib: u64 =
+        text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()?;
     Some(kib >> 10)
 }
 

@@ -15,9 +15,12 @@ pub enum Action {
     /// Lasts until `Start`, across restarts of the agent. Releases wait meanwhile.
     Stop,
     Restart,
+    /// Lasts until `ScaleAuto`, whatever the load.
     Scale {
         instances: u16,
     },
+    /// Lets `[scaling]` set the number of instances again.
+    ScaleAuto,
     /// Runs the backup hook first. Without one, the service is stopped meanwhile.
     Snapshot,
     /// Stops the service meanwhile, and snapshots the state that it replaces.
@@ -61,6 +64,12 @@ pub struct ComponentView {
     pub share: Option<u8>,
     /// Of all running versions.
     pub instances: Vec<InstanceView>,
+    /// Why metrics that a rule, `[metrics]` or `[scaling]` asks for are missing, a sentence each.
+    #[serde(default)]
+    pub measuring: Vec<String>,
+    /// The number of instances that its load calls for, and why that many do not run.
+    #[serde(default)]
+    pub recommendation: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

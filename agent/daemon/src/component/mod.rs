@@ -9,6 +9,7 @@
 //! | `running` | starts a version and waits until it is ready |
 //! | `shares` | raises a new version's share of traffic |
 //! | `probing`, `healing` | watches the running version, and puts it right |
+//! | `measuring`, `scaler`, `scaling` | has it measured, and fits the number of instances to its load |
 //! | `actions`, `status`, [`api`] | an operator's commands and views |
 //! | [`record`] | what lasts across restarts |
 
@@ -20,11 +21,14 @@ mod error;
 mod healing;
 pub mod keep;
 pub mod logs;
+mod measuring;
 mod needs;
 mod own_agent;
 mod probing;
 pub mod record;
 mod running;
+mod scaler;
+mod scaling;
 mod schedule;
 mod shares;
 mod state;
@@ -33,3 +37,6 @@ mod switching;
 mod version;
 pub mod versions;
 pub(crate) mod worker;
+
+#[cfg(target_os = "linux")]
+pub(crate) use version::expand;

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::record::StoppedBy;
 use super::version::{Version, expand, port_variables};
 use super::worker::{Report, Worker};
-use crate::health::{Monitor, ProbeTarget};
+use crate::health::{Monitor, ProbeLog, ProbeTarget};
 use crate::service::OWN_BINARY;
 use crate::service::runner::Program;
 
@@ -43,12 +43,18 @@ pub(super) async fn next_report(probes: &mut Probes) -> HealthReport {
 }
 
 impl Worker {
+    /// Also interrupts measuring.
     pub(super) fn stop_probes(&mut self) {
+        self.measuring.interrupt();
+        self.drop_probes();
+    }
+
+    fn drop_probes(&mut self) {
         self.probing = Probing { plan: self.probing.plan.take(), ..Probing::default() };
     }
 
     pub(super) async fn start_probes(&mut self) {
-        self.stop_probes();
+        self.drop_probes();
         self.follow_liveness(false);
         let Some((tree, probes)) = self.probing.plan.clone() else { return };
         let failed_agent = self.context.launched.as_ref().and_then(|launched| launched.failure_of(tree));
@@ -59,7 +65,7 @@ impl Worker {
                 (None, Some(why)) => (Health::Unhealthy, why),
                 (None, None) => {
                     let version = self.running.as_ref().filter(|version| version.tree == tree);
-                    self.probing.health = version.and_then(|version| self.monitor(version, probes));
+                    self.probing.health = version.and_then(|version| self.monitor(version, probes, true));
                     return;
                 }
             };
@@ -100,7 +106,8 @@ impl Worker {
                     live
                 }
             };
-            self.probing.liveness = self.monitor(version, vec![probe.clone()]);
+            self.probing.liveness =
+                self.monitor(version, vec![probe.clone()], !self.probing.awaits_readiness);
         }
     }
 
@@ -119,9 +126,9 @@ impl Worker {
         }
     }
 
-    /// The probes reach this version alone, even while another one has most of the traffic.
-    pub(super) fn monitor(&self, version: &Version, mut probes: Vec<Probe>) -> Probes {
-        let (public, own) = (self.supervisor.ports(), self.supervisor.own_ports());
+    /// Folder, user and environment of exec probes and of the commands of metrics.
+    pub(super) fn probe_program(&self, version: &Version) -> Program {
+        let own = self.supervisor.own_ports();
         let Program { slot, account, secrets, mut environment, .. } = version.base.clone();
         if version.is_released {
             environment.extend(own.iter().flat_map(|port| port_variables(&port.name, port.address)));
@@ -130,6 +137,14 @@ impl Worker {
                 !version.definition.environment.contains_key(name) || name.ends_with("_DIRECTORY")
             });
         }
+        Program { slot, account, secrets, environment, ..Program::default() }
+    }
+
+    /// The probes reach this version alone, even while another one has most of the traffic. A readiness probe is not
+    /// measured, since it fails at every start.
+    pub(super) fn monitor(&self, version: &Version, mut probes: Vec<Probe>, is_measured: bool) -> Probes {
+        let (public, own) = (self.supervisor.ports(), self.supervisor.own_ports());
+        let program = self.probe_program(version);
         // The launcher watches the agent's process.
         probes.retain(|probe| self.context.launched.is_none() || probe.action != ProbeAction::Process);
         for probe in &mut probes {
@@ -139,20 +154,21 @@ impl Worker {
                     *port = named.map_or(*port, |(_, own)| own.address.port());
                 }
                 ProbeAction::Exec { command } if version.is_released => {
-                    command.iter_mut().for_each(|word| *word = expand(word, &environment));
+                    command.iter_mut().for_each(|word| *word = expand(word, &program.environment));
                 }
                 ProbeAction::Exec { .. } | ProbeAction::Process => {}
             }
         }
         let target = ProbeTarget {
-            program: Program { slot, account, secrets, environment, ..Program::default() },
+            program,
             directory: self.context.data.join("services").join(self.name()),
             addresses: own.iter().map(|port| port.address).collect(),
             service: version.definition.has_process().then(|| self.supervisor.status()),
             shim: OWN_BINARY.into(),
         };
         let (reports, received) = mpsc::channel(REPORTS_MAX);
-        let monitor = Monitor::start(probes, target, reports)
+        let log = if is_measured { self.measuring.probes.clone() } else { ProbeLog::default() };
+        let monitor = Monitor::start_logged(probes, target, reports, &log)
             .inspect_err(|fault| tracing::error!(component = self.name(), "The probes cannot run: {fault}."));
         Some((monitor.ok()?, received))
     }

@@ -26,6 +26,8 @@ pub struct ComponentRecord {
     pub stopped: Option<StoppedBy>,
     /// Set by `swell component scale`.
     pub instances: Option<u16>,
+    /// Set by `[scaling]`. An operator's number goes first.
+    pub scaled_to: Option<u16>,
     pub healed: Option<Replacement>,
     /// An existing unit that ran before the first release. It runs again if that fails.
     pub unit_taken_over: Option<String>,

@@ -38,6 +38,7 @@ impl Worker {
         let (count, sockets) = (self.instance_count(version), self.sockets_for(version));
         let anew = anew || self.supervisor.has_ended_instance();
         if anew || self.supervisor.current() != Some(&service) {
+            self.measuring.interrupt();
             version.check_program()?;
             self.supervisor.check_ports(&service).await?;
             if self.has_lost_state(version) {
@@ -84,7 +85,8 @@ impl Worker {
 
     pub(super) fn instance_count(&self, version: &Version) -> u16 {
         let Instances { min, max } = version.definition.instances;
-        self.record.instances.unwrap_or(min).min(max).max(min)
+        let scaled_to = self.record.scaled_to.filter(|_| version.definition.scaling.is_some());
+        self.record.instances.or(scaled_to).unwrap_or(min).min(max).max(min)
     }
 
     /// On a shared socket the old version would answer the new one's probe or hook. A revert does not wait for sockets.
@@ -99,7 +101,7 @@ impl Worker {
     async fn wait_until_ready(&self, version: &Version) -> Result<(), ServiceError> {
         self.supervisor.wait_until_running().await?;
         let Ready::Probe { probe, within } = &version.definition.ready else { return Ok(()) };
-        let mut probes = self.monitor(version, vec![Probe { failure_threshold: 1, ..probe.clone() }]);
+        let mut probes = self.monitor(version, vec![Probe { failure_threshold: 1, ..probe.clone() }], false);
         let mut why = "its probe gave no answer".to_owned();
         let mut alive = std::pin::pin!(self.supervisor.watch_current(*within));
         loop {

@@ -27,6 +27,8 @@ pub(crate) struct WorkerStatus {
     pub(crate) copies: u8,
     pub(crate) has_schedule: bool,
     pub(crate) snapshot_problem: Option<String>,
+    pub(crate) measuring: Vec<String>,
+    pub(super) recommendation: Option<String>,
     pub(super) is_open: bool,
     pub(super) version: Option<(Digest, String)>,
     pub(super) needs: Vec<Need>,
@@ -90,6 +92,8 @@ impl WorkerStatus {
             ports: overview.ports,
             preview_ports: overview.preview_ports,
             share: overview.share,
+            measuring: self.measuring.clone(),
+            recommendation: self.recommendation.clone(),
         }
     }
 }

@@ -236,7 +236,7 @@ pub(super) fn port_variables(name: &str, address: std::net::SocketAddr) -> [(Str
 }
 
 /// Unknown names are left for the program, which may be a shell.
-pub(super) fn expand(text: &str, variables: &BTreeMap<String, String>) -> String {
+pub(crate) fn expand(text: &str, variables: &BTreeMap<String, String>) -> String {
     let mut parts = text.split("${");
     let mut expanded = parts.next().unwrap_or_default().to_owned();
     for part in parts {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthReport;
+use groundswell_protocol::measure::Measurement;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
@@ -24,14 +25,17 @@ use super::api::{Action, ActionError, ActionOutcome, HistoryEntry};
 use super::error::{WorkError, blocking};
 use super::healing::Healing;
 use super::keep::retained;
+use super::measuring::Measuring;
 use super::probing::{Probing, next_report};
 use super::record::{ComponentRecord, VersionRecord};
+use super::scaling::{SCALED, ScalingState};
 use super::schedule;
 use super::shares::Shares;
 use super::status::{Statuses, WorkerStatus};
 use super::version::{Version, parse};
 use crate::clock::unix_ms;
 use crate::config::ComponentConfig;
+use crate::measure::{Demand, Machine};
 use crate::self_update::channel::Launched;
 use crate::service::runner::RunnerKind;
 use crate::service::{OWN_BINARY, Supervisor, image, sandbox};
@@ -82,6 +86,10 @@ pub(crate) enum Report {
         tree: Digest,
         report: HealthReport,
     },
+    Measured {
+        tree: Digest,
+        measurement: Measurement,
+    },
     Event {
         step: ServiceStep,
         what: String,
@@ -107,6 +115,8 @@ pub(crate) struct Context {
     /// Set if this component is the agent.
     pub(crate) launched: Option<Arc<Launched>>,
     pub(crate) has_recovery_key: bool,
+    pub(crate) machine: Arc<Machine>,
+    pub(crate) demand: watch::Receiver<Demand>,
 }
 
 impl Context {
@@ -152,6 +162,8 @@ pub(super) struct Worker {
     pub(super) shares: Option<Shares>,
     pub(super) probing: Probing,
     pub(super) healing: Healing,
+    pub(super) measuring: Measuring,
+    pub(super) scaling: ScalingState,
     pub(super) snapshot_at: Option<Instant>,
 }
 
@@ -178,6 +190,8 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
     };
     context.set_blocked(None);
     let worker = Worker {
+        measuring: Measuring::start(&context, &supervisor),
+        scaling: ScalingState::default(),
         context,
         slots,
         supervisor,
@@ -216,6 +230,7 @@ impl Worker {
                 report = next_report(&mut self.probing.health) => self.handle_health(report).await,
                 report = next_report(&mut self.probing.liveness) => self.handle_liveness(&report),
                 (tree, outcome) = self.healing.repaired() => self.handle_repaired(tree, outcome).await,
+                Ok(()) = self.measuring.load.changed() => self.follow_load().await,
                 () = sleep_until(share_at.unwrap_or(look_at)), if share_at.is_some() => self.raise_share().await,
                 () = sleep_until(look_at) => {
                     self.look().await;
@@ -223,6 +238,7 @@ impl Worker {
                     look_at = Instant::now() + RETRY_INTERVAL;
                 }
             }
+            self.publish_subject();
             self.save_or_warn().await;
         }
     }
@@ -230,6 +246,9 @@ impl Worker {
     async fn work(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
         let is_switching = matches!(job, Job::Activate { .. } | Job::Revert(_) | Job::Act(..));
         self.context.status.send_modify(|status| status.is_switching = is_switching);
+        if is_switching || matches!(job, Job::Configure(_)) {
+            self.recommend(None);
+        }
         if self.work_as_agent(&job).await {
             return;
         }
@@ -390,6 +409,7 @@ impl Worker {
         } else {
             self.supervisor.stop().await;
         }
+        self.measuring.close().await;
     }
 
     pub(super) fn name(&self) -> &str {
@@ -433,10 +453,11 @@ impl Worker {
         let history = &mut self.record.history;
         history.push(HistoryEntry { unix_ms: unix_ms(), step, what: what.clone() });
         if history.len() > HISTORY_MAX {
-            // A crash loop must not push everything else out.
-            let restart =
-                history[..HISTORY_MAX - 20].iter().position(|entry| entry.step == ServiceStep::HealRestart);
-            history.remove(restart.unwrap_or(0));
+            // A crash loop or a changing load must not push everything else out.
+            let routine = history[..HISTORY_MAX - 20]
+                .iter()
+                .position(|entry| entry.step == ServiceStep::HealRestart || entry.what.starts_with(SCALED));
+            history.remove(routine.unwrap_or(0));
         }
         self.context.report(Report::Event { step, what }).await;
     }

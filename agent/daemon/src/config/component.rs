@@ -11,7 +11,9 @@ use groundswell_protocol::trust::probe::ProbeAction;
 use groundswell_release::definition::values::{
     Address, Capability, Count, ResourcesFile, Size, Time, command_line, name_or_number,
 };
-use groundswell_release::definition::{Definition, Keep, OpenedBy, Port, Ready, SwitchMode};
+use groundswell_release::definition::{
+    Definition, Keep, MetricsEndpoint, OpenedBy, Port, Ready, Scaling, SwitchMode,
+};
 use serde::{Deserialize, Deserializer};
 
 use super::allow::Allow;
@@ -63,6 +65,8 @@ pub struct ComponentConfig {
     pub capabilities: Option<Vec<Capability>>,
     pub read_only_root: Option<bool>,
     pub writable: Option<Vec<PathBuf>>,
+    pub metrics: Option<MetricsEndpoint>,
+    pub scaling: Option<Scaling>,
     pub runner: Option<RunnerKind>,
     #[serde(default, deserialize_with = "keep_rule")]
     pub keep: Option<Keep>,
@@ -138,6 +142,12 @@ impl ComponentConfig {
             self.capabilities.clone().map(Capability::names).or(all.sandbox.capabilities);
         all.sandbox.read_only_root = self.read_only_root.unwrap_or(all.sandbox.read_only_root);
         all.sandbox.writable = self.writable.clone().unwrap_or(all.sandbox.writable);
+        if let Some(metrics) = &self.metrics {
+            all.metrics = Some(metrics.over(all.metrics.unwrap_or_default()));
+        }
+        if let Some(scaling) = &self.scaling {
+            all.scaling = Some(scaling.over(all.scaling.unwrap_or_default()));
+        }
         all
     }
 

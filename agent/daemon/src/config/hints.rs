@@ -1,7 +1,7 @@
 //! Suggestions for keys of `agent.toml` that are misplaced, or come from another tool.
 
 /// Settings that belong above the first heading.
-const TOP_LEVEL_KEYS: [&str; 10] = [
+const TOP_LEVEL_KEYS: [&str; 11] = [
     "data",
     "fleet",
     "fleet_id",
@@ -10,11 +10,12 @@ const TOP_LEVEL_KEYS: [&str; 10] = [
     "bootstrap",
     "socket",
     "metrics",
+    "prometheus",
     "store_bytes_max",
     "trials_at_once",
 ];
 /// Settings that are valid only in a component.
-const COMPONENT_KEYS: [&str; 6] = ["name", "run", "environment", "grace_ms", "ready", "switch"];
+const COMPONENT_KEYS: [&str; 7] = ["name", "run", "environment", "grace_ms", "ready", "switch", "scaling"];
 
 /// Suggests where a misplaced setting belongs.
 pub(super) fn misplaced_key_hint(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String> {

@@ -31,6 +31,7 @@ pub use keys::LogReader;
 pub use transfer::TransferConfig;
 
 use crate::link::{Multiaddr, parse_address, parse_bootstrap};
+use crate::scrape::PrometheusServer;
 use crate::telemetry::logs::{LogFormat, check_level};
 use crate::transfer::Caps;
 use groundswell_release::disk::read_bounded;
@@ -71,6 +72,8 @@ pub struct Config {
     pub socket: PathBuf,
     /// A TCP address that serves metrics and nothing else.
     pub metrics: Option<SocketAddr>,
+    /// The server that answers the queries of rules.
+    pub prometheus: Option<PrometheusServer>,
     /// Bandwidth caps and their schedule.
     pub transfer: TransferConfig,
     /// Limit on blobs kept for peers and for fetches in progress.
@@ -124,6 +127,7 @@ struct ConfigFile {
     copies_bytes_max: Option<Size>,
     socket: Option<Spanned<PathBuf>>,
     metrics: Option<Spanned<SocketAddr>>,
+    prometheus: Option<PrometheusServer>,
     /// These two duplicate `upload` and `download` in `[transfer]`; still read so that older files keep working.
     upload_bytes_per_second: Option<Spanned<u64>>,
     download_bytes_per_second: Option<Spanned<u64>>,
@@ -252,13 +256,18 @@ impl Config {
             announce: parse_addresses(&file.announce, diagnostics),
             bootstrap: parse_bootstrap_addresses(&file.bootstrap, diagnostics),
             discover: file.discover,
-// Relayed bytes would pass the caps by.
-relay: file.relay.unwrap_or(file.transfer.is_none() && file.upload_bytes_per_second.is_none() && file.download_bytes_per_second.is_none()),
-links_max: file.links_max.map_or(DEFAULT_LINKS_MAX, |most| most.get().into()),
-log_readers: file.log_readers,
-recovery_key: file.recovery_key.map(|key| key.0),
-copies_bytes_max: file.copies_bytes_max.map_or_else(default_store_bytes_max, |size| size.0),
-metrics: file.metrics.map(Spanned::into_inner),
+            // Relayed bytes would pass the caps by.
+            relay: file.relay.unwrap_or(
+                file.transfer.is_none()
+                    && file.upload_bytes_per_second.is_none()
+                    && file.download_bytes_per_second.is_none(),
+            ),
+            links_max: file.links_max.map_or(DEFAULT_LINKS_MAX, |most| most.get().into()),
+            log_readers: file.log_readers,
+            recovery_key: file.recovery_key.map(|key| key.0),
+            copies_bytes_max: file.copies_bytes_max.map_or_else(default_store_bytes_max, |size| size.0),
+            metrics: file.metrics.map(Spanned::into_inner),
+            prometheus: file.prometheus,
             transfer: check_caps(
                 [file.upload_bytes_per_second, file.download_bytes_per_second],
                 file.transfer,

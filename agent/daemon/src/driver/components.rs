@@ -19,6 +19,7 @@ use crate::component::status::{Statuses, WorkerStatus};
 use crate::component::worker::{self, Context, Job, Release, Report};
 use crate::config::ComponentConfig;
 use crate::control::api::ServiceView;
+use crate::measure::{Demand, Machine};
 use crate::self_update::channel::Launched;
 use crate::service::{OWN_BINARY, ServiceState, Supervisor};
 use crate::slots::Slots;
@@ -30,6 +31,7 @@ struct WorkerHandle {
     jobs: mpsc::Sender<Job>,
     config: ComponentConfig,
     shutdown: CancellationToken,
+    demand: watch::Sender<Demand>,
 }
 
 /// Stops services that an earlier agent left running and that are no longer configured.
@@ -61,6 +63,7 @@ pub(super) struct Components {
     handles: BTreeMap<ComponentName, WorkerHandle>,
     statuses: Arc<Statuses>,
     data: PathBuf,
+    pub(super) machine: Arc<Machine>,
     /// Each component's latest trial, with the means to end its switch early.
     trials: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
 }
@@ -75,15 +78,17 @@ impl Components {
         reports: &mpsc::Sender<(ComponentName, Report)>,
         launched: Option<&Arc<Launched>>,
         has_recovery_key: bool,
+        machine: Machine,
     ) -> Self {
         let senders: Vec<watch::Sender<WorkerStatus>> =
             configured.iter().map(|_| watch::Sender::default()).collect();
         let statuses =
             configured.iter().zip(&senders).map(|(config, status)| (config.name.clone(), status.subscribe()));
         let statuses: Arc<Statuses> = Arc::new(statuses.collect());
-        let mut handles = BTreeMap::new();
+        let (mut handles, machine) = (BTreeMap::new(), Arc::new(machine));
         for (config, status) in configured.iter().zip(senders) {
             let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
+            let demand = watch::Sender::default();
             let context = Context {
                 config: config.clone(),
                 data: data.to_owned(),
@@ -94,12 +99,15 @@ impl Components {
                 shutdown: shutdown.clone(),
                 launched: launched.filter(|_| config.agent).cloned(),
                 has_recovery_key,
+                machine: Arc::clone(&machine),
+                demand: demand.subscribe(),
             };
             tokio::spawn(worker::run(context, queue));
-            handles.insert(config.name.clone(), WorkerHandle { jobs, config: config.clone(), shutdown });
+            handles
+                .insert(config.name.clone(), WorkerHandle { jobs, config: config.clone(), shutdown, demand });
         }
         tokio::spawn(stop_unconfigured(Arc::clone(&statuses), data.to_owned()));
-        Self { handles, statuses, data: data.to_owned(), trials: BTreeMap::new() }
+        Self { handles, statuses, data: data.to_owned(), machine, trials: BTreeMap::new() }
     }
 
     /// Whether this machine takes the release that `work` would fetch or build.
@@ -117,7 +125,24 @@ impl Components {
         if let Some(trial) = node.installed(component).and_then(|installed| installed.trial.as_ref()) {
             self.trials.insert(component.clone(), (trial.rollout, release.stopped.clone()));
         }
+        self.update_demand(node, component);
         self.enqueue(component, Job::Activate { release, limits });
+    }
+
+    /// Tells the component's tasks what the core wants measured, and whether a trial runs.
+    pub(super) fn update_demand(&self, node: &Node, component: &ComponentName) {
+        let Some(handle) = self.handles.get(component) else { return };
+        let wanted = node.wanted(component);
+        let rules = || node.manifests_of(component).flat_map(|(_, manifest)| &manifest.plan.rules);
+        let mut required = wanted.as_ref().map(|wanted| wanted.metrics.clone()).unwrap_or_default();
+        required.retain(|metric| rules().any(|rule| !rule.optional && rule.metric == *metric));
+        let is_on_trial = node.installed(component).is_some_and(|installed| installed.trial.is_some());
+        let demand = Demand { wanted, required, is_on_trial };
+        handle.demand.send_if_modified(|known| std::mem::replace(known, demand) != *known);
+    }
+
+    pub(super) fn update_demands(&self, node: &Node) {
+        self.handles.keys().for_each(|component| self.update_demand(node, component));
     }
 
     pub(super) fn rollout_stopped(&self, rollout: RolloutId) {
@@ -173,7 +198,8 @@ impl Components {
         self.enqueue(component, Job::Confirm { tree, keep, listed_at: Instant::now() });
     }
 
-    pub(super) fn probe(&self, component: &ComponentName, tree: Digest, probes: Vec<Probe>) {
+    pub(super) fn probe(&self, node: &Node, component: &ComponentName, tree: Digest, probes: Vec<Probe>) {
+        self.update_demand(node, component);
         self.enqueue(component, Job::Probe { tree, probes });
     }
 

@@ -44,6 +44,10 @@ impl Agent {
         match report {
             Report::Activated { tree, outcome } => self.feed(Input::Activated { component, tree, outcome }),
             Report::Probed { tree, report } => self.feed(Input::Probed { component, tree, report }),
+            Report::Measured { tree, measurement } => {
+                self.components.update_demand(&self.node, &component);
+                self.feed(Input::Measured { component, tree, measurement });
+            }
             Report::Event { step, what } => self.report(Event::Service { component, step, what }),
             Report::SwitchAgent => self.begin_handover(),
             Report::Repair { tree, done } => self.repair(component, tree, done),

@@ -73,7 +73,9 @@ impl Agent {
                     self.components.confirm(&component, tree, keep);
                     self.fetcher.clean_up.schedule();
                 }
-                Effect::Probe { component, tree, probes } => self.components.probe(&component, tree, probes),
+                Effect::Probe { component, tree, probes } => {
+                    self.components.probe(&self.node, &component, tree, probes)
+                }
                 Effect::Admit(members) => self.link.admit(members.into_iter().collect()),
                 Effect::Learn { node, addresses } => self.link.learn_addresses(node, &addresses),
                 Effect::Report(event) => {
@@ -84,6 +86,7 @@ impl Agent {
         }
         batch.flush(&self.journal);
         if snapshot_due {
+            self.components.update_demands(&self.node);
             self.take_snapshot(false);
         }
         ended

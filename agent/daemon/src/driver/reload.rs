@@ -23,7 +23,9 @@ impl Agent {
         for field in fields {
             match field.as_str() {
                 "component" => {}
-                live if TRANSFER_FIELDS.contains(&live) || live == "log_readers" => {
+                live if TRANSFER_FIELDS.contains(&live) || ["log_readers", "prometheus"].contains(&live) => {
+                    self.config.prometheus.clone_from(&config.prometheus);
+                    self.components.machine.set_prometheus(config.prometheus.clone());
                     self.config.log_readers.clone_from(&config.log_readers);
                     self.config.transfer = config.transfer.clone();
                     match config.raw.get(&field) {

@@ -38,6 +38,7 @@ use crate::courtesy::{BackgroundLimit, OwnTraffic, Uplink};
 use crate::joining::identity::set_aside_if_cloned;
 use crate::joining::record::JoinRecord;
 use crate::link::{IncomingPieces, Link, LinkError, LinkSettings};
+use crate::measure::Machine;
 use crate::notify;
 use crate::self_update::SWITCH_EXIT;
 use crate::self_update::channel::Launched;
@@ -192,6 +193,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         &reporter,
         launched.as_ref(),
         membership.recovery_key.is_some(),
+        Machine::new(key.public().to_string(), config.prometheus.clone()),
     );
     let (link, link_events, incoming) = Link::start(link_settings(config, &membership, fleet)).await?;
     let (transfer, transfer_events) = start_transfer(config, &key, &store, &slots, &link, incoming);

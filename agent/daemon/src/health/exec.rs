@@ -35,30 +35,56 @@ pub(super) async fn run(
     time: Duration,
     stop: &CancellationToken,
 ) -> Result<(), ProbeFailure> {
+    execute(command, subject, time, stop).await.map(drop).map_err(|(_, failure)| failure)
+}
+
+/// Runs a command like a probe, and returns the end of its standard output. An error says whether it took too long.
+pub(crate) async fn read_output(
+    command: &[String],
+    subject: &ProbeTarget,
+    time: Duration,
+    stop: &CancellationToken,
+) -> Result<Vec<u8>, (bool, String)> {
+    execute(command, subject, time, stop).await.map_err(|(outcome, ProbeFailure { why, output })| {
+        let output = output.map(|line| format!("; its last output: {line}")).unwrap_or_default();
+        (matches!(outcome, ExecOutcome::TimedOut), why + &output)
+    })
+}
+
+async fn execute(
+    command: &[String],
+    subject: &ProbeTarget,
+    time: Duration,
+    stop: &CancellationToken,
+) -> Result<Vec<u8>, (ExecOutcome, ProbeFailure)> {
     let title = shorten(&command.join(" "), COMMAND_MAX);
-    let (mut errand, mut output) =
-        start(command, subject).map_err(|error| format!("`{title}` cannot be run: {error}"))?;
-    let mut tail = Vec::new();
+    let (mut errand, [mut output, mut errors]) = start(command, subject)
+        .map_err(|error| (ExecOutcome::Ended, format!("`{title}` cannot be run: {error}").into()))?;
+    let (mut tail, mut error_tail) = (Vec::new(), Vec::new());
     let outcome = tokio::select! {
         biased;
         () = errand.wait() => ExecOutcome::Ended,
         () = stop.cancelled() => ExecOutcome::Stopped,
         () = tokio::time::sleep(time) => ExecOutcome::TimedOut,
         () = drain(&mut output, &mut tail) => ExecOutcome::Ended,
+        () = drain(&mut errors, &mut error_tail) => ExecOutcome::Ended,
     };
     let status = errand.kill().await;
     read_rest(output, &mut tail);
-    let why = match (outcome, status) {
-        (ExecOutcome::Ended, Some(status)) if status.success() => return Ok(()),
+    read_rest(errors, &mut error_tail);
+    let why = match (&outcome, status) {
+        (ExecOutcome::Ended, Some(status)) if status.success() => return Ok(tail),
         (ExecOutcome::Ended, Some(status)) => format!("`{title}` failed, {status}"),
         (ExecOutcome::Ended, None) => format!("`{title}` could not be ended"),
         (ExecOutcome::TimedOut, _) => format!("`{title}` did not end within {time:?}"),
-        (ExecOutcome::Stopped, _) => return Err(format!("`{title}` was stopped").into()),
+        (ExecOutcome::Stopped, _) => return Err((outcome, format!("`{title}` was stopped").into())),
     };
-    Err(ProbeFailure { why, output: last_line(&tail).map(|line| shorten(&line, LINE_MAX)) })
+    let line = last_line(&error_tail).or_else(|| last_line(&tail));
+    Err((outcome, ProbeFailure { why, output: line.map(|line| shorten(&line, LINE_MAX)) }))
 }
 
-fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, Receiver)> {
+/// Also returns its standard output and error.
+fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, [Receiver; 2])> {
     let mut program = Program { command: argv.to_vec(), ..subject.program.clone() };
     if let Some(name) = program.command.first_mut().filter(|name| name.contains('/')) {
         *name = program.slot.join(&name).display().to_string();
@@ -69,12 +95,13 @@ fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, 
         program.environment.insert("SWELL_PORT".to_owned(), address.port().to_string());
         program.environment.insert("SWELL_ADDRESS".to_owned(), address.to_string());
     }
-    let (reader, writer) = io::pipe()?;
+    let ((output, output_writer), (errors, error_writer)) = (io::pipe()?, io::pipe()?);
     let mut command =
         sandbox::keeper_command(&subject.shim, &program, &subject.directory).map_err(io::Error::other)?;
-    command.stderr(writer.try_clone()?).stdout(writer);
-    let errand = OneShotCommand::start(command)?;
-    Ok((errand, Receiver::from_owned_fd(OwnedFd::from(reader))?))
+    command.stdout(output_writer).stderr(error_writer);
+    let receiver = |reader| Receiver::from_owned_fd(OwnedFd::from(reader));
+    let pipes = [receiver(output)?, receiver(errors)?];
+    Ok((OneShotCommand::start(command)?, pipes))
 }
 
 /// Drains the pipe so that the command never blocks on it. Never returns.

@@ -11,10 +11,11 @@
 //!   timeout or when the monitor is dropped.
 //! - Without configured probes, a component with a process gets a `process` probe; one without is healthy at once.
 //!
-//! The core acts on the reports and `service` restarts processes. No long-term statistics are kept.
+//! The core acts on the reports and `service` restarts processes. `measure` takes the counts of attempts.
 
 #![cfg(target_os = "linux")]
 
+mod counts;
 mod endpoint;
 mod exec;
 mod http;
@@ -23,7 +24,10 @@ mod note;
 mod process;
 mod tally;
 
+pub(crate) use counts::{ProbeCounts, ProbeLog};
+pub(crate) use exec::read_output;
 pub use monitor::{Monitor, ProbeTarget};
+pub(crate) use note::note;
 
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! Runs a component's probes: one task per probe, and one that aggregates their results into reports.
 
+use super::counts::{ProbeCounter, ProbeLog};
 use super::endpoint::resolve_endpoint;
 use super::note::{ProbeFailure, note};
 use super::process::ProcessWatch;
@@ -64,11 +65,21 @@ impl Monitor {
         subject: ProbeTarget,
         reports: mpsc::Sender<HealthReport>,
     ) -> Result<Self, ProbeFault> {
+        Self::start_logged(probes, subject, reports, &ProbeLog::default())
+    }
+
+    /// Like [`Self::start`], and counts every attempt in `log`.
+    pub(crate) fn start_logged(
+        probes: Vec<Probe>,
+        subject: ProbeTarget,
+        reports: mpsc::Sender<HealthReport>,
+        log: &ProbeLog,
+    ) -> Result<Self, ProbeFault> {
         check_probes(&probes)?;
         let probes = if probes.is_empty() { implicit_probes(&subject) } else { probes };
         let stop = CancellationToken::new();
         let (tries, gathered) = mpsc::channel(QUEUED_ATTEMPTS_MAX);
-        let aggregator = Aggregator::new(&probes, &subject, reports);
+        let aggregator = Aggregator::new(&probes, &subject, reports, log);
         tokio::spawn(aggregator.run(gathered, stop.clone()));
         let subject = Arc::new(subject);
         for (index, probe) in probes.into_iter().enumerate() {
@@ -156,6 +167,7 @@ impl Prober {
 /// The task that counts attempts and sends reports.
 struct Aggregator {
     tallies: Vec<Tally>,
+    counters: Vec<ProbeCounter>,
     numbers: HealthNumbers,
     started: Instant,
     service: Option<watch::Receiver<ServiceStatus>>,
@@ -164,9 +176,15 @@ struct Aggregator {
 }
 
 impl Aggregator {
-    fn new(probes: &[Probe], subject: &ProbeTarget, reports: mpsc::Sender<HealthReport>) -> Self {
+    fn new(
+        probes: &[Probe],
+        subject: &ProbeTarget,
+        reports: mpsc::Sender<HealthReport>,
+        log: &ProbeLog,
+    ) -> Self {
         Self {
             tallies: probes.iter().map(Tally::new).collect(),
+            counters: probes.iter().map(|probe| log.counter(probe)).collect(),
             numbers: HealthNumbers::default(),
             started: Instant::now(),
             restarts_before: subject.service.as_ref().map_or(0, |service| service.borrow().restarts),
@@ -199,6 +217,7 @@ impl Aggregator {
     fn count(&mut self, tried: Attempt) -> bool {
         let before = overall_health(&self.tallies);
         let Some(tally) = self.tallies.get_mut(tried.probe) else { return false };
+        self.counters[tried.probe].count(tried.outcome.as_ref().ok().map(|(took, _)| *took));
         match tried.outcome {
             Ok((took, remark)) => {
                 tally.succeeded(remark);

@@ -17,7 +17,7 @@ impl From<String> for ProbeFailure {
 }
 
 /// The text without control characters, cut to [`NOTE_MAX`] bytes at a character's boundary.
-pub(super) fn note(text: &str) -> String {
+pub(crate) fn note(text: &str) -> String {
     let clean: String = text.chars().map(|one| if one.is_control() { '\u{b7}' } else { one }).collect();
     shorten(&clean, NOTE_MAX)
 }

@@ -57,7 +57,7 @@ fn parse_listener(line: &str, port: u16) -> Option<(Option<IpAddr>, String)> {
 }
 
 /// An address as the tables hold it: words of 32 bits, each in the machine's own byte order.
-fn parse_ip(text: &str) -> Option<IpAddr> {
+pub(crate) fn parse_ip(text: &str) -> Option<IpAddr> {
     let word = |start: usize| {
         let word = u32::from_str_radix(text.get(start..start + 8)?, 16).ok()?;
         Some(word.to_ne_bytes())

@@ -76,7 +76,7 @@ pub(super) fn command_line(pid: Pid) -> Vec<String> {
     text.split_terminator('\0').map(str::to_owned).collect()
 }
 
-pub(super) fn all_processes() -> impl Iterator<Item = Pid> {
+pub(crate) fn all_processes() -> impl Iterator<Item = Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
 }
@@ -96,8 +96,27 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
     kibibytes.checked_mul(1_024)
 }
 
+/// Cheap, but counts shared pages for each process. Pages of files are left out, since the kernel can drop them.
+pub(crate) fn resident(pid: i32) -> Option<u64> {
+    sum_of_fields(pid, "status", ["RssAnon:", "RssShmem:"])
+}
+
+/// Counts shared pages once, but walks the page tables.
+pub(crate) fn proportional(pid: i32) -> Option<u64> {
+    sum_of_fields(pid, "smaps_rollup", ["Pss_Anon:", "Pss_Shmem:"]).or_else(|| resident(pid))
+}
+
+fn sum_of_fields(pid: i32, file: &str, fields: [&str; 2]) -> Option<u64> {
+    let text = read_bounded(Path::new(&format!("/proc/{pid}/{file}"))).ok()?;
+    let bytes = |field| {
+        let value = text.lines().find_map(|line| line.strip_prefix(field))?;
+        value.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+    };
+    fields.into_iter().map(bytes).sum()
+}
+
 /// Reads a small file. Invalid UTF-8 is replaced, since a process name can be any bytes.
-pub(super) fn read_bounded(path: &Path) -> io::Result<String> {
+pub(crate) fn read_bounded(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     fs::File::open(path)?.take(FILE_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())

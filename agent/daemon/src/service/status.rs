@@ -1,5 +1,7 @@
 //! The process status that a supervisor publishes.
 
+use std::sync::Weak;
+
 use futures::future::select_all;
 use groundswell_release::definition::Port;
 use tokio::sync::watch;
@@ -52,6 +54,8 @@ pub struct Overview {
     pub instances: Vec<WatchedInstance>,
     /// The serving version has been ready once.
     pub(super) was_ready: bool,
+    /// Alive until the versions that retire have ended.
+    pub(super) draining: Weak<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,9 +67,19 @@ pub struct WatchedInstance {
 }
 
 impl Overview {
+    /// The instances of the serving version.
+    pub(crate) fn serving(&self) -> impl Iterator<Item = &WatchedInstance> {
+        self.instances.iter().filter(|instance| instance.is_serving)
+    }
+
+    /// Whether two versions have connections on the same ports.
+    pub(crate) fn has_two_versions(&self) -> bool {
+        self.draining.strong_count() > 0 || self.instances.iter().any(|instance| !instance.is_serving)
+    }
+
     pub fn status(&self) -> ServiceStatus {
-        let serving = self.instances.iter().filter(|instance| instance.is_serving);
-        let all: Vec<InstanceStatus> = serving.map(|instance| instance.status.borrow().clone()).collect();
+        let all: Vec<InstanceStatus> =
+            self.serving().map(|instance| instance.status.borrow().clone()).collect();
         let any = |state| all.iter().any(|instance| instance.state == state);
         let state = match () {
             () if any(InstanceState::GaveUp) => ServiceState::GaveUp,

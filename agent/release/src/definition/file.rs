@@ -11,6 +11,7 @@ use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
+use super::measuring::{MetricsEndpoint, Scaling};
 use super::model::*;
 use super::rules::Mistake;
 use super::values::{
@@ -51,6 +52,8 @@ pub(super) struct DefinitionFile {
     state: Option<StateFile>,
     hooks: HooksFile,
     heal: HealFile,
+    metrics: Option<MetricsEndpoint>,
+    scaling: Option<Scaling>,
 }
 
 #[derive(Deserialize)]
@@ -208,6 +211,10 @@ impl DefinitionFile {
             live: self
                 .live
                 .and_then(|live| live.into_probe(&ports, 10_000).map_err(|why| note("live", why)).ok()),
+            metrics: self
+                .metrics
+                .and_then(|metrics| name_port(metrics, &ports).map_err(|why| note("metrics", why)).ok()),
+            scaling: self.scaling,
             ports,
             watchdog: self.watchdog.map(|time| time.0),
             grace: self.grace.map(|time| time.0),
@@ -296,6 +303,22 @@ impl ProbeFile {
     }
 }
 
+/// A release may name only a port of its own. By its name, it follows a machine's overrides.
+fn name_port(mut metrics: MetricsEndpoint, ports: &[Port]) -> Result<MetricsEndpoint, String> {
+    let advice =
+        |port: &str| format!("add metrics = {{ address = {port}, opened_by = \"program\" }} to [ports]");
+    match &mut metrics.port {
+        None if ports.is_empty() => return Err(format!("`metrics` needs a port: {}", advice("9100"))),
+        None => {}
+        Some(port) => match find_port(Some(port), ports) {
+            Ok(found) => port.clone_from(&found.name),
+            Err(why) if port.parse::<u16>().is_ok() => return Err(format!("{why}: {}", advice(port))),
+            Err(why) => return Err(why),
+        },
+    }
+    Ok(metrics)
+}
+
 fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, String> {
     let Some(name) = name else {
         return ports.first().ok_or_else(|| "the probe needs a port: add one to [ports]".to_owned());
@@ -330,6 +353,8 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "volumes" | "statedirectory" | "data" => "use $STATE_DIRECTORY, and [state] for snapshots",
         "restart" | "restartpolicy" => "use [heal]",
         "execstartpre" | "migrate" | "migrations" => "use `before_switch` in [hooks]",
+        "autoscale" | "autoscaling" | "hpa" => "use [scaling], as in cpu = 0.5",
+        "prometheus" | "scrape" => "use [metrics], with port and path",
         "traffic" => "it belongs in the plan",
         "allow" | "keep" | "runner" => "it belongs in a machine's agent.toml",
         _ => return None,

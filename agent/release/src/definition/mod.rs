@@ -1,6 +1,7 @@
 //! `component.toml`: how a component runs. It is signed with each release.
 
 mod file;
+mod measuring;
 mod model;
 mod needs;
 mod rules;
@@ -11,6 +12,7 @@ pub mod values;
 
 use std::path::{Path, PathBuf};
 
+pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use model::*;
 pub use needs::find_cycle;
 pub use rules::{Mistake, variable_name};

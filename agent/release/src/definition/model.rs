@@ -10,6 +10,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use serde::{Deserialize, Serialize};
 
+use super::{MetricsEndpoint, Scaling};
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
     pub kind: Option<ComponentKind>,
@@ -50,6 +52,9 @@ pub struct Definition {
     pub hooks: Hooks,
     /// `None`: restart without limit.
     pub heal: Option<Heal>,
+    /// `None`: the agent looks for one on the ports that speak HTTP.
+    pub metrics: Option<MetricsEndpoint>,
+    pub scaling: Option<Scaling>,
 }
 
 impl Definition {
@@ -75,6 +80,11 @@ impl Definition {
             optional: false,
         });
         self.needs.iter().cloned().chain(config).collect()
+    }
+
+    /// Several could not share a unit, or a port that the program opens.
+    pub fn is_single(&self) -> bool {
+        self.unit.is_some() || self.ports.iter().any(|port| port.opened_by == OpenedBy::Program)
     }
 
     pub fn restores_state(&self) -> bool {
@@ -115,7 +125,7 @@ pub enum OpenedBy {
     Program,
 }
 
-/// `min` instances run, until an operator scales.
+/// `min` instances run, until an operator or `[scaling]` asks for more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instances {
     pub min: u16,

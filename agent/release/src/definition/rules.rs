@@ -5,8 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path};
 use std::time::Duration;
 
+use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::probe::ProbeAction;
 
+use super::measuring::Scaling;
 use super::model::*;
 use crate::nearest::nearest;
 use crate::tree_files::is_executable;
@@ -58,7 +60,7 @@ impl Definition {
     pub fn contradictions(&self) -> Vec<Mistake> {
         let opens = |who| self.ports.iter().any(|port| port.opened_by == who);
         let (overlaps, has_unit) = (self.switch_mode() == SwitchMode::Overlap, self.unit.is_some());
-        let is_single = opens(OpenedBy::Program) || has_unit;
+        let is_single = self.is_single();
         let is_confined = self.resources != Resources::default()
             || self.sandbox != Sandbox::default()
             || self.watchdog.is_some();
@@ -109,6 +111,11 @@ impl Definition {
                 "resources",
                 "memory below 1 MB is too little: add a unit, like \"256 MiB\"",
             ),
+            (
+                self.scaling.as_ref().is_some_and(Scaling::has_tiny_memory),
+                "scaling.memory",
+                "memory below 1 MB is too little: add a unit, like \"256 MiB\"",
+            ),
             (self.ports.len() > PORTS_MAX, "ports", "there are more than 16 ports"),
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
         ])
@@ -156,6 +163,11 @@ impl Definition {
                 "heal.then",
                 "the order is repair, previous, stop, each at most once",
             ),
+            (
+                self.scaling.as_ref().is_some_and(|scaling| scaling.targets().is_empty()),
+                "scaling",
+                "`scaling` needs a target for each instance: cpu, memory, requests or queue",
+            ),
         ]);
         let times = [
             ("grace", self.grace),
@@ -176,7 +188,10 @@ impl Definition {
                 () if !is_name(name, "_") || name.starts_with(char::is_numeric) => {
                     Some(format!("{name:?} is not a variable's name"))
                 }
-                () if super::file::is_top_level_key(name) => {
+                // Releases that are older than these two headings may have such variables.
+                () if super::file::is_top_level_key(name)
+                    && !["metrics", "scaling"].contains(&name.as_str()) =>
+                {
                     Some(format!("`{name}` belongs above the first heading in brackets"))
                 }
                 () => self.bad_word(value),
@@ -233,6 +248,9 @@ impl Definition {
             if let Some(ProbeAction::Exec { command }) = probe.map(|probe| &probe.action) {
                 all.push((key.to_owned(), command));
             }
+        }
+        if let Some(Metric::Command { command, .. }) = self.scaling.as_ref().and_then(Scaling::queue) {
+            all.push(("scaling.queue".to_owned(), command));
         }
         all
     }

@@ -31,6 +31,12 @@ const OPTIONS: &str = r#"
 # [live]                         # it is restarted when this fails
 # http = "/health"
 
+# [metrics]                      # Prometheus text; without this, /metrics is tried on the ports that speak HTTP
+# port = "http"
+
+# [scaling]                      # targets for each instance, within `instances`
+# cpu = 0.5
+
 # [needs]                        # components on the same machine, with their least versions
 # db = "1.4"
 

@@ -14,6 +14,20 @@ fn the_manuals_example_is_valid_and_ports_keep_their_order() {
 }
 
 #[test]
+fn a_machine_overrides_scaling_key_by_key_and_cannot_allow_what_the_release_forbids() {
+    let page = include_str!("../../../../docs/scaling.md");
+    let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let released = Definition::parse(example).unwrap().scaling.unwrap();
+    let machine = |text| toml::from_str::<Scaling>(text).unwrap();
+    let both = machine("requests = '2.5/s'\nact = false").over(released.clone());
+    assert_eq!(both.targets()[0], (LoadKind::Cpu, 700_000));
+    assert_eq!(both.targets()[2], (LoadKind::Requests, 2_500_000));
+    assert!(released.may_act() && !both.may_act() && !machine("act = true").over(both).may_act());
+    let times = |scaling: &Scaling| (scaling.up_after(), scaling.down_after(), scaling.tolerance());
+    assert_eq!(times(&released), times(&Scaling::default()));
+}
+
+#[test]
 fn each_mistake_has_its_line_and_a_way_out() {
     for (line, expected) in [
         ("usre = 'a'", "did you mean `user`"),
@@ -33,6 +47,16 @@ fn each_mistake_has_its_line_and_a_way_out() {
         ("hooks.backup = ['a', '${SWELL_VERSON}']", "did you mean SWELL_VERSION"),
         ("hooks.backup = ['a', '>', 'b']", "no shell"),
         ("heal.then = ['stop', 'repair']", "the order"),
+        ("metrics.port = 9100", "address = 9100, opened_by"),
+        ("metrics.path = '/m'", "needs a port"),
+        ("metrics.path = 'http://other/metrics'", "without a host"),
+        ("metrics.prot = 1", "did you mean `port`"),
+        ("scaling.act = false", "needs a target"),
+        ("scaling.requests = 0", "above 0"),
+        ("scaling.memory = 200", "add a unit"),
+        ("scaling = { cpu = 1, tolerance = 10 }", "like \"10%\""),
+        ("scaling.queue = { metric = 'jobs' }", "target = 10"),
+        ("scaling.queue = { command = [], target = 1 }", "must name a program"),
     ] {
         let found = Definition::parse(&format!("run = 's'\n{line}")).unwrap_err();
         assert!(

@@ -63,12 +63,12 @@ impl ResourcesFile {
     }
 }
 
-fn text_of(value: &Value) -> String {
+pub(super) fn text_of(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned())
 }
 
 /// A decimal number times the factor of its unit, which is looked up in lower case.
-fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> Option<u64> {
+pub(super) fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> Option<u64> {
     let text = text_of(value).to_lowercase();
     let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let number = &text[..text.len() - unit.len()];

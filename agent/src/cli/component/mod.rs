@@ -38,12 +38,17 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
     #[command(after_help = "EXAMPLES:\n  swell component restart web")]
     Restart(Target),
     /// Sets how many instances of a component run
-    #[command(after_help = "EXAMPLES:\n  swell component scale web 4")]
+    #[command(after_help = "EXAMPLES:
+  swell component scale web 4
+  swell component scale web auto
+
+A number holds against [scaling], across restarts and releases, until `auto`.")]
     Scale {
         #[command(flatten)]
         target: Target,
-        /// How many, within `instances` of its definition
-        instances: u16,
+        /// How many, within `instances` of its definition; or `auto`, to follow the load
+        #[arg(value_parser = scale_action)]
+        instances: Action,
     },
     Logs(logs::LogsArgs),
     History(history::HistoryArgs),
@@ -68,15 +73,21 @@ pub(super) fn run(verb: ComponentVerb, screen: Screen) -> Result<ExitCode, CliEr
         ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", screen),
         ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", screen),
         ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", screen),
-        ComponentVerb::Scale { target, instances } => {
-            act(&target, &Action::Scale { instances }, "scaling", screen)
-        }
+        ComponentVerb::Scale { target, instances } => act(&target, &instances, "scaling", screen),
         ComponentVerb::Logs(args) => return logs::run(&args, screen),
         ComponentVerb::History(args) => history::run(&args, screen),
         ComponentVerb::Diff(args) => diff::run(args, screen),
         ComponentVerb::Clean(args) => clean::run(args, screen),
     };
     screen.print(&output?)
+}
+
+fn scale_action(text: &str) -> Result<Action, &'static str> {
+    if text.trim().eq_ignore_ascii_case("auto") {
+        return Ok(Action::ScaleAuto);
+    }
+    let instances = text.trim().parse().map_err(|_| "write a number of instances, or `auto`")?;
+    Ok(Action::Scale { instances })
 }
 
 fn act(target: &Target, action: &Action, label: &str, screen: Screen) -> Result<CommandOutput, CliError> {

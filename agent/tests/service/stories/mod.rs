@@ -2,6 +2,8 @@
 
 mod definitions;
 mod healing;
+mod measuring;
+mod scaling;
 mod state;
 
 use std::net::{SocketAddr, TcpListener};

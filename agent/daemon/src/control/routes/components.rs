@@ -59,7 +59,7 @@ async fn act<B: Backend>(
         Action::Start => "start",
         Action::Stop => "stop",
         Action::Restart => "restart",
-        Action::Scale { .. } => "scale",
+        Action::Scale { .. } | Action::ScaleAuto => "scale",
         Action::Snapshot => "snapshot",
         Action::Restore { .. } => "restore",
     };

@@ -11,7 +11,10 @@ mod options;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::process::Pid;
+
 use super::runner::Program;
+use super::sandbox::secrets::identity;
 use super::shim::{CLEANUP_FLAG, CONTAINER_FLAG, SHIM_COMMAND, own_command};
 pub(super) use container::{clean_up, run_container};
 use engine::{Engine, Listed};
@@ -111,6 +114,18 @@ pub fn cleanup_command(program: &Program) -> Option<Vec<String>> {
     let [own, verb, flag, engine, scope, _] = program.command.as_slice() else { return None };
     (program.environment.contains_key(PROGRAM_VARIABLE) && verb == SHIM_COMMAND && flag == CONTAINER_FLAG)
         .then(|| [own, verb, CLEANUP_FLAG, engine, scope].map(str::to_owned).into())
+}
+
+/// The first process of the container that `wrapper` stands for. `program` is from [`Image::wrap`].
+pub(crate) async fn container_pid(program: &Program, wrapper: u32) -> Result<u32, String> {
+    let [_, _, _, engine, scope, _] = program.command.as_slice() else {
+        return Err("it is no container".to_owned());
+    };
+    let owner = Pid::from_raw(wrapper.cast_signed()).and_then(identity).ok_or("its process has ended")?;
+    let engine = Engine { program: engine.clone(), scope: scope.clone() };
+    let answer =
+        engine.ask(&["container", "inspect", "--format={{.State.Pid}}", &format!("{scope}_{owner}")]).await?;
+    answer.trim().parse().ok().filter(|pid| *pid > 0).ok_or_else(|| "its container does not run".to_owned())
 }
 
 /// Gives up the component's images that none of `keep_archives` holds. What fails is tried again next time.

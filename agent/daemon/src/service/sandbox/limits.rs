@@ -1,7 +1,6 @@
 //! The limits that a keeper enforces by watching: the watchdog, and the memory of all its descendants.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::{Pid, getpid};
@@ -9,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::Confinement;
 use crate::service::keeper::KillReason;
-use crate::service::proc;
+use crate::service::proc::{self, proportional, resident};
 use crate::service::readiness::{has_line, is_ready_message};
 
 const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
@@ -94,23 +93,4 @@ fn is_descendant(mut pid: Pid) -> Option<bool> {
         pid = parent;
     }
     Some(false)
-}
-
-/// Cheap, but counts shared pages for each process. Pages of files are left out, since the kernel can drop them.
-fn resident(pid: i32) -> Option<u64> {
-    sum_of_fields(pid, "status", ["RssAnon:", "RssShmem:"])
-}
-
-/// Counts shared pages once, but walks the page tables.
-fn proportional(pid: i32) -> Option<u64> {
-    sum_of_fields(pid, "smaps_rollup", ["Pss_Anon:", "Pss_Shmem:"]).or_else(|| resident(pid))
-}
-
-fn sum_of_fields(pid: i32, file: &str, fields: [&str; 2]) -> Option<u64> {
-    let text = proc::read_bounded(Path::new(&format!("/proc/{pid}/{file}"))).ok()?;
-    let bytes = |field| {
-        let value = text.lines().find_map(|line| line.strip_prefix(field))?;
-        value.strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
-    };
-    fields.into_iter().map(bytes).sum()
 }

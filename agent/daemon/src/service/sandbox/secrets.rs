@@ -125,7 +125,7 @@ pub(crate) fn is_alive(owner: &str) -> bool {
     pid.and_then(Pid::from_raw).and_then(identity).is_some_and(|now| now == owner)
 }
 
-fn identity(pid: Pid) -> Option<String> {
+pub(crate) fn identity(pid: Pid) -> Option<String> {
     let stat = proc::stat(pid).filter(|stat| !stat.zombie)?;
     Some(format!("{}.{:x}.{:.6}", pid.as_raw_nonzero(), stat.started_ticks, proc::boot_id().ok()?))
 }

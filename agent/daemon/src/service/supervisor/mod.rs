@@ -10,7 +10,7 @@ mod ports;
 use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -51,6 +51,7 @@ pub struct Supervisor {
     current: Option<Deployment>,
     previous: Option<Deployment>,
     retiring: JoinSet<()>,
+    draining: Weak<()>,
     /// In the order of opening, which is the kernel's order of two sockets on one address.
     ports: Vec<OpenPort>,
     reserved: Vec<TcpListener>,
@@ -78,6 +79,7 @@ impl Supervisor {
             current: None,
             previous: None,
             retiring: JoinSet::new(),
+            draining: Weak::new(),
             ports: Vec::new(),
             reserved: Vec::new(),
             preview_ports: Vec::new(),
@@ -262,7 +264,12 @@ impl Supervisor {
             instances: previous.instances,
             own_ports,
         };
-        self.retiring.spawn(retirement.run());
+        let draining = self.draining.upgrade().unwrap_or_default();
+        self.draining = Arc::downgrade(&draining);
+        self.retiring.spawn(async move {
+            retirement.run().await;
+            drop(draining);
+        });
         self.publish();
     }
 
@@ -333,6 +340,7 @@ impl Supervisor {
             share: self.share,
             instances,
             was_ready: serving.is_some_and(|serving| serving.was_ready),
+            draining: self.draining.clone(),
         });
         self.overview.borrow().publish(&self.status);
     }

@@ -1,0 +1,201 @@
+//! What all components' measuring shares: one scan of /proc for each round, and the machine's names and size.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
+
+use crate::scrape::PrometheusServer;
+use crate::service::{parse_ip, proc};
+
+/// Lines that are read of each table of sockets.
+const SOCKETS_MAX: usize = 500_000;
+const ESTABLISHED: &str = "01";
+const LISTEN: &str = "0A";
+
+pub(crate) struct Machine {
+    pub(super) node: String,
+    pub(super) prometheus: watch::Sender<Option<PrometheusServer>>,
+    /// Rounds are counted from here, so that those of all components fall together.
+    origin: Instant,
+    scanning: Mutex<()>,
+    latest: watch::Sender<Option<Arc<Scan>>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Scan {
+    pub(super) at: Instant,
+    pub(super) processes: BTreeMap<u32, Process>,
+    children: BTreeMap<u32, Vec<u32>>,
+    pub(super) listeners: Vec<SocketAddr>,
+    /// Accepted connections: the inodes of their sockets, by local address.
+    pub(super) connections: BTreeMap<SocketAddr, Vec<u64>>,
+    pub(super) memory_bytes: u64,
+    pub(super) cores: u32,
+}
+
+/// Times are in clock ticks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Process {
+    pub(super) parent: u32,
+    pub(super) is_keeper: bool,
+    pub(super) started: u64,
+    pub(super) own_time: u64,
+    /// Of the children that it has reaped.
+    pub(super) reaped_time: u64,
+}
+
+impl Machine {
+    pub(crate) fn new(node: String, prometheus: Option<PrometheusServer>) -> Self {
+        Self {
+            node,
+            prometheus: watch::Sender::new(prometheus),
+            origin: Instant::now(),
+            scanning: Mutex::new(()),
+            latest: watch::Sender::new(None),
+        }
+    }
+
+    pub(crate) fn set_prometheus(&self, server: Option<PrometheusServer>) {
+        self.prometheus.send_replace(server);
+    }
+
+    /// The first common round that is at least half a period after `last`.
+    pub(super) fn next_round(&self, last: Instant, every: Duration) -> Instant {
+        let periods = (last + every / 2 - self.origin).as_millis() / every.as_millis().max(1) + 1;
+        self.origin + Duration::from_millis(u64::try_from(periods * every.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// A scan that began at `due` or later. `None` while the agent shuts down.
+    pub(super) async fn scan(&self, due: Instant) -> Option<Arc<Scan>> {
+        let _turn = self.scanning.lock().await;
+        if let Some(scan) = self.latest_scan().filter(|scan| scan.at >= due) {
+            return Some(scan);
+        }
+        let scan = Arc::new(tokio::task::spawn_blocking(Scan::take).await.ok()?);
+        self.latest.send_replace(Some(Arc::clone(&scan)));
+        Some(scan)
+    }
+
+    pub(super) fn latest_scan(&self) -> Option<Arc<Scan>> {
+        self.latest.borrow().clone()
+    }
+}
+
+impl Scan {
+    pub(super) fn take() -> Self {
+        let mut scan = Self {
+            at: Instant::now(),
+            processes: BTreeMap::new(),
+            children: BTreeMap::new(),
+            listeners: Vec::new(),
+            connections: BTreeMap::new(),
+            memory_bytes: memory_bytes(),
+            cores: rustix::thread::sched_getaffinity(None).map_or(1, |cores| cores.count().max(1)),
+        };
+        for pid in proc::all_processes().map(|pid| pid.as_raw_nonzero().get().unsigned_abs()) {
+            if let Some(process) = parse_stat(&read(format!("/proc/{pid}/stat"))) {
+                scan.processes.insert(pid, process);
+                scan.children.entry(process.parent).or_default().push(pid);
+            }
+        }
+        for table in ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(File::open) {
+            scan.add_sockets(BufReader::new(table));
+        }
+        scan
+    }
+
+    /// The kernel lists the listeners first.
+    fn add_sockets(&mut self, table: impl BufRead) {
+        let mut ports = BTreeSet::new();
+        for line in table.lines().map_while(Result::ok).take(SOCKETS_MAX) {
+            match parse_socket(&line) {
+                Some((address, LISTEN, _)) => {
+                    ports.insert(address.port());
+                    self.listeners.push(address);
+                }
+                Some((address, ESTABLISHED, inode)) if ports.contains(&address.port()) => {
+                    self.connections.entry(address).or_default().push(inode);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Those of `roots` that exist, and their descendants.
+    pub(super) fn with_descendants(&self, mut roots: Vec<u32>) -> BTreeSet<u32> {
+        let mut found = BTreeSet::new();
+        while let Some(pid) = roots.pop() {
+            if self.processes.contains_key(&pid) && found.insert(pid) {
+                roots.extend(self.children.get(&pid).into_iter().flatten());
+            }
+        }
+        found
+    }
+}
+
+/// Empty if it cannot be read: processes and their groups end at any time.
+pub(super) fn read(path: impl AsRef<Path>) -> String {
+    proc::read_bounded(path.as_ref()).unwrap_or_default()
+}
+
+/// The number after `key` in a file of lines like `anon 4096`.
+pub(super) fn field(text: &str, key: &str) -> Option<u64> {
+    let mut lines = text.lines().map(str::split_ascii_whitespace);
+    lines.find_map(|mut words| (words.next()? == key).then(|| words.next()?.parse().ok())?)
+}
+
+/// If the agent itself runs in a container, that is its machine.
+fn memory_bytes() -> u64 {
+    let total = field(&read("/proc/meminfo"), "MemTotal:").map_or(u64::MAX, |kib| kib.saturating_mul(1024));
+    let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+    limits.into_iter().filter_map(|file| read(file).trim().parse().ok()).fold(total, u64::min)
+}
+
+fn parse_stat(text: &str) -> Option<Process> {
+    let (name, fields) = text.rsplit_once(')')?;
+    let fields: Vec<&str> = fields.split_ascii_whitespace().take(20).collect();
+    let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
+    Some(Process {
+        parent: fields.get(1)?.parse().ok()?,
+        is_keeper: name.ends_with("(swell-keeper"),
+        started: number(19)?,
+        own_time: number(11)?.saturating_add(number(12)?),
+        reaped_time: number(13)?.saturating_add(number(14)?),
+    })
+}
+
+/// Local address, state and inode.
+fn parse_socket(line: &str) -> Option<(SocketAddr, &str, u64)> {
+    let mut fields = line.split_ascii_whitespace();
+    let (ip, port) = fields.nth(1)?.split_once(':')?;
+    let state = fields.nth(1).filter(|state| [LISTEN, ESTABLISHED].contains(state))?;
+    let address = SocketAddr::new(parse_ip(ip)?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
+    Some((address, state, fields.nth(5)?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn components_share_the_scan_of_a_round() {
+        let machine = Machine::new(String::new(), None);
+        let every = Duration::from_secs(5);
+        let rounds =
+            [100, 2_000].map(|ms| machine.next_round(machine.origin + Duration::from_millis(ms), every));
+        assert_eq!(rounds, [machine.origin + every; 2]);
+        let due = Instant::now();
+        let scans = futures::future::join_all((0..100).map(|_| machine.scan(due))).await;
+        let first = scans[0].clone().unwrap();
+        assert!(scans.iter().flatten().all(|scan| Arc::ptr_eq(scan, &first)));
+        assert!(first.processes.contains_key(&std::process::id()));
+        assert!(machine.scan(Instant::now()).await.unwrap().at > first.at);
+    }
+}

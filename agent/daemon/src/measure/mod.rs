@@ -1,0 +1,74 @@
+//! Samples each component's running version. The core judges the samples; the component's worker scales by them.
+//!
+//! | module | job |
+//! |---|---|
+//! | `task` | one task for each component: its rounds, and what follows from them |
+//! | `source` | keeps a slow source from delaying a round |
+//! | `machine` | one scan of /proc for all components |
+//! | `usage`, `cgroup` | memory, CPU, connections and disk |
+//! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
+//! | `custom` | commands and PromQL queries |
+//! | `served` | requests and errors of the last 90 days, for the error budget |
+
+#![cfg(target_os = "linux")]
+
+mod cgroup;
+mod custom;
+mod endpoint;
+mod machine;
+mod served;
+mod source;
+mod task;
+mod usage;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::measure::{Metric, Value, Wanted};
+use groundswell_release::definition::{Definition, LoadKind, Port};
+use tokio::time::Instant;
+
+use crate::service::runner::Program;
+
+pub(crate) use machine::Machine;
+pub(crate) use task::{Channels, run};
+
+/// What the core says about a component.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Demand {
+    pub(crate) wanted: Option<Wanted>,
+    /// The wanted metrics that a plan cannot do without.
+    pub(crate) required: Vec<Metric>,
+    pub(crate) is_on_trial: bool,
+}
+
+/// The version to measure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Subject {
+    /// Rises with each switch and restart. Nothing is carried from one number to the next.
+    pub(crate) generation: u64,
+    pub(crate) tree: Digest,
+    pub(crate) version: String,
+    pub(crate) definition: Definition,
+    pub(crate) is_released: bool,
+    pub(crate) is_agent: bool,
+    /// Folder, user and environment of commands.
+    pub(crate) program: Program,
+    /// The program that stands for its container, if it has one.
+    pub(crate) container: Option<Program>,
+    pub(crate) ports: Vec<Port>,
+    /// For each of `ports`, the one that reaches only this version.
+    pub(crate) own_ports: Vec<Port>,
+    /// Where HTTP probes go.
+    pub(crate) probed_ports: Vec<u16>,
+    pub(crate) state_folders: Vec<PathBuf>,
+}
+
+/// The load of all instances together, as far as it is known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) generation: u64,
+    pub(crate) at: Instant,
+    pub(crate) totals: BTreeMap<LoadKind, Value>,
+}

@@ -1,0 +1,214 @@
+//! `[metrics]` and `[scaling]`. They have the same form in `component.toml` and in the overrides of `agent.toml`.
+
+use std::time::Duration;
+
+use groundswell_protocol::bounds::METRIC_TEXT_MAX;
+use groundswell_protocol::measure::{Metric, ONE};
+use serde::Deserialize;
+use toml::Value;
+
+use super::values::{Cpu, Size, Time, quantity, text_of};
+use crate::plan_file::check_fields;
+
+const PATH_MAX: usize = 1_024;
+
+/// Where a component serves Prometheus or OpenMetrics text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct MetricsEndpoint {
+    /// A port's name, or in `agent.toml` any number. Default: the port named `metrics`, or else the first.
+    pub port: Option<String>,
+    path: Option<String>,
+}
+
+impl MetricsEndpoint {
+    pub fn path(&self) -> &str {
+        self.path.as_deref().unwrap_or("/metrics")
+    }
+
+    #[must_use]
+    pub fn over(&self, base: Self) -> Self {
+        Self { port: self.port.clone().or(base.port), path: self.path.clone().or(base.path) }
+    }
+}
+
+impl TryFrom<Value> for MetricsEndpoint {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let table = value.as_table().ok_or(
+            "write a component's endpoint like metrics = { port = 9100, path = \"/metrics\" }; the address of the \
+             agent's own belongs above the first heading of agent.toml",
+        )?;
+        check_fields(table, "`metrics`", &["port", "path"])?;
+        let port = table.get("port").map(text_of);
+        let is_name = |port: &str| {
+            port.contains(char::is_alphabetic)
+                && port.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter))
+        };
+        if port.as_ref().is_some_and(|port| !is_name(port) && !port.parse::<u16>().is_ok_and(|port| port > 0))
+        {
+            return Err("`port` of `metrics` is a port's name, or a number from 1 to 65535".to_owned());
+        }
+        let path = table.get("path").map(text_of);
+        let is_path = |path: &str| {
+            path.len() <= PATH_MAX
+                && !path.contains("://")
+                && path.chars().all(|letter| letter.is_ascii_graphic())
+        };
+        if path.as_deref().is_some_and(|path| !is_path(path)) {
+            return Err("`path` of `metrics` is like \"/metrics\", without a host or spaces".to_owned());
+        }
+        Ok(Self { port, path: path.map(|path| format!("/{}", path.trim_start_matches('/'))) })
+    }
+}
+
+/// Targets for each instance, and how the number of instances follows them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Scaling {
+    cpu: Option<Cpu>,
+    memory: Option<Size>,
+    requests: Option<Amount>,
+    queue: Option<Queue>,
+    up_after: Option<Time>,
+    down_after: Option<Time>,
+    tolerance: Option<Percentage>,
+    act: Option<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LoadKind {
+    /// In cores.
+    Cpu,
+    /// In bytes.
+    Memory,
+    /// Per second.
+    Requests,
+    Queue,
+}
+
+impl Scaling {
+    /// In millionths of each kind's unit.
+    pub fn targets(&self) -> Vec<(LoadKind, i64)> {
+        let bytes = |size: Size| i64::try_from(size.0).unwrap_or(i64::MAX).saturating_mul(ONE);
+        let all = [
+            (LoadKind::Cpu, self.cpu.map(|cpu| i64::from(cpu.0) * 1_000)),
+            (LoadKind::Memory, self.memory.map(bytes)),
+            (LoadKind::Requests, self.requests.map(|requests| requests.0)),
+            (LoadKind::Queue, self.queue.as_ref().map(|queue| queue.target)),
+        ];
+        all.into_iter().filter_map(|(kind, target)| Some((kind, target?))).collect()
+    }
+
+    /// What tells the length of the queue.
+    pub fn queue(&self) -> Option<&Metric> {
+        self.queue.as_ref().map(|queue| &queue.metric)
+    }
+
+    pub fn up_after(&self) -> Duration {
+        self.up_after.map_or(Duration::from_secs(10), |time| time.0)
+    }
+
+    pub fn down_after(&self) -> Duration {
+        self.down_after.map_or(Duration::from_secs(300), |time| time.0)
+    }
+
+    /// By how many millionths a load may exceed its target.
+    pub fn tolerance(&self) -> i64 {
+        self.tolerance.map_or(ONE / 10, |tolerance| tolerance.0)
+    }
+
+    pub fn may_act(&self) -> bool {
+        self.act != Some(false)
+    }
+
+    /// Key by key, except that either side may forbid acting.
+    #[must_use]
+    pub fn over(&self, base: Self) -> Self {
+        Self {
+            act: Some(self.may_act() && base.may_act()),
+            cpu: self.cpu.or(base.cpu),
+            memory: self.memory.or(base.memory),
+            requests: self.requests.or(base.requests),
+            queue: self.queue.clone().or(base.queue),
+            up_after: self.up_after.or(base.up_after),
+            down_after: self.down_after.or(base.down_after),
+            tolerance: self.tolerance.or(base.tolerance),
+        }
+    }
+
+    pub(super) fn has_tiny_memory(&self) -> bool {
+        self.memory.is_some_and(|size| size.0 < 1_000_000)
+    }
+}
+
+/// A positive number, in millionths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+struct Amount(i64);
+
+impl TryFrom<Value> for Amount {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let millionths = quantity(&value, |unit| matches!(unit, "" | "/s").then_some(1_000_000));
+        let fitting = millionths.and_then(|amount| i64::try_from(amount).ok()).filter(|amount| *amount > 0);
+        fitting
+            .map(Self)
+            .ok_or_else(|| format!("{value} is not a target: write a number above 0, like 100 or 2.5"))
+    }
+}
+
+/// In millionths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+struct Percentage(i64);
+
+impl TryFrom<Value> for Percentage {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let millionths = quantity(&value, |unit| match unit {
+            "" => Some(1_000_000),
+            "%" => Some(10_000),
+            _ => None,
+        });
+        let fitting = millionths.and_then(|share| i64::try_from(share).ok()).filter(|share| *share <= ONE);
+        fitting
+            .map(Self)
+            .ok_or_else(|| format!("{value} is not a share from 0 to 100 %: write it like \"10%\""))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+struct Queue {
+    metric: Metric,
+    target: i64,
+}
+
+impl TryFrom<Value> for Queue {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        const FORM: &str = "write `queue` like { metric = \"jobs_waiting\", target = 10 } or \
+                            { command = [\"./queue-length\"], target = 10 }";
+        let table = value.as_table().ok_or(FORM)?;
+        check_fields(table, "`queue`", &["metric", "command", "target"])?;
+        let Amount(target) = Amount::try_from(table.get("target").ok_or(FORM)?.clone())?;
+        let metric = match (table.get("metric"), table.get("command")) {
+            (Some(Value::String(selector)), None)
+                if (1..=METRIC_TEXT_MAX).contains(&selector.trim().len()) =>
+            {
+                Metric::Exposed { selector: selector.trim().to_owned(), quantile: None }
+            }
+            (None, Some(command)) => Metric::Command {
+                name: "queue".to_owned(),
+                command: command.clone().try_into().map_err(|_| FORM)?,
+            },
+            _ => return Err(FORM.to_owned()),
+        };
+        Ok(Self { metric, target })
+    }
+}
