@@ -112,10 +112,10 @@ pub(super) fn weigh(rule: &Rule, canaries: &[Observation], controls: &[Observati
     let own = |one: &Observation| badness(one.value) - offset(one).unwrap_or(0);
     let centre = Trimmed::of(controls.iter().map(own).collect(), true)?.mean;
     // A zone whose controls are worse than the others' has a trouble of its own.
-    let zone_credit = |zone: u16| {
-        let of_zone = median(controls.iter().filter(|one| one.zone == zone).map(own));
-        of_zone.map_or(0, |of_zone| (of_zone - centre).max(0))
-    };
+    let mut zones = std::collections::BTreeMap::new();
+    let of_zone = |zone: u16| median(controls.iter().filter(|one| one.zone == zone).map(own));
+    controls.iter().for_each(|one| _ = zones.entry(one.zone).or_insert_with(|| of_zone(one.zone)));
+    let zone_credit = |zone: u16| zones.get(&zone).copied().flatten().map_or(0, |own| (own - centre).max(0));
     let canary = |one: &Observation| {
         let before =
             one.before.filter(|_| offset(one).is_none()).map_or(0, |before| badness(before) - centre);
