@@ -3,7 +3,10 @@
 use std::cmp::Ordering;
 
 use super::{Installer, Node, Participation};
-use crate::bounds::{ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT};
+use crate::bounds::{
+    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT, MEASURE_EVERY_MAX,
+    MEASURE_EVERY_MIN,
+};
 use crate::facts::health::HealthNumbers;
 use crate::facts::{Key, SkipReason, Statement, VoteState};
 use crate::identity::NodeId;
@@ -16,6 +19,7 @@ use crate::node::rollout::Rollout;
 use crate::node::syncing::send_facts;
 use crate::rollout::quorum::Quorum;
 use crate::sorted::SortedMultimap;
+use crate::time::{Span, Time};
 use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
@@ -46,6 +50,15 @@ impl<O: Outbox> Installer<'_, O> {
             && !self.rollout().pause_blocks_switch()
     }
 
+    /// Without numbers of the old version, the first machine could not tell that a metric has gone with the new one.
+    fn old_version_measured_at(&self) -> Option<Time> {
+        let rollout = self.rollout();
+        let period = rollout.panel.as_ref()?.period();
+        let every = Span(period.0 / 2).clamp(MEASURE_EVERY_MIN, MEASURE_EVERY_MAX);
+        let waits = !rollout.ended() && !rollout.manifest.rolls_back && self.active_slot().is_some();
+        waits.then(|| rollout.timers.since + every.times(3))
+    }
+
     pub(super) fn consider_activation(&mut self) {
         self.ensure_vote(VoteState::Staged);
         self.retract_announcement();
@@ -54,6 +67,10 @@ impl<O: Outbox> Installer<'_, O> {
             return self.skip(SkipReason::Newer, "a later release runs here");
         }
         if rollout.install.is_waiting(self.now) || !self.may_activate() {
+            return;
+        }
+        if let Some(at) = self.old_version_measured_at().filter(|at| self.now < *at) {
+            self.state_mut().deadline = Some(at);
             return;
         }
         let mut base = SortedMultimap::default();
