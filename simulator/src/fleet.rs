@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::generator::Generator;
 use crate::machine::service::HealthModel;
 use crate::scenario::Group;
+use crate::scenario::load::Regression;
 use crate::scenario::notation::{Bytes, Maybe, Seconds, Written};
 
 /// The wall clock when a run begins: 2026-12-01.
@@ -46,6 +47,8 @@ pub struct ReleaseSpec {
     pub delta_bytes: Option<u64>,
     #[serde(default)]
     pub health: HealthModel,
+    #[serde(default, skip_serializing_if = "Regression::is_none")]
+    pub worse: Regression,
     /// Whether enough keys sign it.
     #[serde(default = "usually_signed", skip_serializing_if = "Clone::clone")]
     pub signed: bool,

@@ -9,6 +9,7 @@
 //! - `checkers` detects property violations; `report` produces logs and HTML pages.
 //! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.
 //! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
+//! - `health` measures how well rules judge releases.
 //!
 //! A run uses no threads, real clocks, sockets, files or hash maps. Only the checkers reimplement protocol rules. Only
 //! `report::page` writes a file, after the run.
@@ -20,6 +21,7 @@ pub mod determinism;
 pub mod exam;
 pub mod fleet;
 pub mod generator;
+pub mod health;
 pub mod machine;
 pub mod report;
 pub mod scenario;

@@ -43,6 +43,8 @@ enum Verb {
     Spread(cli::spread::Spread),
     /// Measures the simulator's speed against its targets.
     Bench(cli::bench::Bench),
+    /// Measures how well rules tell good releases from worse ones.
+    Health(cli::health::Health),
     /// Predicts a plan's duration, exposure and traffic on a fleet.
     WhatIf(cli::whatif::WhatIf),
     /// Prints the completions for a shell.
@@ -61,6 +63,7 @@ fn main() -> ExitCode {
         Verb::Shrink(shrink) => shrink.shrink(),
         Verb::Spread(spread) => spread.play(),
         Verb::Bench(fixture) => fixture.measure(),
+        Verb::Health(health) => health.measure(),
         Verb::WhatIf(question) => question.answer(),
         Verb::Completions { shell } => Ok(cli::print_completions(shell, Cli::command())),
         Verb::Manual { dir } => cli::write_manual(&dir, Cli::command()),

@@ -118,7 +118,8 @@ const LARGE_FLEET_REGRESSIONS: [(u64, (u32, u32)); 9] = [
 
 /// Runs `seeds` seeds from `first` on, each twice.
 fn every_property_holds(first: u64, seeds: u64, (from, to): (u32, u32)) {
-    let batch = SeedBatch { first, seeds, sizes: from..=to, twice: true, keep_going: true, threads: 2 };
+    let batch =
+        SeedBatch { first, seeds, sizes: from..=to, rules: false, twice: true, keep_going: true, threads: 2 };
     let mut runs = batch.run(&mut |_| {});
     runs.retain(|run| run.end != RunResult::Held);
     assert!(runs.is_empty(), "{runs:#?}");

@@ -4,6 +4,7 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
 use crate::scenario::catalogue::release;
+use crate::scenario::load::LoadSpec;
 use crate::scenario::{Act, Count, Fault, Goal, Scenario, Selector, Step, When, Whom};
 use crate::world::links::LinkSpec;
 
@@ -28,6 +29,7 @@ pub(super) fn rollout(nodes: u32) -> Scenario {
         installed: true,
         gossip: true,
         links: LinkSpec::default(),
+        load: LoadSpec::default(),
         classes: Vec::new(),
         plan: plan(),
         groups: Vec::new(),

@@ -23,6 +23,8 @@ pub enum Impossible {
     },
     /// An operator paused the rollout and never resumed it.
     Paused { version: String },
+    /// The fleet fails more requests than the plan's objective allows.
+    BudgetUsedUp { version: String },
     /// The condition of the publish step was never met.
     NeverPublished { version: String },
     /// A machine cannot reach enough electors to recover its signed facts.
@@ -42,6 +44,9 @@ impl fmt::Display for Impossible {
                 write!(f, "piece {piece} of {version} is on none of the remaining nodes")
             }
             Self::Paused { version } => write!(f, "{version} is paused by an operator"),
+            Self::BudgetUsedUp { version } => {
+                write!(f, "{version} waits for an error budget that is used up")
+            }
             Self::NeverPublished { version } => write!(f, "{version} was never published"),
             Self::CannotRecover { machine, needed } => {
                 write!(f, "node {machine} cannot reach the {needed} electors it needs to recover")

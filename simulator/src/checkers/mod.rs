@@ -32,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{BallotValue, Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::facts::{BallotValue, Fact, RolloutId, SignedFact, Statement, StopReason};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::reader::{DecodedFrame, Reader as _};
@@ -191,6 +191,14 @@ impl Checkers {
         self.given_up.len() > usize::from(faulty > 0)
     }
 
+    /// Whether some juror that runs holds the rollout for this reason.
+    pub fn is_held(&self, rollout: RolloutId, hold: Hold) -> bool {
+        let holds = |((machine, of), state): (&(u32, RolloutId), &NodeRollout)| {
+            *of == rollout && state.hold.0 == hold && !self.off.contains(machine)
+        };
+        self.node_rollouts.iter().any(holds)
+    }
+
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
@@ -322,6 +330,16 @@ impl Checkers {
     fn check_statement(&mut self, now: Moment, machine: u32, fact: &Fact) {
         let mut violations = Vec::new();
         match &fact.statement {
+            Statement::Ballot(ballot)
+                if ballot.say == BallotValue::Stop(StopReason::Comparison)
+                    && self
+                        .releases
+                        .get(&ballot.rollout)
+                        .is_some_and(|one| !one.may_stop_by_comparison()) =>
+            {
+                let what = "stops a release by a comparison that lacks a rule or a second machine".to_owned();
+                violations.push((Property::L3, what));
+            }
             Statement::Ballot(ballot) => {
                 if let (BallotValue::Open(open), Some(model)) =
                     (ballot.say, self.releases.get_mut(&ballot.rollout))
@@ -348,7 +366,7 @@ impl Checkers {
             }
             Statement::Vote(vote) => {
                 if let Some(model) = self.releases.get_mut(&vote.rollout) {
-                    model.record_vote(now, vote.node, vote.state);
+                    model.record_vote(now, vote);
                 }
             }
             Statement::Propose(proposal) => {

@@ -5,7 +5,7 @@
 
 use groundswell_protocol::bounds::{
     ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESH_PERIODS, FRESHEN_EVERY, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX,
-    REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX, SWITCH_TIMEOUT, SYNC_TIMEOUT,
+    REMEASURE, REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX, SWITCH_TIMEOUT, SYNC_TIMEOUT,
 };
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::{Hold, Stage};
@@ -65,6 +65,7 @@ pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
         Stage::Activating => SWITCH_TIMEOUT,
         Stage::Trial => seconds(plan.trial_s).times(2),
         Stage::Reverting => Span(SWITCH_TIMEOUT.0 + REVERT_RETRY.0),
+        Stage::Reprobing if plan.is_measured() => REMEASURE.times(2),
         Stage::Reprobing => REPROBE.times(2),
         Stage::NotMine
         | Stage::Known
@@ -77,6 +78,11 @@ pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
         | Stage::Stuck => return None,
     };
     Some(Span(bound.0 + SLACK.0))
+}
+
+/// Whether the hold rests on a juror's own view of the machines, which others need not share.
+fn is_held_by_health(hold: Hold) -> bool {
+    matches!(hold, Hold::Failures | Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp)
 }
 
 /// How long a juror may wait for a proposal, allowing `fruitless` further terms to time out.
@@ -113,7 +119,7 @@ impl Checkers {
                 let holds = |o: &u32| {
                     self.node_rollouts
                         .get(&(*o, model.rollout))
-                        .is_some_and(|state| state.hold.0 == Hold::Failures)
+                        .is_some_and(|state| is_held_by_health(state.hold.0))
                 };
                 let willing = |o: &&u32| honest(o) && !model.stop_voters.contains(o) && !holds(o);
                 let truthful = || jurors.iter().filter(|o| view.reaches(*juror, **o) && willing(o)).count();

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::bounds::SILENCE;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{Failure, RolloutId, VoteState};
+use groundswell_protocol::facts::{Failure, RolloutId, Vote, VoteState};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::{Action, Rule, RuleState};
 use groundswell_protocol::search::NodeIndex;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
@@ -25,6 +26,10 @@ struct VoteHistory {
     tried: Option<Moment>,
     healthy: Option<Moment>,
     failed: bool,
+    /// It was healthy with every rule within its limit.
+    cleared: bool,
+    /// Its rules gave a juror reason to replace it.
+    doubted: bool,
     skipped: bool,
 }
 
@@ -35,6 +40,7 @@ pub(super) struct ReleaseModel {
     pub(super) tree: Digest,
     pub(super) signed: bool,
     pub(super) plan: Plan,
+    rules: Vec<Rule>,
     /// Interval between a juror's beacons.
     pub(super) juror_period: Span,
     pub(super) jury: Vec<NodeId>,
@@ -73,6 +79,7 @@ impl ReleaseModel {
             tree: release.tree,
             signed: release.spec.signed,
             plan: release.plan.clone(),
+            rules: release.plan.all_rules(),
             juror_period: roster.juror_period(&release.plan),
             jury: roster.jury.clone(),
             seats: NodeIndex::of(&roster.jury),
@@ -122,8 +129,24 @@ impl ReleaseModel {
         self.jury.get(seat).copied()
     }
 
-    pub(super) fn record_vote(&mut self, now: Moment, node: NodeId, state: VoteState) {
+    pub(super) fn record_vote(&mut self, now: Moment, vote: &Vote) {
+        let (node, state) = (vote.node, vote.state);
         let history = self.votes.entry(node).or_default();
+        let mut is_clear = true;
+        let limits = self
+            .rules
+            .iter()
+            .enumerate()
+            .filter(|(_, rule)| rule.limit().is_some() && rule.then != Action::Warn);
+        for (index, rule) in limits {
+            let said = vote.readings.as_ref().and_then(|readings| Some(readings.rules.get(index)?.state));
+            is_clear &= matches!(said, Some(RuleState::Ok | RuleState::Unused(_)));
+            let may_fail = said == Some(RuleState::Firing)
+                || said == Some(RuleState::Pending) && rule.then == Action::Stop;
+            history.doubted |= may_fail && state == VoteState::Trying;
+        }
+        history.cleared |= is_clear && state == VoteState::Healthy;
+        history.doubted |= !is_clear && state == VoteState::Healthy;
         match state {
             VoteState::Staged => {}
             VoteState::Skip(_) => history.skipped = true,
@@ -180,6 +203,14 @@ impl ReleaseModel {
     pub(super) fn must_stop(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         let bad = self.recovered.iter().filter(|node| counts(node)).count();
         bad >= self.failure_threshold(self.open().min(self.members()), self.plan.stop_permille)
+    }
+
+    /// Whether a comparison could speak against the release: it needs a rule, and machines that cannot all be one liar.
+    pub(super) fn may_stop_by_comparison(&self) -> bool {
+        let canaries =
+            self.votes.values().filter(|history| history.tried.or(history.healthy).is_some()).count();
+        self.rules.iter().any(|rule| rule.is_comparison() && rule.then == Action::Stop)
+            && canaries > usize::from(self.faulty > 0)
     }
 
     /// An upper bound on the ranks an honest juror may have opened by now. Any doubt about what it saw is resolved in
@@ -260,10 +291,11 @@ impl ReleaseModel {
             let since = self.opened.iter().find(|(open, _)| *open > rank).map(|(_, at)| *at);
             let late = !begun && since.is_some_and(|since| passed(since, u64::from(self.plan.stage_s)));
             let gone = |since: Option<Moment>| since.is_some_and(|since| passed(since, silent));
-            let good =
-                history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s))) || lies(node);
+            let good = history.cleared
+                && history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)))
+                || lies(node);
             let lost = history.skipped && !begun || late || gone(history.healthy) || lies(node);
-            let failed = history.failed || gone(history.tried);
+            let failed = history.failed || history.doubted || gone(history.tried);
             match (good, lost, failed) {
                 (true, true, _) => counted.good_or_lost += 1,
                 (true, false, true) => failed_or_good += 1,

@@ -1,6 +1,7 @@
 //! The `swell-sim` subcommands, one per file, and their shared helpers.
 
 pub(crate) mod bench;
+pub(crate) mod health;
 pub(crate) mod list;
 mod recording;
 pub(crate) mod replay;
@@ -32,12 +33,14 @@ EXAMPLES
   swell-sim run split-brain --nodes 12 --seed 7
   swell-sim run my-scenario.toml --json
   swell-sim swarm --seeds 1000                     # prints the seeds that break a rule
+  swell-sim swarm --seeds 100 --rules              # the same, judged by measurements
   swell-sim replay 17
   swell-sim replay recordings/swell-1234abcd-0001764367200.rec
   swell-sim report split-brain -o out.html
   swell-sim shrink 17 --out small.toml             # a seed that breaks one
   swell-sim spread --nodes 1000 --bytes 64MiB --upload 4MiB --sites 10
   swell-sim bench --only queue
+  swell-sim health --only slower --seeds 20
   swell-sim what-if --plan plan.toml --fleet roster.json";
 
 /// A usage or file error, with a hint on how to fix it.

@@ -16,6 +16,9 @@ pub(crate) struct Replay {
     /// The range of fleet sizes that was given to `swarm`.
     #[arg(long, value_name = "A..B", value_parser = sizes, default_value = swarm::SIZES)]
     nodes: RangeInclusive<u32>,
+    /// For a seed that `swarm --rules` named.
+    #[arg(long)]
+    rules: bool,
     /// Prints one JSON object instead of the event log.
     #[arg(long)]
     json: bool,
@@ -35,9 +38,9 @@ impl Replay {
         if let Some(bytes) = recording::read(Path::new(&self.what))? {
             return recording::play(&bytes, runner::OutputMode::new(self.json, self.quiet), self.inputs);
         }
-        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes)?;
+        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes, self.rules)?;
         let again = match self.what.parse() {
-            Ok(seed) => swarm::command(seed, &self.nodes),
+            Ok(seed) => swarm::command(seed, &self.nodes, self.rules),
             Err(_) => format!("swell-sim replay {}", self.what),
         };
         if self.toml {

@@ -24,6 +24,9 @@ pub(crate) struct ReportArgs {
     /// The seed to play a scenario with. [default: the scenario's, or 1]
     #[arg(long)]
     seed: Option<u64>,
+    /// For a seed that `swarm --rules` named.
+    #[arg(long)]
+    rules: bool,
 }
 
 impl ReportArgs {
@@ -32,8 +35,8 @@ impl ReportArgs {
         if self.what.parse::<u64>().is_ok() {
             let drawn = sizes(swarm::SIZES).map_err(|what| CliError::new(what, ""))?;
             let sizes = self.nodes.clone().unwrap_or(drawn);
-            let (scenario, seed) = runner::generate_or_load(&self.what, &sizes)?;
-            let again = swarm::command(seed, &sizes);
+            let (scenario, seed) = runner::generate_or_load(&self.what, &sizes, self.rules)?;
+            let again = swarm::command(seed, &sizes, self.rules);
             return play(scenario, seed, again, runner::OutputMode::Summary, &self.out);
         }
         let scenario = runner::load(&self.what, self.nodes.as_ref().map(|nodes| *nodes.end()))?;

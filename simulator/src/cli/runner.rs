@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use groundswell_simulator::report::Outcome;
 use groundswell_simulator::report::trace::Trace;
-use groundswell_simulator::scenario::{Scenario, catalogue, file, random};
+use groundswell_simulator::scenario::{Scenario, catalogue, file};
+use groundswell_simulator::swarm;
 use groundswell_simulator::world::World;
 
 use super::{CliError, print_json, print_line};
@@ -32,9 +33,13 @@ pub(super) fn load(word: &str, nodes: Option<u32>) -> Result<Scenario, CliError>
 }
 
 /// Generates the scenario if the argument is a seed, and loads it otherwise. Also returns the seed to run it with.
-pub(super) fn generate_or_load(word: &str, sizes: &RangeInclusive<u32>) -> Result<(Scenario, u64), CliError> {
+pub(super) fn generate_or_load(
+    word: &str,
+    sizes: &RangeInclusive<u32>,
+    rules: bool,
+) -> Result<(Scenario, u64), CliError> {
     if let Ok(seed) = word.parse() {
-        return Ok((random::generate(seed, sizes), seed));
+        return Ok((swarm::generate(seed, sizes, rules), seed));
     }
     let scenario = load(word, None)?;
     let seed = scenario.seed.unwrap_or(1);

@@ -28,6 +28,9 @@ pub(crate) struct Swarm {
     /// Derives the first seed from a commit hash, so each commit gets its own repeatable seeds.
     #[arg(long, value_name = "COMMIT")]
     from: Option<String>,
+    /// Adds rules, load, releases that are up but worse, and machines that lie about their numbers.
+    #[arg(long)]
+    rules: bool,
     /// Continues after a failure.
     #[arg(long)]
     keep_going: bool,
@@ -53,6 +56,7 @@ impl Swarm {
             first,
             seeds: self.seeds,
             sizes: self.nodes.clone(),
+            rules: self.rules,
             twice: self.twice,
             keep_going: self.keep_going,
             threads: self.threads.unwrap_or(cores),
@@ -64,7 +68,7 @@ impl Swarm {
             if run.end.exit_code() != 0 {
                 failed += 1;
                 if !self.json {
-                    bar.suspend(|| print_line(&describe_failure(run, &self.nodes)));
+                    bar.suspend(|| print_line(&describe_failure(run, &self.nodes, self.rules)));
                 }
                 bar.set_message(format!("{failed} failed"));
             }
@@ -88,7 +92,7 @@ impl Swarm {
             .map(|run| {
                 serde_json::json!({
                     "seed": run.seed, "nodes": run.nodes, "end": run.end,
-                    "again": swarm::command(run.seed, &self.nodes),
+                    "again": swarm::command(run.seed, &self.nodes, self.rules),
                 })
             })
             .collect();
@@ -115,8 +119,8 @@ fn bar(seeds: u64, json: bool) -> ProgressBar {
     ProgressBar::with_draw_target(Some(seeds), ProgressDrawTarget::stderr()).with_style(style)
 }
 
-fn describe_failure(run: &SeedRun, sizes: &RangeInclusive<u32>) -> String {
-    let again = swarm::command(run.seed, sizes);
+fn describe_failure(run: &SeedRun, sizes: &RangeInclusive<u32>, rules: bool) -> String {
+    let again = swarm::command(run.seed, sizes, rules);
     format!("seed {} ({} machines): {}\n  again: {again}", run.seed, run.nodes, run.end)
 }
 

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_simulator::scenario::load::{LATENCY_MAX, LoadSpec, REQUESTS_MAX, Share};
 use groundswell_simulator::scenario::{file, notation};
-use groundswell_simulator::whatif::{Answer, Percentiles, Question, predict, read_roster};
+use groundswell_simulator::whatif::{Answer, Percentiles, Question, Situation, predict, read_roster};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{CliError, print_json, print_line, roster};
@@ -14,7 +15,15 @@ use super::{CliError, print_json, print_line, roster};
 /// Size limit for a plan or roster file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
+const EXAMPLES: &str = "\
+EXAMPLES
+  swell-sim what-if --plan plan.toml --fleet roster.json
+  swell-sim what-if --plan plan.toml --fleet roster.json --slower 40%
+  swell-sim what-if --plan plan.toml --fleet roster.json --base-errors 0.5% --errors 1% --requests 20
+  swell-sim what-if --plan plan.toml --fleet roster.json --spread 25% --seeds 300 --json";
+
 #[derive(Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct WhatIf {
     /// The plan file that `swell release build` takes; `swell release plan > plan.toml` makes one.
     #[arg(long, value_name = "PLAN.toml")]
@@ -31,12 +40,39 @@ pub(crate) struct WhatIf {
     /// Size of the delta. Without it, machines fetch the whole version.
     #[arg(long, value_parser = notation::size)]
     delta: Option<u64>,
+    /// Also tries a release that passes its probes and is slower by this much, such as 40%.
+    #[arg(long, value_name = "PERCENT")]
+    slower: Option<Share>,
+    /// Also tries a release that passes its probes and fails this share of requests, such as 1%.
+    #[arg(long, value_name = "PERCENT", value_parser = Share::at_most_all)]
+    errors: Option<Share>,
+    /// The share of requests that fail today.
+    #[arg(long, value_name = "PERCENT", value_parser = Share::at_most_all, default_value_t = LoadSpec::default().errors)]
+    base_errors: Share,
+    /// Requests a second on each machine.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=i64::from(REQUESTS_MAX)), default_value_t = LoadSpec::default().requests)]
+    requests: u32,
+    /// Today's median time of a request.
+    #[arg(long, value_name = "TIME", value_parser = latency, default_value = "40ms")]
+    latency: u64,
+    /// How much machines differ in latency, errors and load: the standard deviation.
+    #[arg(long, value_name = "PERCENT", value_parser = Share::at_most_all, default_value_t = LoadSpec::default().spread)]
+    spread: Share,
     /// Parallel runs. [default: one for each core]
     #[arg(long)]
     threads: Option<usize>,
     /// Prints one JSON object.
     #[arg(long)]
     json: bool,
+}
+
+/// In microseconds.
+fn latency(text: &str) -> Result<u64, String> {
+    let micros = notation::quantity::<notation::Micros>(text)?;
+    (1..=LATENCY_MAX)
+        .contains(&micros)
+        .then_some(micros)
+        .ok_or_else(|| "write a time from 1us to 1m".to_owned())
 }
 
 impl WhatIf {
@@ -55,10 +91,19 @@ impl WhatIf {
             groups,
             bytes: self.bytes,
             delta_bytes: self.delta,
+            load: LoadSpec {
+                requests: self.requests,
+                errors: self.base_errors,
+                latency: self.latency,
+                spread: self.spread,
+                ..LoadSpec::default()
+            },
+            slower: self.slower,
+            errors: self.errors,
             seeds: self.seeds,
             threads: self.threads.unwrap_or(cores),
         };
-        let bar = self.bar();
+        let bar = self.bar(question.situations().len());
         let answers = predict(&question, &mut || bar.inc(1));
         bar.finish_and_clear();
         let nodes: u32 = question.groups.iter().map(|group| group.nodes).sum();
@@ -66,22 +111,24 @@ impl WhatIf {
             print_json(&serde_json::json!({
                 "nodes": nodes, "seeds": self.seeds, "targets": question.plan.targets(nodes),
                 "interval": "5th to 95th percentile of the runs, by nearest rank", "answers": answers,
+                "rules": question.plan.all_rules(), "load": question.load,
+                "slower": self.slower, "errors": self.errors,
             }));
         } else {
-            print_line(&describe(&question.plan, nodes, &answers));
+            print_line(&describe(&question, nodes, &answers));
         }
         // A violation is a bug in the core or the simulator, not a flaw of the plan, so it must not pass unnoticed.
         Ok(if answers.iter().any(|answer| answer.breached > 0) { 3 } else { 0 })
     }
 
-    fn bar(&self) -> ProgressBar {
+    fn bar(&self, situations: usize) -> ProgressBar {
         if self.json || !std::io::stderr().is_terminal() {
             return ProgressBar::hidden();
         }
         let style = ProgressStyle::with_template("[{bar:24}] {pos}/{len} {per_sec} {eta}")
             .expect("BUG: the template is a constant that parses")
             .progress_chars("##.");
-        let runs = self.seeds * groundswell_simulator::whatif::Situation::ALL.len() as u64;
+        let runs = self.seeds * situations as u64;
         ProgressBar::with_draw_target(Some(runs), ProgressDrawTarget::stderr()).with_style(style)
     }
 }
@@ -105,14 +152,47 @@ fn read_plan(path: &Path) -> Result<Plan, CliError> {
     Ok(plan)
 }
 
-fn describe(plan: &Plan, nodes: u32, answers: &[Answer]) -> String {
+/// The rules and the load that they are tried under.
+fn describe_rules(question: &Question) -> String {
+    let Question { plan, load, slower, errors, .. } = question;
+    if !plan.is_measured() {
+        let note = "the plan has no rules, so only probes judge a release: add `judge = 2` or [[rules]]\n";
+        return slower.or(*errors).map_or_else(String::new, |_| note.to_owned());
+    }
+    let LoadSpec { requests, errors, spread, .. } = load;
+    let mut text = format!(
+        "each serves {requests} requests a second, of which {errors} fail; they differ by {spread}\n"
+    );
+    for rule in plan.all_rules() {
+        text.push_str(&format!("  {:<10} {rule}\n", format!("{:?}", rule.then).to_lowercase()));
+    }
+    text
+}
+
+fn title(question: &Question, situation: Situation) -> String {
+    match (situation, question.slower, question.errors) {
+        (Situation::Slower, Some(slower), _) => format!("a release that is {slower} slower"),
+        (Situation::MoreErrors, _, Some(errors)) => format!("a release that fails {errors} of requests"),
+        _ => situation.describe().to_owned(),
+    }
+}
+
+fn describe(question: &Question, nodes: u32, answers: &[Answer]) -> String {
+    let plan = &question.plan;
     let targets: Vec<String> = plan.targets(nodes).iter().map(u32::to_string).collect();
     let mut text = format!("{nodes} machines, waves up to {}\n", targets.join(", "));
+    text.push_str(&describe_rules(question));
     for answer in answers {
         let Answer { runs, completed, stopped, .. } = *answer;
+        let how: String =
+            [(answer.stopped_by_comparison, "by a comparison"), (answer.expired, "held until they expired")]
+                .iter()
+                .filter(|(count, _)| *count > 0)
+                .map(|(count, how)| format!(" ({count} {how})"))
+                .collect();
         text.push_str(&format!(
-            "\n{}\n  ends       {runs} runs: {completed} completed, {stopped} stopped{}\n",
-            answer.situation.describe(),
+            "\n{}\n  ends       {runs} runs: {completed} completed, {stopped} stopped{how}{}\n",
+            title(question, answer.situation),
             if answer.breached > 0 {
                 format!(", {} VIOLATED a property", answer.breached)
             } else {

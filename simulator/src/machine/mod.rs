@@ -5,8 +5,10 @@
 
 pub mod clock;
 pub mod disk;
+pub(crate) mod draws;
 pub mod effects;
 pub mod fetch;
+pub mod load;
 pub mod message;
 pub mod parts;
 pub mod reader;
@@ -21,6 +23,7 @@ use std::sync::Arc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::Wanted;
 use groundswell_protocol::node::status::RolloutProgress;
 use groundswell_protocol::node::{Config, Input, Node, Record, Status, TableSize};
 use groundswell_protocol::small_map::SmallMap;
@@ -199,6 +202,11 @@ impl Machine {
     /// `None` if the machine is off or does not track the rollout.
     pub fn progress(&self, rollout: RolloutId) -> Option<RolloutProgress> {
         self.node.as_ref()?.standing(rollout)
+    }
+
+    /// What the core wants measured; `None` while the machine is off.
+    pub fn wanted(&self, component: &ComponentName) -> Option<Wanted> {
+        self.node.as_ref()?.wanted(component)
     }
 
     /// The core's table sizes and number of pending writes; empty while the machine is off.

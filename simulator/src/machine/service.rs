@@ -102,6 +102,10 @@ impl Prober {
         self.since.after_milliseconds(delay.max(50))
     }
 
+    pub fn failed_in_a_row(&self) -> u32 {
+        self.failed_in_a_row
+    }
+
     /// Records one probe result. Returns a report if one is due.
     pub fn record_result(&mut self, now: Moment, works: bool) -> Option<HealthReport> {
         if works {

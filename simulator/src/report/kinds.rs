@@ -47,7 +47,7 @@ pub enum EventKind {
     Fetch,
     /// A slot switch finished.
     Switch,
-    /// A probe was due.
+    /// A probe or a measurement was due.
     Probe,
     /// The wall clock was read.
     WallClock,

@@ -7,6 +7,7 @@ pub mod trace;
 
 use std::fmt::Write as _;
 
+use groundswell_protocol::facts::StopReason;
 use serde::Serialize;
 
 use crate::checkers::impossible::Impossible;
@@ -56,6 +57,8 @@ pub struct RunCounters {
     pub signatures_asked: u64,
     /// Signature checks actually computed.
     pub signatures_verified: u64,
+    /// Bytes of the votes that the busiest machine signed.
+    pub most_vote_bytes: u64,
     /// Commits to disks.
     pub commits: u64,
     /// Frames or facts that cores refused.
@@ -72,6 +75,17 @@ pub struct Wave {
     pub milliseconds: u64,
 }
 
+/// Moments of the goal release, in virtual milliseconds.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct ReleaseTimes {
+    /// Some machine measured it for the first time.
+    pub first_measured_ms: Option<u64>,
+    /// Some machine first knew it to be done or stopped.
+    pub ended_ms: Option<u64>,
+    /// The last machine that went back from it had done so.
+    pub last_back_ms: Option<u64>,
+}
+
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
     /// The scenario's name.
@@ -86,6 +100,9 @@ pub struct Outcome {
     pub virtual_ms: u64,
     /// Virtual time at which all machines had settled.
     pub settled_ms: Option<u64>,
+    pub times: ReleaseTimes,
+    /// The reason that most jurors gave for stopping it.
+    pub stop_reason: Option<StopReason>,
     /// Machines that ever ran the release.
     pub exposed: u32,
     /// Machines that end on a broken release which reports itself healthy.

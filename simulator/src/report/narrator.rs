@@ -3,9 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::facts::{RolloutId, StopReason};
+use groundswell_protocol::measure::compare::Verdict;
+use groundswell_protocol::measure::words;
 use groundswell_protocol::node::Event;
+use groundswell_protocol::node::event::Hold;
 
 use super::Wave;
+use super::trace::describe_hold;
 use crate::fleet::{Fleet, Release};
 use crate::world::queue::Moment;
 
@@ -19,7 +23,9 @@ pub struct Narrator {
     publishers: BTreeMap<RolloutId, u32>,
     opened: BTreeMap<RolloutId, Vec<(Moment, u32)>>,
     terms: BTreeMap<RolloutId, u32>,
-    stops: BTreeMap<RolloutId, BTreeSet<u32>>,
+    stops: BTreeMap<RolloutId, BTreeMap<u32, StopReason>>,
+    /// The holds by rules and the verdicts that have been logged since the last opening.
+    said: Vec<(RolloutId, Result<Verdict, Hold>)>,
     ended: BTreeSet<RolloutId>,
     reverts: u32,
 }
@@ -33,6 +39,7 @@ impl Narrator {
             opened: BTreeMap::new(),
             terms: BTreeMap::new(),
             stops: BTreeMap::new(),
+            said: Vec::new(),
             ended: BTreeSet::new(),
             reverts: 0,
         }
@@ -72,7 +79,7 @@ impl Narrator {
                 self.log(now, &format!("{}: term {term}, led by {leader}", version(self, rollout)));
             }
             Event::StopBallot { rollout, reason } => {
-                self.stops.entry(*rollout).or_default().insert(node);
+                self.stops.entry(*rollout).or_default().insert(node, *reason);
                 let count = self.stops[rollout].len();
                 if count > LOGGED_STOPS_MAX {
                     return;
@@ -98,8 +105,35 @@ impl Narrator {
                 let count = self.reverts;
                 self.log(now, &format!("machine {node} is back on its old version ({count})"));
             }
+            Event::Alert { rule, firing, value, .. } => {
+                self.log(now, &format!("machine {node}: {}", words::alert(rule, *firing, *value)));
+            }
+            Event::Compared { rollout, verdict, what } if self.is_news(*rollout, Ok(*verdict)) => {
+                self.log(now, &format!("{}: juror {node}: {what}", version(self, rollout)));
+            }
+            Event::Holding {
+                rollout,
+                hold: hold @ (Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp),
+            } if self.is_news(*rollout, Err(*hold)) => {
+                self.log(
+                    now,
+                    &format!("{}: juror {node} holds: {}", version(self, rollout), describe_hold(*hold)),
+                );
+            }
             _ => {}
         }
+    }
+
+    fn is_news(&mut self, rollout: RolloutId, what: Result<Verdict, Hold>) -> bool {
+        let is_news = !self.said.contains(&(rollout, what));
+        self.said.extend(is_news.then_some((rollout, what)));
+        is_news
+    }
+
+    /// The reason that most jurors gave for a stop.
+    pub fn stop_reason(&self, rollout: RolloutId) -> Option<StopReason> {
+        let reasons = || self.stops.get(&rollout).into_iter().flat_map(BTreeMap::values).copied();
+        reasons().max_by_key(|reason| reasons().filter(|other| other == reason).count())
     }
 
     fn on_opened(&mut self, now: Moment, rollout: RolloutId, to: u32) {
@@ -107,6 +141,7 @@ impl Narrator {
         let before = waves.last().map_or(0, |(_, open)| *open);
         if to > before {
             waves.push((now, to));
+            self.said.retain(|(of, _)| *of != rollout);
             let version = self.versions.get(&rollout).map_or("?", String::as_str);
             let line = format!("{version}: open {before} -> {to}");
             self.log(now, &line);

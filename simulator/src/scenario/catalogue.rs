@@ -2,6 +2,7 @@
 
 use groundswell_protocol::version::AgentVersion;
 
+use super::load::Regression;
 use super::notation::nearest;
 use super::{Scenario, file};
 use crate::fleet::{ReleaseSpec, Thief, usual_component};
@@ -48,6 +49,16 @@ shipped![
     "dark-zone",
     "restored-disk",
     "mixed-versions",
+    "slower",
+    "more-errors",
+    "memory-leak",
+    "slow-zone",
+    "zone-beyond-limit",
+    "metric-disappears",
+    "lying-numbers",
+    "budget-used-up",
+    "first-compared",
+    "drawn-jury",
 ];
 
 pub fn names() -> Vec<&'static str> {
@@ -79,6 +90,7 @@ pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
         bytes: 20_000_000,
         delta_bytes: Some(800_000),
         health: HealthModel::Good,
+        worse: Regression::default(),
         signed: true,
         thief: Thief::default(),
         component: usual_component(),

@@ -4,6 +4,7 @@ use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::plan::Plan;
 
 use super::groups::GROUPS_MAX;
+use super::load::{Share, TOO_MUCH};
 use super::notation::nearest;
 use super::{Act, Scenario, Selector, When};
 
@@ -42,6 +43,9 @@ impl Scenario {
         self.check_groups()?;
         self.check_releases()?;
         self.check_links()?;
+        if let Some((word, what)) = self.load.invalid_field() {
+            return Err(invalid(("load", 0), &word, what, None));
+        }
         for (index, liar) in self.liars.iter().enumerate() {
             self.check_selector(("liar", index), liar.who)?;
             if matches!(liar.who, Selector::OnTrial | Selector::Publisher) {
@@ -155,6 +159,9 @@ impl Scenario {
             }
             if release.sequence == 0 {
                 return Err(invalid(part, &0, "sequences count from 1".to_owned(), Some("1".to_owned())));
+            }
+            if release.worse.errors > Some(Share::ALL) {
+                return Err(invalid(part, &"errors", TOO_MUCH.to_owned(), Some("100%".to_owned())));
             }
             let trial_s = release.trial_s.unwrap_or(self.plan.trial_s);
             if let Err(bad) = (Plan { trial_s, ..self.plan.clone() }).check() {

@@ -6,6 +6,7 @@
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::load::{Share, TOO_MUCH};
 use super::notation::{Micros, Milliseconds, Permille, Selector, Written};
 use crate::world::links::{Bursts, Impairment};
 
@@ -130,6 +131,17 @@ pub enum Fault {
         #[serde(with = "Written::<Milliseconds>")]
         lasts: u64,
     },
+    /// Services answer more slowly or fail more often, whatever version runs. Probes still pass.
+    Degrade {
+        who: Whom,
+        #[serde(default, skip_serializing_if = "Share::is_zero")]
+        slower: Share,
+        /// Added to the error ratio.
+        #[serde(default, skip_serializing_if = "Share::is_zero")]
+        errors: Share,
+        #[serde(with = "Written::<Milliseconds>")]
+        lasts: u64,
+    },
     /// Machines are linked only to liars, which filter their traffic.
     Eclipse {
         who: Whom,
@@ -219,6 +231,7 @@ impl Fault {
             | Self::Attrition { lasts, .. }
             | Self::CrashPoint { lasts, .. }
             | Self::OtherVersion { lasts, .. }
+            | Self::Degrade { lasts, .. }
             | Self::Eclipse { lasts, .. } => *lasts,
         }
     }
@@ -237,6 +250,7 @@ impl Fault {
             | Self::Attrition { who, .. }
             | Self::CrashPoint { who, .. }
             | Self::OtherVersion { who, .. }
+            | Self::Degrade { who, .. }
             | Self::Eclipse { who, .. } => vec![who],
         }
     }
@@ -254,6 +268,7 @@ impl Fault {
             | Self::Attrition { who, .. }
             | Self::CrashPoint { who, .. }
             | Self::OtherVersion { who, .. }
+            | Self::Degrade { who, .. }
             | Self::Eclipse { who, .. } => (who, None),
         };
         one.0.iter().chain(other.into_iter().flat_map(|whom| &whom.0)).copied()
@@ -301,6 +316,7 @@ impl Fault {
                 Some(("every", "the interval must be above zero".to_owned()))
             }
             Self::Attrition { permille, .. } => share("most", *permille),
+            Self::Degrade { errors, .. } if *errors > Share::ALL => Some(("errors", TOO_MUCH.to_owned())),
             Self::CrashPoint { nth: 0, .. } => Some(("nth", "it is counted from 1".to_owned())),
             Self::BadDisk { how: DiskFault::Slow(0), .. } => {
                 Some(("slow", "the factor must be at least 1".to_owned()))

@@ -12,9 +12,11 @@ pub mod families;
 pub mod fault;
 pub mod file;
 mod groups;
+pub mod load;
 pub mod notation;
 mod pace;
 pub mod random;
+pub mod rules;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +31,7 @@ pub use pace::plan;
 
 use crate::fleet::ReleaseSpec;
 use crate::world::links::{ClassSpec, LinkSpec};
+use load::LoadSpec;
 use notation::{Maybe, Milliseconds, Permille, Seconds, Written};
 
 /// Releases are referred to by index in memory and by version in files.
@@ -64,6 +67,8 @@ pub struct Scenario {
     pub trials_at_once: u32,
     #[serde(default)]
     pub links: LinkSpec,
+    #[serde(default, skip_serializing_if = "LoadSpec::is_usual")]
+    pub load: LoadSpec,
     /// Settings per machine class; `groups` assigns the classes.
     #[serde(rename = "class", default, skip_serializing_if = "Vec::is_empty")]
     pub classes: Vec<ClassSpec>,
@@ -211,6 +216,10 @@ pub enum Lie {
     LeadsTooFar,
     /// As leader, proposes nothing.
     LeadsNowhere,
+    /// Makes the goal release look bad: reports three times its latency and errors with it, and a third without.
+    ReportsWorse,
+    /// Makes the goal release look good, in the same way.
+    ReportsBetter,
 }
 
 /// The required ending. The release it refers to is called the goal release.

@@ -1,5 +1,6 @@
 //! The `[plan]` table of a scenario file: the protocol's plan, written with units and a single probe.
 
+use groundswell_protocol::measure::{Objective, Rule};
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -59,6 +60,14 @@ struct PlanTable {
     #[serde(with = "Written::<Milliseconds>")]
     beacon: u32,
     probe: Option<ProbeTable>,
+    /// This and the rest are as in a plan file.
+    judge: u8,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rules: Vec<Rule>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    without: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    objective: Option<Objective>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -115,6 +124,10 @@ impl From<&Plan> for PlanTable {
             revert_spread: plan.revert_spread_s,
             beacon: plan.beacon_ms,
             probe: plan.probes.first().map(ProbeTable::from),
+            judge: plan.judge,
+            rules: plan.rules.clone(),
+            without: plan.without.clone(),
+            objective: plan.objective,
         }
     }
 }
@@ -133,6 +146,7 @@ impl From<PlanTable> for Plan {
             failure_threshold: probing.failures,
             ..probe()
         };
+        let has_rules = !table.rules.is_empty() || !table.without.is_empty() || table.objective.is_some();
         Self {
             ladder: table.ladder.into_iter().map(rung).collect(),
             bake_s: table.bake,
@@ -144,6 +158,10 @@ impl From<PlanTable> for Plan {
             revert_spread_s: table.revert_spread,
             beacon_ms: table.beacon,
             probes: table.probe.into_iter().map(probed).collect(),
+            judge: if has_rules { table.judge.max(2) } else { table.judge },
+            rules: table.rules,
+            without: table.without,
+            objective: table.objective,
             ..plan()
         }
     }

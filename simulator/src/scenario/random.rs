@@ -12,6 +12,7 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::catalogue::release;
 use super::families::{self, FAMILIES, FleetShape};
+use super::load::LoadSpec;
 use super::{Act, Goal, Group, Liar, Lie, Order, Scenario, Selector, Step, When, plan};
 use crate::fleet::{ReleaseSpec, RequiredRelease};
 use crate::generator::Generator;
@@ -42,6 +43,7 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
         installed: true,
         gossip,
         links: links(root.split("links", 0)),
+        load: LoadSpec::default(),
         groups: Vec::new(),
         classes: Vec::new(),
         plan: random_plan(root.split("plan", 0), gossip),

@@ -1,6 +1,8 @@
 //! Runs scenarios on small fleets. The checkers verify the general properties; these tests add the expectations
 //! specific to each scenario.
 
+use groundswell_protocol::facts::StopReason;
+
 use super::{Act, Count, Goal, Liar, Lie, Scenario, Selector, Step, When, catalogue, random};
 use crate::checkers::impossible::Impossible;
 use crate::determinism::run_twice;
@@ -214,6 +216,39 @@ fn properties_hold_for_seeds_7_to_12() {
 #[ignore = "long"]
 fn properties_hold_for_seeds_13_to_300() {
     check_seeds(13..=300);
+}
+
+#[test]
+fn a_release_that_is_up_but_worse_is_stopped_by_the_rule_meant_for_it() {
+    for (name, nodes, reason, most) in [
+        ("slower", 16, StopReason::Comparison, 4),
+        ("more-errors", 7, StopReason::Evidence, 2),
+        ("memory-leak", 7, StopReason::Evidence, 2),
+        ("metric-disappears", 7, StopReason::Expired, 2),
+    ] {
+        let outcome = run_checked(name, nodes, 1);
+        assert!(outcome.stop_reason == Some(reason) && outcome.exposed <= most, "{}", outcome.summary());
+    }
+}
+
+#[test]
+fn a_release_waits_for_the_error_budget() {
+    let mut scenario = catalogue::named("budget-used-up", 5).expect("BUG: the scenario is shipped");
+    let outcome = play(scenario.clone(), 1);
+    assert!(outcome.times.first_measured_ms > Some(480_000) && outcome.exposed == 5, "{}", outcome.summary());
+    scenario.load.errors = super::load::Share::per_cent(1);
+    let outcome = play(scenario, 1);
+    assert_eq!(outcome.impossible, Some(Impossible::BudgetUsedUp { version: "2.0.0".to_owned() }));
+    assert!(outcome.violations.is_empty() && outcome.exposed == 0, "{}", outcome.summary());
+}
+
+#[test]
+fn properties_hold_under_rules_for_seeds_1_to_6() {
+    for seed in 1..=6 {
+        let scenario = crate::swarm::generate(seed, &(4..=12), true);
+        let outcome = run_twice(&scenario, seed).unwrap_or_else(|parting| panic!("{parting}"));
+        assert!(outcome.violations.is_empty(), "{}", outcome.summary());
+    }
 }
 
 /// A release with the given health on seven machines, two of them of class "edge".

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::determinism;
 use crate::report::Outcome;
-use crate::scenario::{Scenario, random};
+use crate::scenario::{self, Scenario, random};
 use crate::world::World;
 use crate::world::fingerprint::{DescribedEvent, RunOptions};
 
@@ -29,6 +29,8 @@ pub struct SeedBatch {
     pub seeds: u64,
     /// Range from which each scenario draws its fleet size.
     pub sizes: RangeInclusive<u32>,
+    /// Whether the scenarios get rules and load.
+    pub rules: bool,
     /// Whether each is played twice and compared.
     pub twice: bool,
     /// Whether to go on after a failure.
@@ -47,13 +49,23 @@ pub struct SeedRun {
     pub virtual_ms: u64,
 }
 
+/// The scenario of a seed; with `rules`, under `judge = 2`.
+pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, rules: bool) -> Scenario {
+    let mut scenario = random::generate(seed, sizes);
+    if rules {
+        scenario::rules::add(&mut scenario, seed);
+    }
+    scenario
+}
+
 /// The command that reproduces a seed's run.
-pub fn command(seed: u64, sizes: &RangeInclusive<u32>) -> String {
+pub fn command(seed: u64, sizes: &RangeInclusive<u32>, rules: bool) -> String {
+    let rules = if rules { " --rules" } else { "" };
     let range = format!("{}..{}", sizes.start(), sizes.end());
     if range == SIZES {
-        format!("swell-sim replay {seed}")
+        format!("swell-sim replay {seed}{rules}")
     } else {
-        format!("swell-sim replay {seed} --nodes {range}")
+        format!("swell-sim replay {seed} --nodes {range}{rules}")
     }
 }
 
@@ -114,7 +126,7 @@ impl SeedBatch {
     }
 
     fn run_seed(&self, seed: u64) -> SeedRun {
-        let scenario = random::generate(seed, &self.sizes);
+        let scenario = generate(seed, &self.sizes, self.rules);
         let nodes = scenario.nodes;
         let (end, outcome) = play(&scenario, seed, self.twice);
         let (events, virtual_ms) =
@@ -128,7 +140,7 @@ mod tests {
     use super::*;
 
     fn batch(threads: usize) -> SeedBatch {
-        SeedBatch { first: 1, seeds: 4, sizes: 4..=5, twice: true, keep_going: true, threads }
+        SeedBatch { first: 1, seeds: 4, sizes: 4..=5, rules: false, twice: true, keep_going: true, threads }
     }
 
     #[test]
@@ -144,7 +156,7 @@ mod tests {
 
     #[test]
     fn replay_command_omits_default_sizes() {
-        assert_eq!(command(7, &(4..=12)), "swell-sim replay 7");
-        assert_eq!(command(7, &(4..=50)), "swell-sim replay 7 --nodes 4..50");
+        assert_eq!(command(7, &(4..=12), false), "swell-sim replay 7");
+        assert_eq!(command(7, &(4..=50), true), "swell-sim replay 7 --nodes 4..50 --rules");
     }
 }

@@ -8,12 +8,14 @@ mod roster;
 #[cfg(test)]
 mod tests;
 
+use groundswell_protocol::facts::StopReason;
 use groundswell_protocol::trust::plan::Plan;
 use serde::Serialize;
 
 use crate::fleet::ReleaseSpec;
 use crate::machine::service::HealthModel;
 use crate::scenario::catalogue::release;
+use crate::scenario::load::{LoadSpec, Regression, Share};
 use crate::scenario::{Act, Goal, Group, Scenario, Selector, Step, When};
 use crate::swarm::{self, pool};
 use crate::world::links::LinkSpec;
@@ -35,6 +37,11 @@ pub struct Question {
     pub bytes: u64,
     /// Size of the delta to it, if there is one.
     pub delta_bytes: Option<u64>,
+    pub load: LoadSpec,
+    /// How much slower a release is in [`Situation::Slower`].
+    pub slower: Option<Share>,
+    /// The error ratio in [`Situation::MoreErrors`].
+    pub errors: Option<Share>,
     /// How many seeds for each situation.
     pub seeds: u64,
     /// Parallel runs.
@@ -55,9 +62,14 @@ pub enum Situation {
     FailsLate,
     /// It fails on one machine in five.
     FailsOnSome,
+    /// It passes its probes and answers more slowly.
+    Slower,
+    /// It passes its probes and fails more requests.
+    MoreErrors,
 }
 
 impl Situation {
+    /// Those that every plan is tried in.
     pub const ALL: [Self; 5] =
         [Self::Good, Self::GoodOnARoughDay, Self::FailsAtOnce, Self::FailsLate, Self::FailsOnSome];
 
@@ -68,11 +80,21 @@ impl Situation {
             Self::FailsAtOnce => "a release that fails at once",
             Self::FailsLate => "a release that fails while it bakes",
             Self::FailsOnSome => "a release that fails on one machine in five",
+            Self::Slower => "a release that is slower",
+            Self::MoreErrors => "a release that fails more requests",
         }
     }
 
     fn is_good(self) -> bool {
         matches!(self, Self::Good | Self::GoodOnARoughDay)
+    }
+}
+
+impl Question {
+    /// The situations that this question is answered for.
+    pub fn situations(&self) -> Vec<Situation> {
+        let worse = [self.slower.and(Some(Situation::Slower)), self.errors.and(Some(Situation::MoreErrors))];
+        Situation::ALL.into_iter().chain(worse.into_iter().flatten()).collect()
     }
 }
 
@@ -85,6 +107,10 @@ pub struct Answer {
     pub completed: u64,
     /// Runs in which it was stopped.
     pub stopped: u64,
+    /// Of those, runs that a comparison stopped.
+    pub stopped_by_comparison: u64,
+    /// Of those, runs that were held until the plan's `hold_s` was over.
+    pub expired: u64,
     /// Runs that violated a property. This indicates a bug in the simulator or the core and should be reported.
     pub breached: u64,
     /// Milliseconds from the publication until every machine had settled.
@@ -100,6 +126,7 @@ pub struct Answer {
 /// One run of a situation.
 struct SituationRun {
     ending: Option<String>,
+    stop_reason: Option<StopReason>,
     violated: bool,
     milliseconds: u64,
     exposed: u64,
@@ -109,11 +136,12 @@ struct SituationRun {
 
 /// Simulates every situation, calling `on_finish` after each run.
 pub fn predict(question: &Question, on_finish: &mut dyn FnMut()) -> Vec<Answer> {
-    let count = Situation::ALL.len() as u64 * question.seeds;
+    let situations = question.situations();
+    let count = situations.len() as u64 * question.seeds;
     let mut runs: Vec<(u64, SituationRun)> = Vec::new();
     // Interleave the situations so that they all progress evenly.
-    let situation = |number: u64| Situation::ALL[usize::try_from(number).unwrap_or(0) % Situation::ALL.len()];
-    let seed = |number: u64| 1 + number / Situation::ALL.len() as u64;
+    let situation = |number: u64| situations[usize::try_from(number).unwrap_or(0) % situations.len()];
+    let seed = |number: u64| 1 + number / situations.len() as u64;
     let work = |number| play(question, situation(number), seed(number));
     pool::run_parallel(question.threads, count, work, |number, run| {
         on_finish();
@@ -123,20 +151,23 @@ pub fn predict(question: &Question, on_finish: &mut dyn FnMut()) -> Vec<Answer> 
     runs.sort_by_key(|(number, _)| *number);
     let of =
         |one: Situation| runs.iter().filter(move |(number, _)| situation(*number) == one).map(|(_, run)| run);
-    Situation::ALL
-        .into_iter()
-        .map(|situation| answer(situation, &of(situation).collect::<Vec<_>>()))
-        .collect()
+    situations.iter().map(|&situation| answer(situation, &of(situation).collect::<Vec<_>>())).collect()
 }
 
 fn answer(situation: Situation, runs: &[&SituationRun]) -> Answer {
     let ended = |how: &str| runs.iter().filter(|run| run.ending.as_deref() == Some(how)).count() as u64;
     let spread = |of: fn(&SituationRun) -> u64| Percentiles::of(runs.iter().map(|run| of(run)).collect());
+    let stopped_for = |reason| {
+        let stopped = runs.iter().filter(|run| run.ending.as_deref() == Some("stopped"));
+        stopped.filter(|run| run.stop_reason == Some(reason)).count() as u64
+    };
     Answer {
         situation,
         runs: runs.len() as u64,
         completed: ended("done"),
         stopped: ended("stopped"),
+        stopped_by_comparison: stopped_for(StopReason::Comparison),
+        expired: stopped_for(StopReason::Expired),
         breached: runs.iter().filter(|run| run.violated).count() as u64,
         milliseconds: spread(|run| run.milliseconds),
         exposed: spread(|run| run.exposed),
@@ -152,6 +183,7 @@ fn play(question: &Question, situation: Situation, seed: u64) -> SituationRun {
     let until = settled.unwrap_or(scenario.limit_seconds * 1000);
     SituationRun {
         ending: outcome.as_ref().and_then(|outcome| outcome.ending.clone()),
+        stop_reason: outcome.as_ref().and_then(|outcome| outcome.stop_reason),
         violated: end.exit_code() != 0,
         milliseconds: until.saturating_sub(PUBLISH_AT_MS),
         exposed: outcome.as_ref().map_or(0, |outcome| u64::from(outcome.exposed)),
@@ -165,11 +197,20 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
     let nodes = question.groups.iter().map(|group| group.nodes).sum();
     let (trial, bake) = (u64::from(plan.trial_s) * 1000, u64::from(plan.bake_s) * 1000);
     let health = match situation {
-        Situation::Good | Situation::GoodOnARoughDay => HealthModel::Good,
+        Situation::Good | Situation::GoodOnARoughDay | Situation::Slower | Situation::MoreErrors => {
+            HealthModel::Good
+        }
         Situation::FailsAtOnce => HealthModel::FailsAfter(trial / 4),
         Situation::FailsLate => HealthModel::FailsAfter(trial + bake / 2),
         Situation::FailsOnSome => HealthModel::FailsOn(200),
     };
+    let worse = Regression {
+        slower: question.slower.filter(|_| situation == Situation::Slower).unwrap_or_default(),
+        errors: question.errors.filter(|_| situation == Situation::MoreErrors),
+        ..Regression::default()
+    };
+    // Rules may stop a good release: that is a result, not a violation.
+    let must_complete = situation.is_good() && !plan.is_measured();
     let spec = |version: &str, sequence, health| ReleaseSpec {
         bytes: question.bytes,
         delta_bytes: question.delta_bytes,
@@ -193,15 +234,19 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
         trials_at_once: 1,
         seed: None,
         limit_seconds: waves * wave_seconds + u64::from(plan.hold_s) + 3_600,
-        goal: if situation.is_good() { Goal::Completes(1) } else { Goal::Ends(1) },
+        goal: if must_complete { Goal::Completes(1) } else { Goal::Ends(1) },
         back_to: 0,
         installed: true,
         gossip: true,
         links,
+        load: question.load,
         plan: plan.clone(),
         groups: question.groups.clone(),
         classes: Vec::new(),
-        releases: vec![spec("before", 1, HealthModel::Good), spec("after", 2, health)],
+        releases: vec![
+            spec("before", 1, HealthModel::Good),
+            ReleaseSpec { worse, ..spec("after", 2, health) },
+        ],
         liars: Vec::new(),
         steps,
     }

@@ -14,7 +14,7 @@ pub struct Percentiles {
 
 impl Percentiles {
     /// Uses the nearest-rank method; all zero for an empty list.
-    pub(super) fn of(mut numbers: Vec<u64>) -> Self {
+    pub(crate) fn of(mut numbers: Vec<u64>) -> Self {
         numbers.sort_unstable();
         let rank = |percent: usize| {
             let index = (numbers.len() * percent).div_ceil(100).max(1) - 1;

@@ -1,6 +1,7 @@
 //! Tests roster parsing and predictions for a small fleet.
 
 use super::{Question, Situation, predict, read_roster, scenario_for};
+use crate::scenario::load::{LoadSpec, Share};
 use crate::scenario::plan;
 
 const ROSTER: &str = r#"{ "fleet": "f", "nodes": [
@@ -13,7 +14,17 @@ const ROSTER: &str = r#"{ "fleet": "f", "nodes": [
 
 fn question() -> Question {
     let groups = read_roster(ROSTER).expect("a roster");
-    Question { plan: plan(), groups, bytes: 20_000_000, delta_bytes: None, seeds: 2, threads: 2 }
+    Question {
+        plan: plan(),
+        groups,
+        load: LoadSpec::default(),
+        slower: None,
+        errors: None,
+        bytes: 20_000_000,
+        delta_bytes: None,
+        seeds: 2,
+        threads: 2,
+    }
 }
 
 #[test]
@@ -63,4 +74,18 @@ fn a_good_release_completes_and_a_bad_one_is_contained() {
     let bad = of(Situation::FailsAtOnce);
     assert_eq!(bad.stopped, 2);
     assert!(bad.exposed.worst <= 2 && bad.milliseconds.worst < good.milliseconds.median, "{bad:?}");
+}
+
+#[test]
+fn only_a_plan_with_rules_stops_a_release_that_fails_more_requests() {
+    let mut question = Question { errors: Some(Share::per_cent(30)), seeds: 1, ..question() };
+    let stopped = |question: &Question| {
+        let answers = predict(question, &mut || {});
+        assert!(answers.iter().all(|answer| answer.breached == 0), "{answers:?}");
+        assert_eq!((answers[0].completed, answers[5].situation), (1, Situation::MoreErrors));
+        (answers[5].stopped, answers[5].exposed.worst)
+    };
+    assert_eq!(stopped(&question), (0, 5));
+    question.plan.judge = 2;
+    assert_eq!(stopped(&question), (1, 2));
 }

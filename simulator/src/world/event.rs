@@ -100,6 +100,12 @@ pub(super) enum SimEvent {
         boot: u32,
         probing: Box<(u64, ComponentName)>,
     },
+    /// A component is due to be measured.
+    Measure {
+        node: u32,
+        boot: u32,
+        meter: usize,
+    },
     /// The running service crashes the machine.
     HostDies {
         node: u32,
@@ -157,6 +163,7 @@ impl SimEvent {
             Self::Part { node, .. } => (20, *node),
             Self::FaultTurn { .. } => (21, WORLD),
             Self::FaultEnds { .. } => (22, WORLD),
+            Self::Measure { node, .. } => (23, *node),
         };
         kind << 32 | u64::from(node)
     }
@@ -175,7 +182,7 @@ impl SimEvent {
             | Self::Fetched { .. }
             | Self::Built { .. } => EventKind::Fetch,
             Self::Switched { .. } => EventKind::Switch,
-            Self::Probe { .. } => EventKind::Probe,
+            Self::Probe { .. } | Self::Measure { .. } => EventKind::Probe,
             Self::WallClock { .. } => EventKind::WallClock,
             Self::Lie { .. } => EventKind::Lie,
             Self::HostDies { .. }

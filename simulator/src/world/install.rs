@@ -84,7 +84,7 @@ impl World {
         }
         let dead = tree.filter(|tree| self.health_model(*tree) == HealthModel::FailsAtBoot);
         let slots = self.machines[node as usize].slots_of(&component);
-        let changed = slots.active != tree;
+        let (before, changed) = (slots.active, slots.active != tree);
         let outcome = if let Some(tree) = dead.filter(|tree| slots.trees.contains(tree)) {
             // The machine has run it, if only for a moment.
             self.ran.entry(tree).or_default().insert(node);
@@ -95,6 +95,9 @@ impl World {
             Err(DriverError::Local("the tree is in no slot".to_owned()))
         };
         if changed && outcome.is_ok() {
+            if before == Some(self.releases[self.scenario.goal.release()].tree) {
+                self.times.last_back_ms = Some(self.now.as_milliseconds());
+            }
             self.start_service(node, &component);
         }
         if self.hit_crash_point(node, CrashPoint::AfterSwitch) {

@@ -14,6 +14,8 @@ use crate::machine::parts::BlobParts;
 use crate::scenario::Lie;
 use crate::scenario::Scenario;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::measure::{ONE, Objective};
+use groundswell_protocol::node::event::Hold;
 
 /// The partition side of permanently isolated machines.
 const OUTSIDE: u8 = 255;
@@ -160,6 +162,9 @@ impl World {
         if self.ending().is_none() && self.is_paused(goal.rollout) {
             return Some(Impossible::Paused { version });
         }
+        if self.ending().is_none() && self.is_budget_beyond_reach(goal) {
+            return Some(Impossible::BudgetUsedUp { version });
+        }
         let stopped = self.ending() == Some(groundswell_protocol::node::record::Ending::Stopped);
         if stopped {
             return None;
@@ -192,6 +197,18 @@ impl World {
             None => None,
         };
         Some(Impossible::NobodyHolds { version, piece })
+    }
+
+    /// Whether jurors wait for the error budget, and the load will not free it within the run.
+    fn is_budget_beyond_reach(&self, release: &Release) -> bool {
+        let (load, limit) = (&self.scenario.load, self.scenario.limit_seconds);
+        let is_overdrawn = |objective: Objective| {
+            let past = load.past_errors.filter(|_| u64::from(objective.over_s) >= limit);
+            // Machines differ, so a fleet may fail somewhat more than a typical one.
+            2 * i64::from(load.errors.max(past.unwrap_or_default()).0) > ONE - objective.target
+        };
+        release.plan.objective.is_some_and(is_overdrawn)
+            && self.checkers.is_held(release.rollout, Hold::BudgetUsedUp)
     }
 
     fn is_paused(&self, rollout: RolloutId) -> bool {

@@ -4,6 +4,7 @@
 //!
 //! - [`queue`] orders events; [`links`] and [`overlay`] carry frames; [`fetch`] and [`flows`] carry releases.
 //! - `perform` and `install` carry out the cores' effects; `power` starts and crashes machines.
+//! - `measure` feeds the cores with measurements, under a plan with rules.
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
 //! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
 
@@ -17,6 +18,7 @@ mod install;
 mod lies;
 pub mod links;
 mod liveness;
+pub(crate) mod measure;
 mod operator;
 pub mod overlay;
 mod perform;
@@ -45,7 +47,7 @@ use crate::machine::records::RecordKey;
 use crate::report::kinds::EventKind;
 use crate::report::narrator::Narrator;
 use crate::report::trace::{Trace, TraceRecorder};
-use crate::report::{Outcome, RunCounters};
+use crate::report::{Outcome, ReleaseTimes, RunCounters};
 use crate::scenario::{Act, Group, Lie, Scenario, Step};
 use event::SimEvent;
 use faults::Faults;
@@ -54,6 +56,7 @@ use fingerprint::{Fingerprint, RunOptions};
 use identify::IdentifiedPeers;
 use lies::LiarState;
 use links::Links;
+use measure::Meter;
 use operator::Submission;
 use overlay::{HEARTBEAT_MILLISECONDS, Overlay};
 use queue::{Moment, Queue, Source, WORLD};
@@ -71,6 +74,10 @@ pub struct World {
     fleet: Fleet,
     releases: Vec<Release>,
     machines: Vec<Machine>,
+    meters: Vec<Meter>,
+    times: ReleaseTimes,
+    /// By machine, the bytes of the votes that it signed.
+    vote_bytes: Vec<u64>,
     links: Links,
     faults: Faults,
     transfers: Transfers,
@@ -117,7 +124,8 @@ pub struct World {
 /// Whether the scenario signs anything that the first agent version does not understand.
 fn needs_later_agents(scenario: &Scenario) -> bool {
     let rotates = |step: &Step| step.act == Act::Rotate;
-    scenario.steps.iter().any(rotates)
+    scenario.plan.is_measured()
+        || scenario.steps.iter().any(rotates)
         || scenario.releases.iter().any(|release| !release.needs_agent.is_first())
 }
 
@@ -212,6 +220,9 @@ impl World {
         Self {
             now: Moment::default(),
             queue: Queue::default(),
+            meters: measure::meters(&scenario, &fleet, &root),
+            times: ReleaseTimes::default(),
+            vote_bytes: vec![0; nodes],
             links,
             faults: Faults::default(),
             transfers,
@@ -321,6 +332,7 @@ impl World {
                 self.finish_switch(node, boot, switch.0, switch.1);
             }
             SimEvent::Probe { node, boot, probing } => self.probe(node, boot, probing),
+            SimEvent::Measure { node, boot, meter } => self.measure(node, boot, meter),
             SimEvent::HostDies { node, boot } => {
                 if self.is_same_boot(node, boot) {
                     self.crash(node, Some(10_000));

@@ -3,7 +3,7 @@
 use std::hash::{Hash as _, Hasher as _};
 
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::{Event, Input, InputVerdict, Via};
+use groundswell_protocol::node::{Event, Input, InputVerdict, Record, Via};
 
 use super::overlay::cache::GossipMessage;
 use super::overlay::{Announcement, HEARTBEAT_MILLISECONDS, HISTORY_HEARTBEATS, MESSAGE_ID_BYTES};
@@ -18,6 +18,8 @@ use crate::scenario::CrashPoint;
 
 /// Shortest and longest time of one commit: 4 ms was measured for an append with fdatasync.
 const COMMIT_MICROS: (u64, u64) = (3_000, 6_000);
+/// The tag of a vote's body: see the table of `facts::fact`.
+const VOTE_TAG: u8 = 4;
 
 impl World {
     pub(super) fn perform(&mut self, node: u32, effect: Effect) {
@@ -43,6 +45,7 @@ impl World {
                 if self.hit_crash_point(node, CrashPoint::BeforePersist) {
                     return;
                 }
+                self.count_vote(node, &record);
                 let key = self.reader.record_key(self.fleet.id, &record);
                 self.write(node, Write::Put { id, key, record });
             }
@@ -58,6 +61,15 @@ impl World {
             Effect::Confirm { component, tree, keep } => self.confirm(node, &component, tree, &keep),
             Effect::Probe { component, tree, probes } => self.restart_probing(node, component, tree, probes),
             Effect::Report(event) => self.report(node, &event),
+        }
+    }
+
+    fn count_vote(&mut self, node: u32, record: &Record) {
+        if let Record::Fact(fact) = record
+            && fact.body.first() == Some(&VOTE_TAG)
+            && fact.signatures.first().is_some_and(|one| one.key == self.fleet.nodes[node as usize])
+        {
+            self.vote_bytes[node as usize] += (fact.body.len() + size_of_val(&fact.signatures[0])) as u64;
         }
     }
 
@@ -269,6 +281,11 @@ impl World {
             }
             Event::Refused { .. } => self.counters.refusals += 1,
             _ => {}
+        }
+        if let Event::Done { rollout } | Event::Stopped { rollout, .. } = event
+            && *rollout == self.releases[self.scenario.goal.release()].rollout
+        {
+            self.times.ended_ms.get_or_insert(self.now.as_milliseconds());
         }
         self.narrator.on_event(self.now, node, event, &self.fleet);
         self.queue_due_steps();

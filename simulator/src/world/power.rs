@@ -31,6 +31,7 @@ impl World {
         for component in self.fleet.components.clone() {
             self.start_service(node, &component);
         }
+        self.start_measuring(node);
         self.overlay.mark_dirty(node);
         self.calm_since = self.now;
     }

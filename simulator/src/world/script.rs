@@ -422,6 +422,7 @@ impl World {
             mesh_neighbours: (0..self.scenario.nodes).map(|node| self.overlay.mesh(node).len() as u64).sum(),
             crossed_bytes: traffic.cross_zone_bytes(),
             most_sent_bytes: traffic.sent.iter().copied().max().unwrap_or(0),
+            most_vote_bytes: self.vote_bytes.iter().copied().max().unwrap_or(0),
             ..self.counters
         };
         Outcome {
@@ -432,6 +433,8 @@ impl World {
             ending: ending.map(|e| format!("{e:?}").to_lowercase()),
             virtual_ms: self.now.as_milliseconds(),
             settled_ms: self.settled_at.map(Moment::as_milliseconds),
+            times: self.times,
+            stop_reason: self.narrator.stop_reason(goal.rollout),
             unnoticed: self.unnoticed(),
             left_behind: u32::try_from(self.left_behind()).unwrap_or(u32::MAX),
             exposed: u32::try_from(exposed).unwrap_or(u32::MAX),

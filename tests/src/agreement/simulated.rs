@@ -34,6 +34,7 @@ pub fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenario {
         installed: true,
         gossip: true,
         links: loopback(),
+        load: Default::default(),
         classes: Vec::new(),
         plan: plan(),
         groups: Vec::new(),

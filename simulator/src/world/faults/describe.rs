@@ -42,6 +42,7 @@ pub(super) fn lane(fault: &Fault) -> &'static str {
         Fault::Churn { .. } | Fault::Attrition { .. } => "churn",
         Fault::CrashPoint { .. } => "trap",
         Fault::OtherVersion { .. } => "version",
+        Fault::Degrade { .. } => "load",
         Fault::Eclipse { .. } => "eclipse",
     }
 }
@@ -99,6 +100,9 @@ pub(super) fn start_line(fault: &Fault, who: &[u32]) -> String {
         Fault::OtherVersion { who, .. } => {
             format!("{}: their frames have another version for {lasts}", named(who))
         }
+        Fault::Degrade { who, slower, errors, .. } => {
+            format!("{}: every version is {slower} slower and fails {errors} more, for {lasts}", named(who))
+        }
         Fault::Eclipse { who, .. } => format!("{}: surrounded by liars for {lasts}", named(who)),
     }
 }
@@ -116,6 +120,7 @@ pub(super) fn end_line(fault: &Fault) -> Option<String> {
         Fault::Attrition { who, .. } => format!("attrition ends ({who})"),
         Fault::OtherVersion { who, .. } => format!("{who}: back on the fleet's frame version"),
         Fault::Eclipse { who, .. } => format!("{who}: no longer surrounded"),
+        Fault::Degrade { who, .. } => format!("services answer as before ({who})"),
         Fault::Wipe { .. } | Fault::CrashPoint { .. } => return None,
     })
 }

@@ -47,6 +47,16 @@ impl Faults {
         self.versions.uses_other(one) == self.versions.uses_other(other)
     }
 
+    /// The factor on a machine's latency, and the addition to its error ratio.
+    pub(super) fn degradation(&self, node: u32) -> (f64, f64) {
+        self.ongoing.values().fold((1.0, 0.0), |sum, ongoing| match ongoing.fault {
+            Fault::Degrade { slower, errors, .. } if ongoing.who.binary_search(&node).is_ok() => {
+                (sum.0 * (1.0 + slower.fraction()), sum.1 + errors.fraction())
+            }
+            _ => sum,
+        })
+    }
+
     pub(super) fn are_over(&self) -> bool {
         self.ongoing.is_empty()
     }
@@ -88,6 +98,7 @@ impl World {
             | Fault::Attrition { who, .. }
             | Fault::CrashPoint { who, .. }
             | Fault::OtherVersion { who, .. }
+            | Fault::Degrade { who, .. }
             | Fault::Eclipse { who, .. } => self.resolve_selection(step, who),
         };
         self.calm_since = self.now;
@@ -145,6 +156,8 @@ impl World {
                 who.iter().for_each(|node| self.faults.traps.entry(*node).or_default().push(trap));
             }
             Fault::OtherVersion { .. } => self.faults.versions.begin(step, who),
+            // It is looked up whenever a machine measures.
+            Fault::Degrade { .. } => {}
             Fault::Eclipse { .. } => {
                 let victims = self.machine_set(who);
                 let honest =
@@ -176,6 +189,7 @@ impl World {
             Fault::OtherVersion { .. } => self.faults.versions.end(step),
             Fault::Clog { .. }
             | Fault::Weather { .. }
+            | Fault::Degrade { .. }
             | Fault::Wipe { .. }
             | Fault::Churn { .. }
             | Fault::Attrition { .. } => {}

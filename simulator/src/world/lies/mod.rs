@@ -2,7 +2,7 @@
 //!
 //! A liar runs an honest core. On top of that it signs false statements with its own key (`statements`), replays and
 //! spams (`noise`), or drops outgoing frames (`suppress`). Active lying ends a minute after the first release is
-//! published; suppression continues.
+//! published; suppression and false measurements continue.
 
 mod noise;
 mod statements;
@@ -82,7 +82,8 @@ impl World {
             let who = if nodes.len() > 6 { format!("{} machines", nodes.len()) } else { names.join(", ") };
             self.narrator.log(self.now, &format!("liars ({who}): {lie}"));
         }
-        let liars: BTreeSet<u32> = self.liars.iter().map(|(node, _)| *node).collect();
+        let has_rounds = |(_, lie): &&(u32, Lie)| !matches!(lie, Lie::ReportsWorse | Lie::ReportsBetter);
+        let liars: BTreeSet<u32> = self.liars.iter().filter(has_rounds).map(|(node, _)| *node).collect();
         for node in liars {
             self.push(super::Moment::seconds(2), node, SimEvent::Lie { node });
         }

@@ -27,6 +27,8 @@ pub(super) fn describe(lie: Lie) -> &'static str {
         Lie::LeadsEarly => "propose the next wave at once when they lead",
         Lie::LeadsTooFar => "propose everything at once, also when they do not lead",
         Lie::LeadsNowhere => "propose nothing when they lead",
+        Lie::ReportsWorse => "report numbers that make the release look bad",
+        Lie::ReportsBetter => "report numbers that make the release look good",
     }
 }
 
@@ -71,6 +73,8 @@ impl World {
             Lie::Forges => return self.forge(node, rollout),
             Lie::LeadsEarly | Lie::LeadsTooFar => return self.propose_too_much(node, lie, rollout),
             Lie::Withholds | Lie::Replays | Lie::Spams | Lie::Eclipses | Lie::LeadsNowhere => return,
+            // Their own core signs what `measure` feeds it.
+            Lie::ReportsWorse | Lie::ReportsBetter => return,
         };
         for statement in statements {
             let fact = self.signed_by(node, statement);
