@@ -108,7 +108,8 @@ pub fn blames_release(rule: &Rule, failed: Value, old: &Series) -> Option<bool> 
     let Estimate { value, count } = old.estimate(&rule.metric, |_, _| true).ok()?;
     if rule.metric == Metric::ErrorRatio && matches!(rule.test, Test::Above(_)) {
         // In thousandths of a request: the errors that the release would have made, and those that were made.
-        let [expected, made] = [failed, value].map(|share| i128::from(share) * i128::from(count) / 1000);
+        let [expected, made] =
+            [failed, value].map(|share| i128::from(share.clamp(0, ONE)) * i128::from(count) / 1000);
         let missing = expected - made;
         // By Chernoff's bound, so few would be chance once in 150 times at most.
         let is_better = missing > 0 && missing * missing >= 10_000 * expected;

@@ -11,6 +11,7 @@ use groundswell_protocol::facts::{
     Ballot, BallotValue, Beacon, BeaconActive, BeaconInstalled, Fact, Failure, Heads, Propose, RolloutId,
     SkipReason, Statement, Vote, VoteState,
 };
+use groundswell_protocol::measure::{Missing, Objective, Reading, Readings, RuleState, Served};
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::manifest::{DeltaOffer, Manifest, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
@@ -20,6 +21,7 @@ use groundswell_protocol::wire::codec;
 use groundswell_protocol::wire::frame::{Entry, Frame};
 
 use crate::fleet::fixtures::{Fixtures, plan};
+use crate::measure::rule;
 
 /// One fact of each type, with every field set.
 pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
@@ -41,6 +43,18 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     let mut defined =
         Manifest { definition: Some("run = './server'".into()), rolls_back: true, ..with_extensions.clone() };
     (defined.plan.traffic, defined.plan.keep_old_s) = (vec![5, 100], Some(60));
+    let mut measured = manifest.clone();
+    let plan = &mut measured.plan;
+    (plan.judge, plan.without) = (2, vec!["disk".into()]);
+    plan.objective = Some(Objective { target: 999_000, over_s: 86_400, wait: true });
+    plan.rules = [
+        r#"metric = "latency_p95", compare = true, then = "hold""#,
+        r#"metric = "queue", quantile = "p50", below = 2, optional = true"#,
+        r#"metric = "lag", command = ["./lag"], above = 3, then = "warn""#,
+        r#"metric = "up", query = "up", below = 1"#,
+    ]
+    .map(rule)
+    .to_vec();
     let (_, later) = fixtures.sign(with_extensions);
     let (rollout, manifest) = fixtures.sign(manifest);
     let node = fixtures.nodes[0].public();
@@ -81,6 +95,11 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     };
     let command = Fact::sign(fixtures.fleet, Statement::Command(command), &[&fixtures.operator]);
     let skip = Vote { state: VoteState::Skip(SkipReason::NoSpace), ..vote.clone() };
+    let reading =
+        Reading { state: RuleState::NotKnown(Missing::NotExposed), value: -7, count: 8, before: Some(9) };
+    let readings =
+        Readings { period: 5, rules: vec![reading], served: Some(Served { over_s: 60, bad: 1, total: 2 }) };
+    let with_readings = Vote { readings: Some(Box::new(readings)), ..vote.clone() };
     let propose = Propose { rollout, term: 3, leader: node, open: 4 };
     vec![
         ("policy", fixtures.policy_fact.clone()),
@@ -88,6 +107,8 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         ("manifest", manifest),
         ("manifest-extended", later),
         ("manifest-defined", fixtures.sign(defined).1),
+        ("manifest-measured", fixtures.sign(measured).1),
+        ("vote-readings", fixtures.sign_as_node(0, Statement::Vote(with_readings))),
         ("vote", fixtures.sign_as_node(0, Statement::Vote(vote))),
         ("vote-skip", fixtures.sign_as_node(0, Statement::Vote(skip))),
         (
