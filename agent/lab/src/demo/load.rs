@@ -43,14 +43,14 @@ pub(super) struct Requests {
 
 /// The clients stop on drop.
 #[derive(Debug)]
-pub(super) struct Load {
+pub struct Load {
     counts: Vec<Arc<ClientStats>>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Load {
     /// Starts a client for each of these services.
-    pub(super) fn start(services: &[SocketAddr]) -> Self {
+    pub fn start(services: &[SocketAddr]) -> Self {
         let counts: Vec<Arc<ClientStats>> = services.iter().map(|_| Arc::default()).collect();
         let clients = services
             .iter()

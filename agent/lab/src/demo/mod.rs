@@ -22,7 +22,7 @@
 mod event_streams;
 pub mod fleet;
 mod json;
-mod load;
+pub mod load;
 pub mod machine;
 mod narrator;
 mod plans;

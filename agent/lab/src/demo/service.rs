@@ -1,14 +1,20 @@
 //! The demo's service: a small HTTP server configured by each version's `service.toml`.
 //!
 //! It takes its socket from `LISTEN_FDS` and sends `READY=1`. On SIGTERM it stops accepting, finishes open requests and
-//! exits. There is no keep-alive, so a version switch never cuts an idle connection.
+//! exits. There is no keep-alive, so a version switch never cuts an idle connection. `/metrics` has the times of its
+//! answers to `/`, under OpenTelemetry's name for them.
 
 use listenfd::ListenFd;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
 use serde::Deserialize;
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -52,6 +58,12 @@ struct Settings {
     /// After this uptime, the process exits with code 1.
     exit_after_ms: Option<u64>,
     start_delay_ms: Option<u64>,
+    /// How long an answer to `/` takes.
+    work_ms: Option<u64>,
+    /// Every so many requests for `/`, one gets status 500.
+    fail_every: Option<u64>,
+    /// Memory that each request for `/` leaves behind.
+    leak_bytes: Option<usize>,
 }
 
 /// Serves the version in `directory` until SIGTERM or `exit_after_ms`.
@@ -77,7 +89,7 @@ async fn serve(settings: Settings) -> Result<(), DemoServiceError> {
     if timeout(delay, terminate.recv()).await.is_ok() {
         return Ok(());
     }
-    let service = Arc::new(Service { started: Instant::now(), settings });
+    let service = Arc::new(Service::new(settings));
     notify_ready()?;
     tokio::select! {
         () = service.scheduled_exit() => {
@@ -139,9 +151,30 @@ async fn accept_until(
 struct Service {
     settings: Settings,
     started: Instant,
+    requests: AtomicU64,
+    leaked: Mutex<Vec<Vec<u8>>>,
+    durations: Durations,
+    registry: Registry,
 }
 
+type Durations = Family<[(&'static str, &'static str); 1], Histogram>;
+
 impl Service {
+    fn new(settings: Settings) -> Self {
+        let durations: Durations =
+            Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 1.15, 48)));
+        let mut registry = Registry::default();
+        registry.register("http_server_request_duration_seconds", "Time to answer", durations.clone());
+        Self {
+            settings,
+            started: Instant::now(),
+            requests: AtomicU64::new(0),
+            leaked: Mutex::default(),
+            durations,
+            registry,
+        }
+    }
+
     async fn scheduled_exit(&self) {
         match self.settings.exit_after_ms {
             Some(age) => tokio::time::sleep_until(self.started + Duration::from_millis(age)).await,
@@ -151,7 +184,7 @@ impl Service {
 
     async fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
         let Some(head) = read_head(&mut stream).await? else { return Ok(()) };
-        let (status, body) = self.response(&head);
+        let (status, body) = self.response(&head).await;
         let response = format!(
             "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
             body.len()
@@ -160,20 +193,46 @@ impl Service {
         stream.shutdown().await
     }
 
-    fn response(&self, head: &[u8]) -> (&'static str, String) {
+    async fn response(&self, head: &[u8]) -> (&'static str, String) {
         let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
         let line = String::from_utf8_lossy(line);
         let mut words = line.split(' ');
         let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         match (method, path) {
-            ("GET", "/" | "/health") if self.fails() => {
-                ("500 Internal Server Error", format!("version {} has failed\n", self.settings.version))
+            ("GET", "/") => self.work().await,
+            ("GET", "/metrics") => {
+                let mut text = String::new();
+                // Writing to a string cannot fail.
+                let _ = encode(&mut text, &self.registry);
+                ("200 OK", text)
             }
-            ("GET", "/") => ("200 OK", format!("{}\n", self.settings.version)),
+            ("GET", "/health") if self.fails() => self.failure(),
             ("GET", "/health") => ("200 OK", "ok\n".to_owned()),
             ("GET", _) => ("404 Not Found", "not found\n".to_owned()),
             _ => ("405 Method Not Allowed", "only GET\n".to_owned()),
         }
+    }
+
+    async fn work(&self) -> (&'static str, String) {
+        let (began, number) = (Instant::now(), self.requests.fetch_add(1, Ordering::Relaxed) + 1);
+        if let Some(milliseconds) = self.settings.work_ms {
+            tokio::time::sleep(Duration::from_millis(milliseconds)).await;
+        }
+        if let Some(bytes) = self.settings.leak_bytes {
+            // Not zeros, which the kernel would not have to store.
+            self.leaked.lock().unwrap_or_else(PoisonError::into_inner).push(vec![1; bytes]);
+        }
+        let fails =
+            self.fails() || self.settings.fail_every.is_some_and(|every| number.is_multiple_of(every));
+        let (status, body) =
+            if fails { self.failure() } else { ("200 OK", format!("{}\n", self.settings.version)) };
+        let labels = [("http_response_status_code", &status[..3])];
+        self.durations.get_or_create(&labels).observe(began.elapsed().as_secs_f64());
+        (status, body)
+    }
+
+    fn failure(&self) -> (&'static str, String) {
+        ("500 Internal Server Error", format!("version {} has failed\n", self.settings.version))
     }
 
     fn fails(&self) -> bool {
