@@ -48,9 +48,14 @@ pub struct Cluster {
 impl Cluster {
     /// Creates `nodes` machines without starting their agents.
     pub fn create(nodes: usize) -> Self {
+        Self::create_with(nodes, |_| component())
+    }
+
+    /// Like `create`, with each machine's own settings for the component.
+    pub fn create_with(nodes: usize, component: impl Fn(&Machine) -> ComponentSection) -> Self {
         let permit = FleetPermit::acquire();
         let directory = tempfile::Builder::new().prefix("gsw-").tempdir().expect("a directory");
-        let component = |_: &Machine| vec![component()];
+        let component = |machine: &Machine| vec![component(machine)];
         let mut fleet = Fleet::create(directory.path(), swell(), nodes, component).expect("a fleet");
         (0..nodes).for_each(|at| fleet.machine(at).record());
         Self { fleet, directory, _permit: permit }

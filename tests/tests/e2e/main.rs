@@ -12,6 +12,7 @@ mod operator_commands;
 mod partitions;
 mod releases;
 mod rollback;
+mod rules;
 mod stolen_keys;
 mod trust;
 mod upgrade;
