@@ -14,7 +14,9 @@ use super::reading::{Reading, Readings, RuleState};
 use super::rule::{Action, Rule};
 use super::sample::{Missing, saturate};
 use super::statistics::{Log, log2, median, trimmed_of};
-use crate::bounds::{COMPARED_REQUESTS_MIN, REPORTS_MISSED_MAX, TRAIL_MAX};
+use crate::bounds::{
+    COMPARED_REQUESTS_MIN, MEASURE_EVERY_MAX, MEASURE_EVERY_MIN, REPORTS_MISSED_MAX, TRAIL_MAX,
+};
 use crate::facts::VoteState;
 use crate::rollout::roster::Roster;
 use crate::time::{Span, Time};
@@ -192,6 +194,11 @@ impl Panel {
 
     pub fn period(&self) -> Span {
         self.period
+    }
+
+    /// How often machines measure while the rollout is live.
+    pub fn measure_every(&self) -> Span {
+        Span(self.period.0 / 2).clamp(MEASURE_EVERY_MIN, MEASURE_EVERY_MAX)
     }
 
     /// Takes a new vote of a machine of the sample.
@@ -449,7 +456,7 @@ impl Panel {
         let summarise = |(index, (rule, track)): (usize, (&Rule, &Track))| {
             let states = || tried.iter().filter_map(|readings| Some(readings.rules.get(index)?.state));
             let with = |state| count(states().filter(|other| *other == state).count());
-            let not_known = || states().filter_map(|state| state.why_not_known());
+            let not_known = || states().filter_map(RuleState::why_not_known);
             let unused =
                 states().map(|state| if let RuleState::Unused(why) = state { Some(why) } else { None });
             let unused = unused.collect::<Option<Vec<_>>>().unwrap_or_default();

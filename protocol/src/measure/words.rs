@@ -163,7 +163,7 @@ impl Display for Budget {
         match self.is_used_up() {
             true => write!(f, "the error budget ({objective}) is used up")?,
             false => {
-                write!(f, "{} of the error budget ({objective}) is left", amount(self.left, Unit::Share))?
+                write!(f, "{} of the error budget ({objective}) is left", amount(self.left, Unit::Share))?;
             }
         }
         write!(f, ": {bad} of {total} requests failed")?;

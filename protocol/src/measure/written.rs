@@ -124,7 +124,7 @@ pub fn read_seconds(text: &str) -> Option<u32> {
         let next = after_number.trim_start_matches(|letter: char| !letter.is_ascii_digit());
         match read_amount(rest.strip_suffix(next)?)? {
             (value, Some(Unit::Seconds)) | (value @ 0, None) => {
-                sum = sum.checked_add(u64::try_from(value).ok()?)?
+                sum = sum.checked_add(u64::try_from(value).ok()?)?;
             }
             _ => return None,
         }

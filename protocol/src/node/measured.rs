@@ -7,7 +7,7 @@ use super::event::{Event, Stage};
 use super::install::Component;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
-use crate::bounds::{MEASURE_EVERY_MAX, MEASURE_EVERY_MIN, METRICS_MAX, SAMPLES_KEPT};
+use crate::bounds::{MEASURE_EVERY_MAX, METRICS_MAX, SAMPLES_KEPT};
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::facts::health::Health;
@@ -16,8 +16,8 @@ use crate::measure::condition::{AlertLevel, Condition, MetricValue, RuleConditio
 use crate::measure::rule::usual_rules;
 use crate::measure::series::Series;
 use crate::measure::words::amount;
-use crate::measure::{Budget, Measurement, Metric, Missing, Rule, RuleState, Served, Value, Wanted};
-use crate::time::{Span, Time};
+use crate::measure::{Budget, Measurement, Metric, Missing, Rule, RuleState, Sample, Served, Value, Wanted};
+use crate::time::Time;
 use crate::trust::names::ComponentName;
 
 /// One component's measurements. Except for `before` and `served`, they are of the running version alone.
@@ -75,7 +75,7 @@ impl Measured {
         }
     }
 
-    fn add(&mut self, samples: Vec<(Metric, crate::measure::Sample)>, now: Time) {
+    fn add(&mut self, samples: Vec<(Metric, Sample)>, now: Time) {
         self.series.retain(|_, series| series.newest_at().is_some_and(|at| now < at + SAMPLES_KEPT));
         for (metric, sample) in samples {
             if self.series.len() < METRICS_MAX || self.series.contains_key(&metric) {
@@ -168,7 +168,7 @@ impl Node {
             };
             wanted.metrics.extend(panel.rules().iter().map(|rule| &rule.metric).filter(may_measure).cloned());
             if rollout.awaits_measurements() {
-                wanted.every = wanted.every.min(Span(panel.period().0 / 2).max(MEASURE_EVERY_MIN));
+                wanted.every = wanted.every.min(panel.measure_every());
             }
             let objective = rollout.manifest.plan.objective;
             wanted.served_over_s = objective.map(|objective| objective.over_s).or(wanted.served_over_s);

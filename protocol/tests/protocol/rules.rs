@@ -101,7 +101,7 @@ fn a_limit_stops_a_release_on_two_machines_within_one_window() {
     let mut fleet = fleet(7);
     let rollout = publish(&mut fleet, LIMIT, |_| {});
     let queue = |_, is_new| Some(if is_new { 150 } else { 20 });
-    assert!(run(&mut fleet, 19, queue, |fleet| is_back(fleet, rollout)));
+    assert!(run(&mut fleet, 22, queue, |fleet| is_back(fleet, rollout)));
     let status = status(&fleet, rollout);
     let failed: Vec<_> = status
         .votes
@@ -129,7 +129,7 @@ fn a_rule_that_holds_leaves_the_release_running_and_shows_in_the_score() {
     let rollout = publish(&mut fleet, &format!("{LIMIT}, then = 'hold'"), |_| {});
     let canary = fleet.rank_order(rollout)[0];
     let condition = |fleet: &Fleet| fleet.status(canary).components[0].condition.clone().unwrap();
-    run(&mut fleet, 4, |_, _| Some(20), |_| false);
+    run(&mut fleet, 7, |_, _| Some(20), |_| false);
     assert_eq!((condition(&fleet).score, condition(&fleet).level), (100, AlertLevel::Ok));
     run(&mut fleet, 60, |_, is_new| Some(if is_new { 120 } else { 20 }), |_| false);
     let worse = condition(&fleet);

@@ -22,7 +22,7 @@ const PROBES: &str = r#"
     revert_spread_s = 1
     probes = [{ http = { path = "/health" }, period_ms = 500, timeout_ms = 3000 }]
 "#;
-const FIRST: &str = "ladder = [{ permille = 1000 }]\ntrial_s = 1\nbake_s = 0";
+const FIRST: &str = "ladder = [{ permille = 1000 }]\ntrial_s = 3\nbake_s = 0";
 const RULES: &str = r#"
     ladder = [{ nodes = 1 }, { nodes = 4 }]
     trial_s = 6

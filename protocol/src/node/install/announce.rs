@@ -3,10 +3,7 @@
 use std::cmp::Ordering;
 
 use super::{Installer, Node, Participation};
-use crate::bounds::{
-    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT, MEASURE_EVERY_MAX,
-    MEASURE_EVERY_MIN,
-};
+use crate::bounds::{ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT};
 use crate::facts::health::HealthNumbers;
 use crate::facts::{Key, SkipReason, Statement, VoteState};
 use crate::identity::NodeId;
@@ -19,7 +16,7 @@ use crate::node::rollout::Rollout;
 use crate::node::syncing::send_facts;
 use crate::rollout::quorum::Quorum;
 use crate::sorted::SortedMultimap;
-use crate::time::{Span, Time};
+use crate::time::Time;
 use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
@@ -53,8 +50,7 @@ impl<O: Outbox> Installer<'_, O> {
     /// Without numbers of the old version, the first machine could not tell that a metric has gone with the new one.
     fn old_version_measured_at(&self) -> Option<Time> {
         let rollout = self.rollout();
-        let period = rollout.panel.as_ref()?.period();
-        let every = Span(period.0 / 2).clamp(MEASURE_EVERY_MIN, MEASURE_EVERY_MAX);
+        let every = rollout.panel.as_ref()?.measure_every();
         let waits = !rollout.ended() && !rollout.manifest.rolls_back && self.active_slot().is_some();
         waits.then(|| rollout.timers.since + every.times(3))
     }

@@ -163,7 +163,9 @@ impl<O: Outbox> Installer<'_, O> {
                     self.conclude(Failure::Recovered, "the old version is well: the release is bad")
                 }
                 Some(false) => self.doubt(OLD_FAILS_TOO),
-                None => drop(self.ensure_vote(VoteState::Failed(Failure::Unknown))),
+                None => {
+                    self.ensure_vote(VoteState::Failed(Failure::Unknown));
+                }
             },
             Health::Unknown if !self.state().is_due(self.now) => {
                 self.ensure_vote(VoteState::Failed(Failure::Unknown));
