@@ -86,7 +86,7 @@ pub(super) fn all() -> Vec<Case> {
             load(&mut scenario.load);
         })
     };
-    add("good", Figure::Stops, (500, 2), good(|_| {}));
+    add("good", Figure::Stops, (300, 2), good(|_| {}));
     add("good-two-kinds", Figure::Stops, (300, 0), good(|load| load.slow_machines = Share::per_cent(50)));
     add("good-all-alike", Figure::Stops, (100, 0), good(|load| load.spread = Share(0)));
     let mut limits = usual(12);
