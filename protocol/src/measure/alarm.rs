@@ -1,11 +1,11 @@
 //! One rule with a limit on one machine: whether it is pending or fires, and whether the version is to blame.
 //!
-//! As in Prometheus, a value is taken over a short trailing window, and must stay beyond the limit for the rule's time.
+//! As in Prometheus, a value is taken over a short trailing window, and must be beyond the limit for the rule's time.
 
 use super::metric::{Metric, ONE, Value};
 use super::reading::RuleState;
 use super::rule::{Rule, Test};
-use super::sample::{Estimate, Missing};
+use super::sample::{Estimate, Missing, saturate};
 use super::series::Series;
 use crate::bounds::{REQUESTS_ENOUGH, SAMPLES_KEPT};
 use crate::time::{Span, Time};
@@ -17,10 +17,38 @@ const EXPECTED_AT_LIMIT: u64 = 10;
 pub struct Alarm {
     /// The newest value and its time, or why there is none.
     latest: Option<(Time, Result<Estimate, Missing>)>,
-    /// The first and the last time in a row that it was beyond the limit.
-    beyond: Option<(Time, Time)>,
+    episode: Option<Episode>,
     /// Requests or samples under this version.
     seen: u64,
+}
+
+/// Begins when the value passes the limit. It outlasts gaps while the mean since then is beyond the limit too, so that
+/// repeated bursts add up and values that merely scatter around the limit do not.
+#[derive(Clone, Copy, Debug)]
+struct Episode {
+    at: Time,
+    beyond_at: Time,
+    beyond_for: Span,
+    /// Of its values.
+    sum: i128,
+    count: i128,
+}
+
+impl Episode {
+    fn new(value: Value, now: Time) -> Self {
+        Self { at: now, beyond_at: now, beyond_for: Span(0), sum: value.into(), count: 1 }
+    }
+
+    fn after(mut self, rule: &Rule, value: Value, now: Time) -> Option<Self> {
+        let passed = now.since(std::mem::replace(&mut self.at, now));
+        (self.sum, self.count) = (self.sum.saturating_add(value.into()), self.count + 1);
+        if rule.is_beyond(value) {
+            (self.beyond_at, self.beyond_for) = (now, Span(self.beyond_for.0.saturating_add(passed.0)));
+            return Some(self);
+        }
+        (now < self.beyond_at + rule.lasts() && rule.is_beyond(saturate(self.sum / self.count)))
+            .then_some(self)
+    }
 }
 
 /// Whether this many requests or samples say anything.
@@ -53,13 +81,12 @@ impl Alarm {
             true => Ok(estimate),
             false => Err(Missing::TooFewRequests),
         });
-        self.beyond = match estimate {
+        self.episode = match (estimate, self.episode) {
+            (Err(_), _) => None,
             // Time without new data is no evidence.
-            Ok(estimate) if rule.is_beyond(estimate.value) && newest.is_err() => self.beyond,
-            Ok(estimate) if rule.is_beyond(estimate.value) => {
-                Some((self.beyond.map_or(now, |(first, _)| first), now))
-            }
-            _ => None,
+            (Ok(_), episode) if newest.is_err() => episode,
+            (Ok(Estimate { value, .. }), Some(episode)) => episode.after(rule, value, now),
+            (Ok(Estimate { value, .. }), None) => rule.is_beyond(value).then(|| Episode::new(value, now)),
         };
         self.latest = Some((now, estimate));
     }
@@ -75,14 +102,16 @@ impl Alarm {
     }
 
     pub fn beyond_for(&self) -> Option<Span> {
-        self.beyond.map(|(first, last)| last.since(first))
+        self.episode.map(|episode| episode.beyond_for)
     }
 
     /// `had_before`: the version before had the metric.
     pub fn state(&self, rule: &Rule, had_before: bool, now: Time) -> RuleState {
         match (self.current(now), self.beyond_for()) {
             (Ok(_), None) => RuleState::Ok,
-            (Ok(_), Some(lasts)) if lasts < rule.lasts() => RuleState::Pending,
+            (Ok(current), Some(lasts)) if lasts < rule.lasts() || !rule.is_beyond(current.value) => {
+                RuleState::Pending
+            }
             (Ok(_), Some(_)) => RuleState::Firing,
             (Err(why), _) => {
                 let has_vanished = is_enough(&rule.metric, self.seen) && why != Missing::TooFewRequests;

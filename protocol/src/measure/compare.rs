@@ -78,6 +78,8 @@ pub(super) struct Observation {
 pub(super) struct Evidence {
     pub(super) change: Value,
     pub(super) is_beyond_tolerance: bool,
+    /// More than twice the tolerance, and more than a quarter.
+    pub(super) is_large: bool,
     pub(super) test: TTest,
     /// For each control, how much worse than the others it is.
     pub(super) offsets: Vec<Log>,
@@ -145,6 +147,7 @@ pub(super) fn weigh(rule: &Rule, canaries: &[Observation], controls: &[Observati
     Some(Evidence {
         change: change - ONE,
         is_beyond_tolerance: difference > margin,
+        is_large: difference > (2 * margin).max(log_of(ONE + ONE / 4)),
         test: t_test(&with, &without, margin, variance_min),
         offsets: controls.iter().map(|one| badness(one.value) - centre).collect(),
     })

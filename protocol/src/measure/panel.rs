@@ -25,6 +25,8 @@ use crate::time::{Span, Time};
 const PATIENCE_ROUNDS: u32 = 24;
 /// With these odds at a single look, a difference holds the rollout for as long as it lasts.
 const ODDS_TO_HOLD: u128 = 500;
+/// The same for a large difference. A dozen machines may never give better odds.
+const ODDS_TO_HOLD_LARGE: u128 = 10;
 /// With fewer degrees of freedom no difference can be proved, so any beyond the tolerance holds the rollout.
 const DEGREES_TO_PROVE: i128 = 3;
 
@@ -394,7 +396,8 @@ impl Panel {
         track.earlier_odds = odds(evidence.test.surprise, track.looks, rules);
         comparison.odds = track.earlier_odds.min(earlier_odds);
         let is_unclear = self.rounds <= PATIENCE_ROUNDS
-            || evidence.test.surprise >= log2(ODDS_TO_HOLD)
+            || evidence.test.surprise
+                >= log2(if evidence.is_large { ODDS_TO_HOLD_LARGE } else { ODDS_TO_HOLD })
             || evidence.test.degrees_of_freedom < DEGREES_TO_PROVE;
         comparison.verdict = match evidence.is_beyond_tolerance {
             true if comparison.odds >= ODDS_TO_DECIDE => Verdict::Worse,

@@ -64,9 +64,15 @@ pub enum Missing {
     QueryFailed,
 }
 
-/// Counts by upper bound, not cumulative, with rising bounds. [`Value::MAX`] stands for infinity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Histogram(pub Vec<(Value, u64)>);
+pub struct Histogram {
+    /// Counts by upper bound, not cumulative, with rising bounds. [`Value::MAX`] stands for infinity.
+    pub buckets: Vec<(Value, u64)>,
+    /// Of all values.
+    pub sum: Option<Value>,
+}
+
+const INFINITE: i128 = Value::MAX as i128;
 
 /// A metric's value, and how many requests or samples it sums up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,36 +87,63 @@ pub(super) fn saturate(wide: i128) -> Value {
 
 impl Histogram {
     pub fn count(&self) -> u64 {
-        self.0.iter().fold(0, |sum, (_, count)| sum.saturating_add(*count))
+        self.buckets.iter().fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        self.0.len() <= BUCKETS_MAX && self.0.is_sorted_by(|one, next| one.0 < next.0)
+        self.buckets.len() <= BUCKETS_MAX && self.buckets.is_sorted_by(|one, next| one.0 < next.0)
     }
 
-    /// Interpolated within its bucket, as Prometheus does. In the infinite bucket it is twice the last bound, where
-    /// Prometheus answers the bound itself: a limit at that bound could never be passed.
+    /// Interpolated within its bucket, as Prometheus does, but no higher than the sum allows. In the infinite bucket
+    /// Prometheus answers the last bound, so a limit above that could never be passed. Here it is the least that the
+    /// sum leaves for that bucket's mean, or without a sum twice the bound.
     pub fn quantile(&self, thousandths: u16) -> Option<Value> {
         let wanted = i128::from(self.count()) * i128::from(thousandths);
-        let (mut lower, mut below) = (self.0.first()?.0.min(0), 0);
-        for (upper, count) in self.0.iter().map(|(upper, count)| (*upper, i128::from(*count) * 1000)) {
-            if count > 0 && below + count >= wanted {
-                if upper == Value::MAX {
-                    return Some(lower.max(lower.saturating_mul(2)));
-                }
-                let share = (wanted - below) * i128::from(ONE) / count;
-                let width = i128::from(upper) - i128::from(lower);
-                return Some(saturate(i128::from(lower) + width * share / i128::from(ONE)));
+        let mut below = 0;
+        for (lower, upper, count) in self.ranges() {
+            let through = below + count * 1000;
+            if count == 0 || through < wanted {
+                below = through;
+                continue;
             }
-            (lower, below) = (upper, below + count);
+            let sum_over = |bound: fn(i128, i128) -> i128| {
+                let parts =
+                    self.ranges().map(|(lower, upper, count)| bound(lower, upper).saturating_mul(count));
+                parts.fold(0, i128::saturating_add)
+            };
+            // A sum that is less than the buckets imply is not believed.
+            let spare = self.sum.map(|sum| i128::from(sum).saturating_sub(sum_over(|lower, _| lower)));
+            let spare = spare.filter(|spare| *spare >= 0 && self.buckets[0].0 >= 0);
+            let above = if upper == INFINITE {
+                let finite = sum_over(|lower, upper| if upper == INFINITE { 0 } else { upper - lower });
+                spare.map_or(lower.max(0), |spare| (spare.saturating_sub(finite) / count).max(1))
+            } else {
+                let one = i128::from(ONE);
+                let interpolated = (upper - lower) * ((wanted - below) * one / (count * 1000)) / one;
+                // Each value of the bucket that is higher than the quantile takes as much of the sum.
+                let most = spare.and_then(|spare| (spare * 1000).checked_div(through - wanted));
+                most.map_or(interpolated, |most| most.min(interpolated))
+            };
+            return Some(saturate(lower + above));
         }
         None
     }
 
+    /// Each bucket's lower bound, upper bound and count.
+    fn ranges(&self) -> impl Iterator<Item = (i128, i128, i128)> {
+        let bounds = self.buckets.iter().map(|(bound, _)| *bound);
+        let lower = bounds.clone().take(1).map(|first| first.min(0)).chain(bounds);
+        lower
+            .zip(&self.buckets)
+            .map(|(lower, (upper, count))| (lower.into(), (*upper).into(), (*count).into()))
+    }
+
     /// Adds another's counts, unless its buckets differ.
     pub(super) fn add(&mut self, other: &Self) {
-        if self.0.iter().map(|(bound, _)| bound).eq(other.0.iter().map(|(bound, _)| bound)) {
-            self.0.iter_mut().zip(&other.0).for_each(|(sum, more)| sum.1 = sum.1.saturating_add(more.1));
+        if self.buckets.iter().map(|(bound, _)| bound).eq(other.buckets.iter().map(|(bound, _)| bound)) {
+            let pairs = self.buckets.iter_mut().zip(&other.buckets);
+            pairs.for_each(|(sum, more)| sum.1 = sum.1.saturating_add(more.1));
+            self.sum = self.sum.zip(other.sum).and_then(|(sum, more)| sum.checked_add(more));
         }
     }
 }

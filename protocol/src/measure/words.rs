@@ -160,6 +160,12 @@ impl Display for Objective {
 impl Display for Budget {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Self { objective, bad, total, .. } = self;
+        if *total == 0 {
+            return write!(
+                f,
+                "the error budget ({objective}) is untouched: no requests have been counted yet"
+            );
+        }
         match self.is_used_up() {
             true => write!(f, "the error budget ({objective}) is used up")?,
             false => {
@@ -181,7 +187,11 @@ impl Display for RuleCondition {
             RuleState::Ok => write!(f, "{metric} is {shown} (rule: {})", condition(rule)),
             RuleState::Pending => {
                 let seconds = self.beyond_ms.unwrap_or(0) / 1000;
-                write!(f, "{metric} is {shown}, beyond its limit for {seconds} s (rule: {})", condition(rule))
+                write!(
+                    f,
+                    "{metric} is {shown}, and has been beyond its limit for {seconds} s (rule: {})",
+                    condition(rule)
+                )
             }
             RuleState::Firing => f.write_str(&breach(rule, value)),
         }
@@ -239,6 +249,8 @@ impl Display for RuleSummary {
         write!(f, "the rule \"{}\" {state}", self.rule)?;
         let unit = self.rule.metric.unit();
         match (self.canaries.value, self.controls.value) {
+            // A machine that reverted has the value that fired in its vote; these are of other moments.
+            _ if self.firing > 0 && self.rule.then == Action::Stop => Ok(()),
             (Some(with), Some(without)) => {
                 write!(f, ": {} with the release, {} without", amount(with, unit), amount(without, unit))
             }

@@ -142,10 +142,15 @@ fn amounts_are_shown_to_three_digits() {
 
 #[test]
 fn quantiles_are_interpolated_and_can_pass_the_last_bound() {
-    let histogram = |counts: [u64; 3]| Histogram([ONE, 5 * ONE, i64::MAX].into_iter().zip(counts).collect());
-    assert_eq!(histogram([90, 10, 0]).quantile(950), Some(3 * ONE));
-    assert_eq!(histogram([90, 0, 10]).quantile(950), Some(10 * ONE));
-    assert_eq!(histogram([0, 0, 0]).quantile(950), None);
+    let p95 = |counts: [u64; 3], sum: Option<i64>| {
+        let buckets = [ONE, 5 * ONE, i64::MAX].into_iter().zip(counts).collect();
+        Histogram { buckets, sum: sum.map(|sum| sum * ONE) }.quantile(950)
+    };
+    assert_eq!([p95([90, 10, 0], None), p95([90, 10, 0], Some(60))], [Some(3 * ONE); 2]);
+    assert_eq!([p95([90, 0, 10], None), p95([0, 0, 0], None)], [Some(10 * ONE), None]);
+    assert_eq!(p95([0, 0, 100], Some(3_000)), Some(30 * ONE), "all take 30 s");
+    assert_eq!(p95([0, 100, 0], Some(105)), Some(2 * ONE), "all take 1.05 s");
+    assert_eq!(p95([0, 100, 0], Some(0)), p95([0, 100, 0], None), "a sum that cannot be");
 }
 
 /// Against a table of Student's distribution: the bound must not overstate the odds, and should come close.
@@ -178,15 +183,19 @@ fn states(rule: &Rule, samples: impl Iterator<Item = Sample>) -> Vec<(u64, RuleS
 }
 
 #[test]
-fn a_limit_fires_after_its_time_and_not_for_a_burst() {
+fn a_limit_fires_after_its_time_or_repeated_bursts_and_not_for_one() {
     use RuleState::{Firing, NotKnown, Ok, Pending, Unused};
     let errors = rule(r#"metric = "error_ratio", above = "1%", for = "2m""#);
     let run = |bad: u64, times| std::iter::repeat_n(Sample::Share { bad, count: 250 }, times);
     assert_eq!(states(&errors, run(5, 30)), [(5, Pending), (125, Firing)]);
     assert_eq!(
         states(&errors, run(0, 4).chain(run(250, 4)).chain(run(0, 40))),
-        [(5, Ok), (25, Pending), (70, Ok)]
+        [(5, Ok), (25, Pending), (185, Ok)]
     );
+    let bursts = (0..4).flat_map(|_| run(125, 12).chain(run(0, 18)));
+    assert_eq!(states(&errors, bursts)[..2], [(5, Pending), (185, Firing)]);
+    let scatter = (0..40).flat_map(|_| run(3, 6).chain(run(1, 6)));
+    assert!(states(&errors, scatter).iter().all(|(_, state)| *state != Firing));
     let gaps = run(5, 30)
         .zip(0..)
         .map(|(sample, n)| if n % 3 == 1 { Sample::Missing(Missing::TooSlow) } else { sample });
@@ -229,8 +238,9 @@ fn any_sample() -> impl Strategy<Value = Sample> {
         any::<i64>().prop_map(Sample::Level),
         any::<(u64, u64)>().prop_map(|(bad, count)| Sample::Share { bad, count }),
         any::<(i64, u64)>().prop_map(|(sum, count)| Sample::Mean { sum, count }),
-        prop::collection::btree_map(any::<i64>(), any::<u64>(), 0..4)
-            .prop_map(|buckets| Sample::Histogram(Histogram(buckets.into_iter().collect()))),
+        (prop::collection::btree_map(any::<i64>(), any::<u64>(), 0..4), any::<Option<i64>>()).prop_map(
+            |(buckets, sum)| Sample::Histogram(Histogram { buckets: buckets.into_iter().collect(), sum })
+        ),
     ]
 }
 

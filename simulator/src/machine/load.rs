@@ -166,7 +166,7 @@ impl Load {
             buckets.push((Value::from(bound) * ONE / 1000, count));
         }
         buckets.push((Value::MAX, left));
-        Histogram(buckets)
+        Histogram { buckets, sum: None }
     }
 
     /// Serves one interval and measures it as an agent would.

@@ -43,7 +43,7 @@ impl Findings {
             match sample {
                 Sample::Share { bad, count } => (*bad, *count) = (0, 0),
                 Sample::Mean { sum, count } => (*sum, *count) = (0, 0),
-                Sample::Histogram(Histogram(buckets)) => buckets.iter_mut().for_each(|bucket| bucket.1 = 0),
+                Sample::Histogram(histogram) => *histogram = Histogram::default(),
                 Sample::Level(_) | Sample::Missing(_) => {}
             }
         }

@@ -247,7 +247,12 @@ impl Source<'_> {
                 below += count;
                 (bound, count)
             });
-        Ok(Sample::Histogram(Histogram(buckets.collect())))
+        let buckets = buckets.collect();
+        let sum = match self.mean() {
+            Ok(Sample::Mean { sum, count }) if count == to_count(total) => Some(sum),
+            _ => None,
+        };
+        Ok(Sample::Histogram(Histogram { buckets, sum }))
     }
 
     /// Cumulative, by the series' own bounds.

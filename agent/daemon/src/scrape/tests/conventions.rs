@@ -27,7 +27,7 @@ fn first_change(wanted: &[Metric], text: &str) -> Vec<Outcome> {
 }
 
 fn usual_of_100() -> Vec<Outcome> {
-    vec![share(10, 100), level(10.0), mean(25.0, 100), histogram(&[(0.1, 0), (0.5, 100)], 0)]
+    vec![share(10, 100), level(10.0), mean(25.0, 100), histogram(&[(0.1, 0), (0.5, 100)], 0, Some(25.0))]
 }
 
 #[test]
@@ -98,12 +98,12 @@ fn a_family_without_requests_is_no_error() {
     let mut bench = Bench::new(&USUAL);
     let declared = "# TYPE http_request_duration_seconds histogram\n";
     assert_eq!(bench.read(declared), vec![Err(Missing::NotMeasured); 4]);
-    assert_eq!(bench.read(declared), [share(0, 0), level(0.0), mean(0.0, 0), histogram(&[], 0)]);
+    assert_eq!(bench.read(declared), [share(0, 0), level(0.0), mean(0.0, 0), histogram(&[], 0, Some(0.0))]);
     let page = durations("http_request_duration_seconds", "code=\"200\"", 1.0, 5);
     assert_eq!(bench.read(&page)[0], share(0, 5));
     assert_eq!(
         bench.read(&page),
-        [share(0, 0), level(0.0), mean(0.0, 0), histogram(&[(0.1, 0), (0.5, 0)], 0)]
+        [share(0, 0), level(0.0), mean(0.0, 0), histogram(&[(0.1, 0), (0.5, 0)], 0, Some(0.0))]
     );
 }
 
@@ -137,7 +137,7 @@ fn many_buckets_are_merged_and_keep_their_quantiles() {
     let bucket = |index| format!("http_request_duration_ms_bucket{{le=\"{index}\"}} {index}\n");
     let page = (1..=300).rev().map(bucket).collect::<String>() + "http_request_duration_ms_count 300\n";
     let Ok(Sample::Histogram(merged)) = first_change(&[P95], &page).remove(0) else { panic!("no histogram") };
-    assert_eq!((merged.0.len(), merged.count()), (BUCKETS_MAX, 300));
+    assert_eq!((merged.buckets.len(), merged.count()), (BUCKETS_MAX, 300));
     assert!(merged.quantile(950).expect("p95").abs_diff(285_000) < 10);
 }
 
@@ -147,7 +147,7 @@ fn series_with_different_bounds_are_interpolated() {
         http_request_duration_seconds_bucket{path=\"/a\",le=\"+Inf\"} 11\n\
         http_request_duration_seconds_bucket{path=\"/b\",le=\"2\"} 100\n\
         http_request_duration_seconds_bucket{path=\"/b\",le=\"+Inf\"} 100\n";
-    assert_eq!(first_change(&[P95], page), [histogram(&[(1.0, 60), (2.0, 50)], 1)]);
+    assert_eq!(first_change(&[P95], page), [histogram(&[(1.0, 60), (2.0, 50)], 1, None)]);
 }
 
 #[test]
@@ -174,7 +174,7 @@ fn selectors_read_each_kind_in_both_formats() {
         (exposed(r#"jobs_total{reslut="failed"}"#), Err(Missing::NotExposed)),
         (exposed("wait"), mean(8.0, 4)),
         (exposed(r#"wait_bucket{le="+Inf"}"#), level(0.4)),
-        (quantile("wait"), histogram(&[(2.0, 3)], 1)),
+        (quantile("wait"), histogram(&[(2.0, 3)], 1, Some(8.0))),
         (quantile("queue"), Err(Missing::NotExposed)),
         (exposed("cache.size"), level(-2.0)),
         (exposed("absent"), Err(Missing::NotExposed)),

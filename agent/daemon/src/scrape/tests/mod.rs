@@ -72,9 +72,12 @@ fn mean(sum: f64, count: u64) -> Outcome {
     Ok(Sample::Mean { sum: to_value(sum), count })
 }
 
-fn histogram(finite: &[(f64, u64)], beyond: u64) -> Outcome {
+fn histogram(finite: &[(f64, u64)], beyond: u64, sum: Option<f64>) -> Outcome {
     let finite = finite.iter().map(|(bound, count)| (to_value(*bound), *count));
-    Ok(Sample::Histogram(Histogram(finite.chain([(Value::MAX, beyond)]).collect())))
+    Ok(Sample::Histogram(Histogram {
+        buckets: finite.chain([(Value::MAX, beyond)]).collect(),
+        sum: sum.map(to_value),
+    }))
 }
 
 fn requests(good: u64, bad: u64) -> String {
