@@ -475,4 +475,6 @@ fn rules_need_the_second_agent_and_are_shown_to_signers() {
     for command in [&format!("{build} 4 --plan plan.toml"), "release plan --check plan.toml --members 2"] {
         assert!(workspace.fails_clearly(command, REFUSED).contains("instead of `compare`"));
     }
+    write(&workspace.path("plan.toml"), "rules = [{ metric = 'jobs{state=~\"(\"}', above = 1 }]");
+    assert!(workspace.fails_clearly("release plan --check plan.toml", BAD_INPUT).contains("rule 1: "));
 }

@@ -262,7 +262,7 @@ fn describe_bad_socket_address(written: &str) -> String {
 }
 
 /// Describes a type mismatch in TOML's terms.
-fn describe_type_mismatch(message: &str) -> Option<String> {
+pub(crate) fn describe_type_mismatch(message: &str) -> Option<String> {
     let types = message.strip_prefix("invalid type: ").or_else(|| message.strip_prefix("invalid value: "))?;
     let (found, expected) = types.rsplit_once(", expected ")?;
     let found = match found {

@@ -322,6 +322,7 @@ mod tests {
             traffic: vec![100],
             traffic_by: TrafficBy::Client,
             keep_old_s: Some(1),
+            probes: Vec::new(),
             ..parse(&examples()).expect("parses")
         })
         .expect("a table");

@@ -6,6 +6,7 @@ use groundswell_protocol::trust::plan::Plan;
 use toml::{Table, Value};
 
 use super::{Mistake, Place, check_not_misplaced, tables, unknown_field};
+use crate::diagnostics::describe_type_mismatch;
 use crate::nearest::nearest;
 use crate::problem::Problem;
 use crate::review::format_seconds;
@@ -89,7 +90,8 @@ fn check_block<'a>(place: Place<'a>, block: &'a Table, of: &str, known: &[&str])
 /// Reads a plan that has nothing but `value` in this field.
 fn check_alone(place: Place<'_>, value: Value) -> Result<(), Mistake<'_>> {
     let plan = Table::from_iter([(place.field.to_owned(), value)]).try_into::<Plan>();
-    let plan = plan.map_err(|error| Mistake(place, error.message().to_owned()))?;
+    let reword = |message: &str| describe_type_mismatch(message).unwrap_or_else(|| message.to_owned());
+    let plan = plan.map_err(|error| Mistake(place, reword(error.message())))?;
     plan.check().map_err(|bad| Mistake(place, bad.to_string()))
 }
 
@@ -155,7 +157,7 @@ pub fn check_controls(plan: &Plan, members: u32, what: &str) -> Result<(), Probl
     let comparison = plan.rules.iter().find(|rule| rule.is_comparison());
     let Some(rule) = comparison.filter(|_| !plan.can_compare(members)) else { return Ok(()) };
     let why = format!(
-        "comparing {} needs 2 machines without the release, and of its {members} the first wave leaves fewer",
+        "comparing {} needs 2 machines without the release, and the first wave leaves fewer ({members} in all)",
         rule.metric
     );
     let limit = "give the rule a limit (`above` or `below`) instead of `compare`";

@@ -1,9 +1,10 @@
 //! `swell release plan`: prints the default plan or validates a plan file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::measure::Metric;
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::trust::plan::Plan;
 use serde::Serialize;
@@ -11,7 +12,9 @@ use serde::Serialize;
 use crate::cli::failure::CliError;
 use crate::cli::formatting::span;
 use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_agent::scrape::check_selector;
 use groundswell_release::plan_file::{DEFAULT_PLAN, measured_plan, read, rules};
+use groundswell_release::problem::Problem;
 
 /// Prints the default plan with every field explained, or checks one
 #[derive(Args, Debug)]
@@ -51,7 +54,7 @@ pub(super) fn run(args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliE
             &PlanReport { plan: measured_plan(), ..PlanReport::default() },
         ));
     };
-    let plan = read(path)?;
+    let plan = read_checked(path)?;
     if let Some(members) = args.members {
         rules::check_controls(&plan, members, &format!("cannot use the plan {}", path.display()))?;
     }
@@ -73,6 +76,21 @@ pub(super) fn run(args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliE
     text.extend(rules.iter().map(|line| format!("{line}\n")));
     text.extend(warnings.iter().map(|warning| screen.warn(&format!("warning: {warning}")) + "\n"));
     Ok(CommandOutput::new(text, &PlanReport { plan, targets, steps, least_seconds, rules, warnings }))
+}
+
+/// Also checks selectors, whose syntax only the agent knows.
+pub(super) fn read_checked(path: &Path) -> Result<Plan, Problem> {
+    let plan = read(path)?;
+    for (rule, number) in plan.rules.iter().zip(1..) {
+        if let Metric::Exposed { selector, .. } = &rule.metric {
+            check_selector(selector).map_err(|why| {
+                let what = format!("cannot use the plan {}", path.display());
+                let todo = "write a name with or without labels, like 'jobs{state=\"waiting\"}'";
+                Problem::bad_input(what, format!("rule {number}: {why}"), todo)
+            })?;
+        }
+    }
+    Ok(plan)
 }
 
 /// How many nodes are open after each step when every one proves healthy. While members are jurors, a step puts no

@@ -30,7 +30,7 @@ EXAMPLES:
   swell rollout show
   swell rollout show web
   swell rollout show 1.2.0                         # by its version
-  swell rollout show web --svg web.svg             # machines with and without it
+  swell rollout show web --svg web.svg             # with a picture
   swell rollout show 3f2a91 --json")]
 pub(in crate::cli) struct ShowArgs {
     #[command(flatten)]

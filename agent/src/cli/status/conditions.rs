@@ -11,7 +11,7 @@ use groundswell_agent::component::api::ComponentView;
 use groundswell_agent::telemetry::describe::{describe_budget_left, notable_rules};
 
 /// Empty if nothing is measured.
-pub(super) fn render(components: &[ComponentStatus], _views: &[ComponentView], screen: Screen) -> String {
+pub(super) fn render(components: &[ComponentStatus], views: &[ComponentView], screen: Screen) -> String {
     let measured =
         || components.iter().filter_map(|one| Some((one.component.as_str(), one.condition.as_ref()?)));
     let rows: Vec<_> = measured().map(|(name, condition)| row(name, condition)).collect();
@@ -21,6 +21,18 @@ pub(super) fn render(components: &[ComponentStatus], _views: &[ComponentView], s
     }
     for (name, condition) in measured() {
         text.push_str(&details(name, condition, screen));
+    }
+    for view in views {
+        for line in &view.measuring {
+            let _ = writeln!(text, "measure {}: {}", view.component, literal(line));
+        }
+        if let Some(advice) = &view.recommendation {
+            let _ = writeln!(
+                text,
+                "advice  {}",
+                screen.warn(&format!("{}: {}", view.component, literal(advice)))
+            );
+        }
     }
     if text.is_empty() { text } else { format!("\n{text}") }
 }
@@ -66,12 +78,15 @@ mod tests {
         assert_eq!(render(&components, &[], Screen::new(true)), "");
         components[0].condition = Some(sample::condition());
         let view = serde_json::json!({
-            "component": "web", "state": "running", "ports": [], "instances": [],
+            "component": "web", "state": "running", "ports": [], "preview_ports": [], "instances": [],
             "measuring": ["no\nanswer"], "recommendation": "run 3 instances",
         });
         let text = render(&components, &[serde_json::from_value(view).unwrap()], Screen::new(true));
         let labels: Vec<&str> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
-        assert_eq!(labels, ["COMPONENT", "web", "pending", "firing", "unknown", "values"]);
+        assert_eq!(
+            labels,
+            ["COMPONENT", "web", "pending", "firing", "unknown", "values", "measure", "advice"]
+        );
         assert!(text.contains("web        20     worsening  warning  40 % left\n"), "{text}");
     }
 }

@@ -29,7 +29,11 @@ pub(super) fn lines(model: &Model, columns: usize, rows: usize, palette: Palette
         lines.push(summary(&fit(name, name_columns), condition, columns, palette));
         let rules = notable_rules(condition).into_iter();
         let rules = rules.map(|rule| (rule.to_string(), style_of(rule.level(), palette).1));
-        for (text, style) in rules.take(spare) {
+        let view = status.components.iter().find(|view| view.component.as_str() == *name);
+        let advice = view.and_then(|view| view.recommendation.clone()).map(|text| (text, palette.busy()));
+        let notes =
+            view.into_iter().flat_map(|view| &view.measuring).map(|text| (text.clone(), palette.dim()));
+        for (text, style) in rules.chain(advice).chain(notes).take(spare) {
             lines.push(Line::styled(cut(&format!("  {text}"), columns), style));
             spare -= 1;
         }

@@ -53,7 +53,8 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let detail = u16::try_from(waves + 5).unwrap_or(u16::MAX);
     let fixed = 2 + alarm_rows + top;
     // A third of what the other panels and its own border can spare.
-    let health_rows = usize::from(area.height.saturating_sub(fixed + 11).div_ceil(3)).min(HEALTH_ROWS_MAX);
+    let health_rows = usize::from(area.height.saturating_sub(fixed + 11));
+    let health_rows = (health_rows / 3).clamp(health_rows.min(1), HEALTH_ROWS_MAX);
     let health = health::lines(model, usize::from(area.width) - 4, health_rows, palette);
     let health_rows = if health.is_empty() { 0 } else { u16::try_from(health.len() + 2).unwrap_or(0) };
     let fixed = fixed + health_rows;

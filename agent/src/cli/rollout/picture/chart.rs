@@ -130,7 +130,7 @@ impl Chart<'_> {
         let shown = move |controls| bound(test, controls).filter(|bound| axis.contains(*bound));
         match (self.one.rule.limit(), shown(self.one.controls.value)) {
             (Some(_), Some(limit)) => {
-                self.canvas.line("limit", &[(LEFT, self.y(limit)), (RIGHT, self.y(limit))])
+                self.canvas.line("limit", &[(LEFT, self.y(limit)), (RIGHT, self.y(limit))]);
             }
             (Some(limit), None) => {
                 let note = format!("the limit, {}, is off the scale", self.label(limit));
