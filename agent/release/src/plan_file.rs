@@ -295,6 +295,12 @@ fn unknown_field<'a>(table: &'a Table, known: &[&str]) -> Option<&'a str> {
 pub(super) fn check_fields(table: &Table, of: &str, known: &[&str]) -> Result<(), String> {
     let Some(unknown) = unknown_field(table, known) else { return Ok(()) };
     let hint = match nearest(unknown, known) {
+        _ if matches!(unknown, "rules" | "objective") => {
+            "; it belongs at the top level of plan.toml".to_owned()
+        }
+        _ if matches!(unknown, "scaling" | "metrics" | "instances") => {
+            "; it belongs at the top level of component.toml".to_owned()
+        }
         Some(near) => format!("; did you mean `{near}`?"),
         None if known.is_empty() => "; it has no fields".to_owned(),
         None => format!("; its fields are {}", known.join(", ")),

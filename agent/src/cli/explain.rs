@@ -10,10 +10,9 @@ use std::collections::BTreeMap;
 
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::{Failure as VoteFailure, SkipReason, VoteState};
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, WaitReason};
+use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, VoteStatus, WaitReason};
 
 pub(super) use measured::lacks_comparison;
 
@@ -373,10 +372,7 @@ fn describe_votes(rollout: &RolloutStatus) -> Option<String> {
     let mut groups: BTreeMap<(u8, &str), Vec<String>> = BTreeMap::new();
     for vote in rollout.votes.iter().filter(|vote| vote.rank < rollout.open) {
         let text = vote.state.map_or("without a vote", describe_vote);
-        groups
-            .entry((sort_key(vote.state), text))
-            .or_default()
-            .push(voter(vote.node, vote.state, &vote.note));
+        groups.entry((sort_key(vote.state), text)).or_default().push(voter(rollout, vote));
     }
     if groups.is_empty() {
         return None;
@@ -401,13 +397,12 @@ fn sort_key(state: Option<VoteState>) -> u8 {
     }
 }
 
-fn voter(node: NodeId, state: Option<VoteState>, note: &str) -> String {
-    match state {
-        Some(VoteState::Failed(_) | VoteState::Skip(SkipReason::NoSpace)) if !note.is_empty() => {
-            format!("{} ({note})", node.short())
-        }
-        _ => node.short(),
-    }
+fn voter(rollout: &RolloutStatus, vote: &VoteStatus) -> String {
+    let note = match vote.state {
+        Some(VoteState::Failed(_) | VoteState::Skip(SkipReason::NoSpace)) => vote.note.clone(),
+        _ => measured::concern_of(rollout, vote).unwrap_or_default(),
+    };
+    if note.is_empty() { vote.node.short() } else { format!("{} ({note})", vote.node.short()) }
 }
 
 fn describe_stop_conditions(rollout: &RolloutStatus) -> String {

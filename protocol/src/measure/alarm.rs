@@ -7,7 +7,7 @@ use super::reading::RuleState;
 use super::rule::{Rule, Test};
 use super::sample::{Estimate, Missing, saturate};
 use super::series::Series;
-use crate::bounds::{REQUESTS_ENOUGH, SAMPLES_KEPT};
+use crate::bounds::{MEASURE_EVERY_MAX, REQUESTS_ENOUGH, SAMPLES_KEPT};
 use crate::time::{Span, Time};
 
 /// A window grows until this many bad requests would be expected at the limit, so that chance does not reset the timer.
@@ -72,8 +72,18 @@ impl Alarm {
         let wanted =
             share_allowed(rule).map_or(0, |share| EXPECTED_AT_LIMIT * ONE.unsigned_abs() / share.max(1));
         let (short, long) = (Span(rule.lasts().0 / 4), Span(rule.lasts().0 / 2));
-        // A source that fails once leaves the value before.
-        let takes = |at: Time, count| count == 0 || now < at + short || count < wanted && now < at + long;
+        // A source that fails for a moment leaves the value before.
+        let stale = long.max(MEASURE_EVERY_MAX.times(3));
+        let takes = |at: Time, count| {
+            now < at
+                + if count == 0 {
+                    stale
+                } else if count < wanted {
+                    long
+                } else {
+                    short
+                }
+        };
         let estimate = series.estimate(&rule.metric, takes);
         let newest = series.estimate(&rule.metric, |at, _| at == now);
         self.seen = self.seen.saturating_add(newest.map_or(0, |newest| newest.count));
@@ -82,7 +92,7 @@ impl Alarm {
             false => Err(Missing::TooFewRequests),
         });
         self.episode = match (estimate, self.episode) {
-            (Err(_), _) => None,
+            (Err(_), episode) => episode.filter(|episode| now < episode.at + SAMPLES_KEPT),
             // Time without new data is no evidence.
             (Ok(_), episode) if newest.is_err() => episode,
             (Ok(Estimate { value, .. }), Some(episode)) => episode.after(rule, value, now),

@@ -62,6 +62,14 @@ pub enum AlertLevel {
     Critical,
 }
 
+impl Condition {
+    /// The rule that sets the score, unless that is 100.
+    pub fn nearest_rule(&self) -> Option<&RuleCondition> {
+        let scored = self.rules.iter().filter_map(|one| Some((score(&one.rule, one.value?), one)));
+        scored.filter(|(score, _)| *score < 100).min_by_key(|(score, _)| *score).map(|(_, one)| one)
+    }
+}
+
 impl RuleCondition {
     pub fn level(&self) -> AlertLevel {
         match (self.state, self.rule.then) {

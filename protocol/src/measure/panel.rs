@@ -14,6 +14,7 @@ use super::reading::{Reading, Readings, RuleState};
 use super::rule::{Action, Rule};
 use super::sample::{Missing, saturate};
 use super::statistics::{Log, log2, median, trimmed_of};
+use super::words;
 use crate::bounds::{
     COMPARED_REQUESTS_MIN, MEASURE_EVERY_MAX, MEASURE_EVERY_MIN, REPORTS_MISSED_MAX, TRAIL_MAX,
 };
@@ -434,6 +435,15 @@ impl Panel {
             .filter(acts)
             .filter_map(verdict)
             .max_by_key(|verdict| *verdict as u8)
+    }
+
+    /// A comparison that holds the rollout, in words.
+    pub fn describe_holding(&self) -> Option<String> {
+        let mut all = self.rules.iter().zip(&self.tracks);
+        let (rule, track) = all.find(|(rule, track)| {
+            rule.is_comparison() && rule.then != Action::Warn && track.comparison.holds()
+        })?;
+        Some(words::comparison(rule, &track.comparison))
     }
 
     pub fn says_stop(&self) -> bool {

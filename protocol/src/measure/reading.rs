@@ -27,7 +27,8 @@ pub struct Reading {
     pub value: Value,
     /// Requests or samples behind the value; 0 if there is no value.
     pub count: u32,
-    /// For a comparison: the value just before this machine switched.
+    /// Except for a limit that only warns: the value just before this machine switched. Its vote is also how the machine
+    /// remembers that across a restart.
     pub before: Option<Value>,
 }
 

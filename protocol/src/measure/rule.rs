@@ -95,6 +95,11 @@ impl Rule {
         !self.is_comparison() && self.then != Action::Warn
     }
 
+    /// Whether its [`Reading`](super::Reading) has the value from before the switch.
+    pub(crate) fn needs_before(&self) -> bool {
+        self.is_comparison() || self.then != Action::Warn
+    }
+
     pub fn lasts(&self) -> Span {
         Span::seconds(u64::from(self.for_s))
     }

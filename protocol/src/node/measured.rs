@@ -37,13 +37,16 @@ pub(super) struct Measured {
 impl Measured {
     /// Another version runs from now on.
     pub(super) fn switch(&mut self, now: Time) {
-        let last_value = |(metric, series): (Metric, Series)| {
-            let estimate = series.estimate(&metric, |at, _| now < at + SAMPLES_KEPT).ok()?;
-            is_enough(&metric, estimate.count).then_some((metric, estimate.value))
-        };
-        self.before = std::mem::take(&mut self.series).into_iter().filter_map(last_value).collect();
+        let last_minute = |metric: &Metric| Some((metric.clone(), self.last_minute(metric, now)?));
+        self.before = self.series.keys().filter_map(last_minute).collect();
+        self.series.clear();
         (self.release, self.newest_at) = (None, None);
         self.alarms.clear();
+    }
+
+    pub(super) fn last_minute(&self, metric: &Metric, now: Time) -> Option<Value> {
+        let estimate = self.series.get(metric)?.estimate(metric, |at, _| now < at + SAMPLES_KEPT).ok()?;
+        is_enough(metric, estimate.count).then_some(estimate.value)
     }
 
     pub(super) fn series(&self, metric: &Metric) -> Option<&Series> {
@@ -114,6 +117,18 @@ impl Component {
 }
 
 impl Node {
+    /// After a restart, takes the old version's numbers from this node's vote on the running release.
+    pub(super) fn recall_before(&mut self, name: &ComponentName) -> Option<()> {
+        let component = self.components.get_mut(name).filter(|component| component.measured.is_none())?;
+        let rollout = self.rollouts.get(component.running()?.rollout)?;
+        let readings = rollout.vote_of(&self.registers, self.me)?.readings.as_ref()?;
+        let pairs = rollout.panel.as_ref()?.rules().iter().zip(&readings.rules);
+        let before =
+            pairs.filter_map(|(rule, reading)| Some((rule.metric.clone(), reading.before?))).collect();
+        component.measured = Some(Box::new(Measured { before, ..Measured::default() }));
+        Some(())
+    }
+
     pub(super) fn handle_measured(
         &mut self,
         now: Time,

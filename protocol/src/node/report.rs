@@ -16,7 +16,7 @@ use crate::facts::health::HealthNumbers;
 use crate::facts::{BallotKind, BallotValue, Key, RolloutId, SignedFact, Statement, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::measure::panel::Summary;
-use crate::rollout::derived::{Derived, Stop, ballot_of};
+use crate::rollout::derived::{Derived, ballot_of};
 use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
@@ -221,7 +221,7 @@ impl Node {
             note: manifest.note.clone(),
             bytes: manifest.bytes,
             ending,
-            stopped_why: derived.stop.map(Stop::message).map(str::to_owned),
+            stopped_why: rollout.why_stopped(),
             paused: derived.paused,
             next_flow_counter: derived.flow_counter.map_or(1, |counter| counter.saturating_add(1)),
             members: roster.count(),

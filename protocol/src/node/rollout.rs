@@ -12,7 +12,7 @@ use super::record::Ending;
 use super::schedule::Schedule;
 use super::signers::SignedBy;
 use crate::bounds::{COUNT_AT_ONCE_MAX, FRESH_PERIODS, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX, LIVE_LINGER};
-use crate::facts::{Fact, Key, Registers, RolloutId, SkipReason, Statement, Vote, VoteState};
+use crate::facts::{Fact, Key, Registers, RolloutId, SkipReason, Statement, StopReason, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::measure::panel::Panel;
@@ -179,6 +179,26 @@ impl Rollout {
         self.settled_at.is_none_or(|at| now < at + LIVE_LINGER)
     }
 
+    /// For a rollout that stood still, also what held it, if that was its numbers.
+    pub(super) fn why_stopped(&self) -> Option<String> {
+        let stop = self.derived.stop?;
+        let held_by = match self.timers.hold {
+            _ if stop != Stop::Jury(StopReason::Expired) => None,
+            Hold::Rule => Some("machines were beyond the limit of a rule".to_owned()),
+            Hold::NotKnown if self.tally.not_known > 0 => Some("a rule had no value".to_owned()),
+            Hold::NotKnown | Hold::Comparison => {
+                self.panel.as_ref().and_then(|panel| panel.describe_holding())
+            }
+            _ => None,
+        };
+        Some(
+            held_by.map_or_else(
+                || stop.message().to_owned(),
+                |why| format!("{}, because {why}", stop.message()),
+            ),
+        )
+    }
+
     pub(super) fn ending(&self) -> Option<Ending> {
         if self.is_stopped() { Some(Ending::Stopped) } else { self.is_done().then_some(Ending::Done) }
     }
@@ -325,7 +345,7 @@ impl Rollout {
             }
         }
         if after.stop.is_some() && before.stop.is_none() {
-            let why = after.stop.map_or("", Stop::message).to_owned();
+            let why = self.why_stopped().unwrap_or_default();
             if after.stop == Some(Stop::Conflict) {
                 out.report(Event::Conflict { what: why.clone() });
             }

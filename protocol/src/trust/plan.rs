@@ -242,7 +242,7 @@ impl Plan {
     /// they stay within 1 KiB a minute.
     pub fn report_period(&self) -> Span {
         const VOTE_BYTES: u64 = 336;
-        let reading_bytes = |rule: &Rule| if rule.is_comparison() { 23 } else { 15 };
+        let reading_bytes = |rule: &Rule| if rule.needs_before() { 23 } else { 15 };
         let bytes = VOTE_BYTES + self.all_rules().iter().map(reading_bytes).sum::<u64>();
         let longest = REPORT_EVERY.max(Span(bytes * 60_000 / 1024));
         Span((self.trial_time().0 + self.bake_time().0) / 8).clamp(MEASURE_EVERY_MIN, longest)

@@ -7,7 +7,7 @@ use groundswell_protocol::facts::{
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::measure::condition::{AlertLevel, Trend};
 use groundswell_protocol::measure::{
-    Measurement, Metric, Missing, ONE, Objective, Reading, Readings, RuleState, Sample, Served,
+    Action, Measurement, Metric, Missing, ONE, Objective, Reading, Readings, RuleState, Sample, Served,
 };
 use groundswell_protocol::node::event::{Event, Hold, Stage};
 use groundswell_protocol::node::status::RolloutStatus;
@@ -161,7 +161,20 @@ fn a_metric_that_disappears_never_passes() {
         assert!(held.hold == Hold::NotKnown && sentence.contains("does not have it"), "{sentence}");
         assert!(run(&mut fleet, 200, queue, |fleet| is_back(fleet, rollout)));
         assert_eq!(exposed(&fleet), machines);
+        assert!(status(&fleet, rollout).stopped_why.unwrap().contains(", because "));
     }
+}
+
+#[test]
+fn a_restart_does_not_make_a_vanished_metric_look_as_if_it_never_was() {
+    let mut fleet = fleet(3);
+    let rollout = publish(&mut fleet, &format!("{LIMIT}, optional = true"), |_| {});
+    let (canary, queue) = (fleet.rank_order(rollout)[0], |_, is_new: bool| (!is_new).then_some(20));
+    assert!(run(&mut fleet, 20, queue, |fleet| runs_new(fleet, canary)));
+    fleet.crash(canary);
+    fleet.start(canary);
+    run(&mut fleet, 80, queue, |_| false);
+    assert_eq!((status(&fleet, rollout).hold, exposed(&fleet)), (Hold::NotKnown, 1));
 }
 
 #[test]
@@ -301,13 +314,13 @@ fn votes_with_numbers_stay_within_a_kibibyte_a_minute() {
         let mut manifest = fleet.fixtures.manifest(1, NEW);
         (manifest.plan.judge, manifest.plan.trial_s, manifest.plan.bake_s) = (2, 300, 600);
         manifest.plan.rules = vec![rule(COMPARE); own];
-        let reading = |is_compared: bool| Reading {
+        let reading = |has_before: bool| Reading {
             state: RuleState::NotKnown(Missing::TooSlow),
             value: 1,
             count: 1,
-            before: is_compared.then_some(1),
+            before: has_before.then_some(1),
         };
-        let rules = manifest.plan.all_rules().iter().map(|rule| reading(rule.is_comparison())).collect();
+        let rules = manifest.plan.all_rules().iter().map(|rule| reading(rule.then != Action::Warn)).collect();
         let readings = Readings { period: 1, rules, served: Some(Served::default()) };
         let fact = vote(&fleet, RolloutId(Digest::of(b"")), 0, VoteState::Healthy, 0, readings);
         let bytes = crate::fleet::gossip(&fact).len() as u64;

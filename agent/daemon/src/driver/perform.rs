@@ -74,7 +74,7 @@ impl Agent {
                     self.fetcher.clean_up.schedule();
                 }
                 Effect::Probe { component, tree, probes } => {
-                    self.components.probe(&self.node, &component, tree, probes)
+                    self.components.probe(&self.node, &component, tree, probes);
                 }
                 Effect::Admit(members) => self.link.admit(members.into_iter().collect()),
                 Effect::Learn { node, addresses } => self.link.learn_addresses(node, &addresses),

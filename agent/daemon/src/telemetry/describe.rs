@@ -1,5 +1,7 @@
 //! Human-readable text for events and states, shared by logs, console and command line.
 
+use std::collections::BTreeSet;
+
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
 use groundswell_protocol::measure::compare::Verdict;
@@ -194,6 +196,9 @@ pub fn describe_budget_left(budget: &Budget) -> String {
 pub fn notable_rules(condition: &Condition) -> Vec<&RuleCondition> {
     let is_notable = |rule: &&RuleCondition| !matches!(rule.state, RuleState::Ok | RuleState::Unused(_));
     let mut rules: Vec<_> = condition.rules.iter().filter(is_notable).collect();
+    // Two rules on one metric lack the same value.
+    let mut unknown = BTreeSet::new();
+    rules.retain(|one| one.state.why_not_known().is_none() || unknown.insert(&one.rule.metric));
     rules.sort_by_key(|rule| std::cmp::Reverse(rule.level()));
     rules
 }

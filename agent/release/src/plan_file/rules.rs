@@ -1,7 +1,7 @@
 //! A plan's rules and objective: mistakes with their lines, warnings, and the rules in words.
 
 use groundswell_protocol::measure::rule::usual_rules;
-use groundswell_protocol::measure::{Metric, Objective, Rule};
+use groundswell_protocol::measure::{Metric, Objective, Rule, Test};
 use groundswell_protocol::trust::plan::Plan;
 use toml::{Table, Value};
 
@@ -135,10 +135,10 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
                 "`{selector}` is not built in, so it is read from the component's own metrics; did you mean `{near}`?"
             ));
         }
+        warnings.extend(reversed(rule));
     }
     let wave_s = plan.trial_s.saturating_add(plan.bake_s);
-    let rules = plan.all_rules();
-    let slow = rules.iter().filter(|rule| rule.judges_machines() && rule.for_s > wave_s);
+    let slow = plan.rules.iter().filter(|rule| rule.judges_machines() && rule.for_s > wave_s);
     let slow: Vec<String> =
         slow.map(|rule| format!("{} ({})", rule.metric, format_seconds(rule.for_s))).collect();
     if !slow.is_empty() {
@@ -150,6 +150,28 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
         ));
     }
     warnings
+}
+
+/// `below` is easily read as "must stay below".
+fn reversed(rule: &Rule) -> Option<String> {
+    let metric = &rule.metric;
+    let less_is_better = !matches!(
+        metric,
+        Metric::Requests
+            | Metric::Connections
+            | Metric::Exposed { .. }
+            | Metric::Command { .. }
+            | Metric::Query { .. }
+    );
+    match rule.test {
+        Test::Below(_) if less_is_better => {
+            Some(format!("\"{rule}\" fires when {metric} is low; to keep it below a limit, write `above`"))
+        }
+        Test::Compare { lower_is_worse: false, .. } if *metric == Metric::Requests => {
+            Some("more requests count as worse here; to catch fewer, write `compare = \"lower\"`".to_owned())
+        }
+        _ => None,
+    }
 }
 
 /// Refuses a comparison that could never have machines to compare with.
@@ -272,9 +294,22 @@ mod tests {
 
     #[test]
     fn rules_that_outlast_a_wave_are_named() {
-        let all = warnings(&parse("judge = 2\ntrial_s = 60\nbake_s = 30").unwrap());
+        let all = warnings(
+            &parse(
+                "trial_s = 60\nbake_s = 30\nrules = [{ metric = 'error_ratio', above = '2%', for = '2m' }]",
+            )
+            .unwrap(),
+        );
         assert!(all[0].contains("take 90 s, less than the `for` of error_ratio (2 min):"), "{all:?}");
-        assert_eq!(warnings(&parse("trial_s = 1\nbake_s = 0").unwrap()), [""; 0]);
+        assert_eq!(warnings(&parse("judge = 2\ntrial_s = 1\nbake_s = 0").unwrap()), [""; 0]);
+    }
+
+    #[test]
+    fn rules_that_punish_the_better_release_are_named() {
+        let of = |fields: &str| warnings(&parse(&format!("rules = [{{ {fields} }}]")).unwrap()).concat();
+        assert!(of("metric = 'error_ratio', below = '1%'").ends_with("write `above`"));
+        assert!(of("metric = 'requests', compare = true").contains("\"lower\""));
+        assert_eq!(of("metric = 'requests', below = 5"), "");
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Explains what measurements say about a rollout: its rules, comparisons and error budget.
 
-use groundswell_protocol::facts::StopReason;
+use groundswell_protocol::facts::{StopReason, VoteState};
 use groundswell_protocol::measure::compare::{ODDS_TO_DECIDE, Verdict};
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::measure::words::amount;
-use groundswell_protocol::measure::{Action, Missing, Unit};
+use groundswell_protocol::measure::{Action, Missing, RuleState, Unit};
 use groundswell_protocol::node::event::Hold;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 
 use super::{NODES_SHOWN, open_count};
 use crate::cli::formatting::{count, seconds, truncated_list};
@@ -83,7 +83,7 @@ pub(super) fn held_by_missing_values(rollout: &RolloutStatus) -> String {
         nodes => format!("on {nodes} of {} open nodes", open_count(rollout)),
     };
     format!(
-        "It is held because {} is not known {on}, and what is not known does not pass. It goes on when values arrive.",
+        "It is held because the value of {} is not known {on}, and what is not known does not pass. It goes on when values arrive.",
         metrics(rollout, is_not_known).as_deref().unwrap_or("a metric")
     )
 }
@@ -110,6 +110,9 @@ pub(super) fn remedy(rollout: &RolloutStatus) -> String {
         Some(Missing::TooFewRequests) => "send these machines more requests",
         Some(Missing::NoServer) => "name a Prometheus server in agent.toml",
         Some(Missing::NotExposed) => "check the metric's name against the component's endpoint",
+        Some(Missing::NoEndpoint) => {
+            "name the component's endpoint under [metrics], or make the rule `optional`"
+        }
         Some(_) => "see the cause in `swell status` on those machines and remove it",
     };
     format!("{first}; or promote it past the jury; or abort it and release again with another rule")
@@ -123,7 +126,10 @@ pub(super) fn findings(rollout: &RolloutStatus) -> Vec<String> {
     }
     let has_evidence = |one: &&RuleSummary| match rollout.ending {
         None => open_count(rollout) > 0 && (one.rule.is_comparison() || rule_concern(one) > 0),
-        // Machines stop reporting when it ends, which is no news.
+        // A machine that had only just switched had no values yet, which is no news.
+        Some(_) if is_not_known(one) && one.firing == 0 => {
+            missing(one).is_some_and(|why| why != Missing::NotMeasured)
+        }
         Some(_) => one.firing > 0 || matches!(verdict(one), Some(Verdict::Worse | Verdict::Unclear)),
     };
     let mut shown: Vec<&RuleSummary> = summary.rules.iter().filter(has_evidence).collect();
@@ -135,6 +141,19 @@ pub(super) fn findings(rollout: &RolloutStatus) -> Vec<String> {
         lines.extend(the_rest(rollout, summary));
     }
     lines
+}
+
+/// What keeps a machine that has not failed from being good.
+pub(super) fn concern_of(rollout: &RolloutStatus, vote: &VoteStatus) -> Option<String> {
+    let readings = vote.readings.as_ref().filter(|_| vote.state == Some(VoteState::Healthy))?;
+    let mut limits = rules(rollout).zip(&readings.rules).filter(|(one, _)| one.rule.judges_machines());
+    limits.find_map(|(one, reading)| match reading.state {
+        RuleState::Pending | RuleState::Firing => {
+            Some(format!("but {} is beyond its limit", one.rule.metric))
+        }
+        RuleState::NotKnown(_) => Some(format!("but {} is not known", one.rule.metric)),
+        RuleState::Ok | RuleState::Unused(_) => None,
+    })
 }
 
 fn whom_to_ask(rollout: &RolloutStatus) -> String {

@@ -57,7 +57,11 @@ fn details(name: &str, condition: &Condition, screen: Screen) -> String {
             _ => "unknown",
         };
         let paint = if rule.level() == AlertLevel::Critical { Screen::bad } else { Screen::warn };
-        let _ = writeln!(text, "{label:7} {}", paint(screen, &literal(&format!("{name}: {rule}"))));
+        let then = if label == "unknown" { String::new() } else { format!(" [{}]", rule.rule.then) };
+        let _ = writeln!(text, "{label:7} {}", paint(screen, &literal(&format!("{name}: {rule}{then}"))));
+    }
+    if let Some(nearest) = condition.nearest_rule().filter(|nearest| nearest.state == RuleState::Ok) {
+        let _ = writeln!(text, "score   {name}: {}", literal(&nearest.to_string()));
     }
     let values: Vec<String> =
         condition.values.iter().map(|one| format!("{} {}", one.metric, one.text)).collect();

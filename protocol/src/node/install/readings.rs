@@ -125,7 +125,11 @@ impl<O: Outbox> Installer<'_, O> {
                         .map_or_else(RuleState::NotKnown, |_| RuleState::Ok)
                 }
             };
-            let before = measured.before(&rule.metric).filter(|_| is_canary && rule.is_comparison());
+            let before = match self.state().stage {
+                _ if !is_canary || !rule.needs_before() => None,
+                Stage::Announcing => measured.last_minute(&rule.metric, self.now),
+                _ => measured.before(&rule.metric),
+            };
             Reading { state, value, count, before }
         };
         Some(Box::new(Readings {

@@ -223,6 +223,7 @@ impl Node {
             out.probe(name, tree, &slot.probes);
         }
         out.report(Event::Switched { component: name.clone(), tree, revert });
+        self.recall_before(name);
     }
 
     fn schedule_restart(
