@@ -1,9 +1,6 @@
 //! What all components' measuring shares: one scan of /proc for each round, and the machine's names and size.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +8,9 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+use super::sockets::Sockets;
 use crate::scrape::PrometheusServer;
-use crate::service::{parse_ip, proc};
-
-/// Lines that are read of each table of sockets.
-const SOCKETS_MAX: usize = 500_000;
-const ESTABLISHED: &str = "01";
-const LISTEN: &str = "0A";
+use crate::service::proc;
 
 pub(crate) struct Machine {
     pub(super) node: String,
@@ -33,9 +26,7 @@ pub(super) struct Scan {
     pub(super) at: Instant,
     pub(super) processes: BTreeMap<u32, Process>,
     children: BTreeMap<u32, Vec<u32>>,
-    pub(super) listeners: Vec<SocketAddr>,
-    /// Accepted connections: the inodes of their sockets, by local address.
-    pub(super) connections: BTreeMap<SocketAddr, Vec<u64>>,
+    pub(super) sockets: Sockets,
     pub(super) memory_bytes: u64,
     pub(super) cores: u32,
 }
@@ -94,8 +85,7 @@ impl Scan {
             at: Instant::now(),
             processes: BTreeMap::new(),
             children: BTreeMap::new(),
-            listeners: Vec::new(),
-            connections: BTreeMap::new(),
+            sockets: Sockets::list(),
             memory_bytes: memory_bytes(),
             cores: rustix::thread::sched_getaffinity(None).map_or(1, |cores| cores.count().max(1)),
         };
@@ -105,27 +95,7 @@ impl Scan {
                 scan.children.entry(process.parent).or_default().push(pid);
             }
         }
-        for table in ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(File::open) {
-            scan.add_sockets(BufReader::new(table));
-        }
         scan
-    }
-
-    /// The kernel lists the listeners first.
-    fn add_sockets(&mut self, table: impl BufRead) {
-        let mut ports = BTreeSet::new();
-        for line in table.lines().map_while(Result::ok).take(SOCKETS_MAX) {
-            match parse_socket(&line) {
-                Some((address, LISTEN, _)) => {
-                    ports.insert(address.port());
-                    self.listeners.push(address);
-                }
-                Some((address, ESTABLISHED, inode)) if ports.contains(&address.port()) => {
-                    self.connections.entry(address).or_default().push(inode);
-                }
-                _ => {}
-            }
-        }
     }
 
     /// Those of `roots` that exist, and their descendants.
@@ -169,15 +139,6 @@ fn parse_stat(text: &str) -> Option<Process> {
         own_time: number(11)?.saturating_add(number(12)?),
         reaped_time: number(13)?.saturating_add(number(14)?),
     })
-}
-
-/// Local address, state and inode.
-fn parse_socket(line: &str) -> Option<(SocketAddr, &str, u64)> {
-    let mut fields = line.split_ascii_whitespace();
-    let (ip, port) = fields.nth(1)?.split_once(':')?;
-    let state = fields.nth(1).filter(|state| [LISTEN, ESTABLISHED].contains(state))?;
-    let address = SocketAddr::new(parse_ip(ip)?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
-    Some((address, state, fields.nth(5)?.parse().ok()?))
 }
 
 #[cfg(test)]

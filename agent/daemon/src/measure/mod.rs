@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `task` | one task for each component: its rounds, and what follows from them |
 //! | `source` | keeps a slow source from delaying a round |
-//! | `machine` | one scan of /proc for all components |
+//! | `machine`, `sockets` | one scan of processes and sockets for all components |
 //! | `usage`, `cgroup` | memory, CPU, connections and disk |
 //! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
 //! | `custom` | commands and PromQL queries |
@@ -17,6 +17,7 @@ mod custom;
 mod endpoint;
 mod machine;
 mod served;
+mod sockets;
 mod source;
 mod task;
 mod usage;

@@ -71,12 +71,14 @@ impl<S: Default + Send + 'static> Source<S> {
         F: Future<Output = (S, Findings)> + Send + 'static,
     {
         let mut read = Some(read);
+        // One that is late already holds up no further round.
+        let wait = if self.reading.is_none() { patience } else { Duration::ZERO };
         if self.reading.is_none() {
             self.begin(read.take());
         }
         let Some(Reading { began, task }) = &mut self.reading else { return self.unchanged() };
         let began = *began;
-        match timeout(patience, task).await {
+        match timeout(wait, task).await {
             Ok(Ok((state, findings, ended))) => {
                 (self.state, self.reading, self.last) = (state, None, findings.clone().without_counts());
                 if ended - began > patience {
@@ -144,8 +146,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_late_reading_counts_once_and_delays_no_round() {
-        let found = requests_by_round(6, &[10, 2_200, 10, 10, 10]).await;
-        assert_eq!(found, [1, 0, 0, 1, 1, 1].map(Ok));
+        let found = requests_by_round(7, &[10, 2_200, 10, 10, 10]).await;
+        assert_eq!(found, [1, 0, 0, 0, 1, 1, 1].map(Ok));
     }
 
     #[tokio::test(start_paused = true)]

@@ -257,7 +257,7 @@ async fn read_endpoint(
         metrics,
         is_required: needs.required.iter().any(Metric::is_from_endpoint),
         pids: overview.serving().filter_map(|instance| instance.status.borrow().pid).collect(),
-        listeners: machine.latest_scan().map(|scan| scan.listeners.clone()).unwrap_or_default(),
+        listeners: machine.latest_scan().map(|scan| scan.sockets.listeners.clone()).unwrap_or_default(),
     };
     source.sample(patience, |reader| reader.read(request)).await
 }

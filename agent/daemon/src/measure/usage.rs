@@ -193,7 +193,8 @@ fn count_connections(scan: &Scan, addresses: &[SocketAddr], owned: Option<&BTree
     let reaches = |local: &SocketAddr, port: &SocketAddr| {
         local.port() == port.port() && (port.ip().is_unspecified() || port.ip().to_canonical() == local.ip())
     };
-    scan.connections
+    scan.sockets
+        .connections
         .iter()
         .filter(|(local, _)| addresses.is_empty() || addresses.iter().any(|port| reaches(local, port)))
         .flat_map(|(_, inodes)| inodes)

@@ -183,6 +183,12 @@ impl DefinitionFile {
             })
             .collect();
         let mut note = |key: &str, why| mistakes.push((key.to_owned(), why));
+        if self.scaling.as_ref().is_some_and(|scaling| scaling.targets().is_empty()) {
+            note(
+                "scaling",
+                "`scaling` needs a target for each instance: cpu, memory, requests or queue".to_owned(),
+            );
+        }
         let hooks = self.hooks.into_hooks();
         // Going back by itself, weeks later, must not surprise anybody whose data has moved on.
         let may_go_back = self.state.is_none() && hooks.commands.is_empty();

@@ -163,11 +163,6 @@ impl Definition {
                 "heal.then",
                 "the order is repair, previous, stop, each at most once",
             ),
-            (
-                self.scaling.as_ref().is_some_and(|scaling| scaling.targets().is_empty()),
-                "scaling",
-                "`scaling` needs a target for each instance: cpu, memory, requests or queue",
-            ),
         ]);
         let times = [
             ("grace", self.grace),

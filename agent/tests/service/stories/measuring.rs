@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use groundswell_protocol::measure::condition::Condition;
 use groundswell_protocol::measure::{ONE, Value};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
 
 use super::{SLEEPS, Story, http_service, read};
 
@@ -37,7 +39,7 @@ impl Story {
 }
 
 /// Answers each request with what `page` makes of its first line.
-fn serve(listener: TcpListener, page: impl Fn(&str) -> String + Send + 'static) {
+fn serve(listener: TcpListener, page: impl Fn(&str) -> String + Send + 'static) -> JoinHandle<()> {
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (mut stream, mut head) = (BufReader::new(stream), String::new());
@@ -46,7 +48,7 @@ fn serve(listener: TcpListener, page: impl Fn(&str) -> String + Send + 'static) 
             let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             let _ = stream.write_all(answer.as_bytes()).await;
         }
-    });
+    })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,10 +69,19 @@ async fn the_whole_process_tree_is_measured_and_each_version_anew() {
     story.until_value("memory", ONE * 6 / 100..ONE / 5).await;
     story.until_value("disk", 1..=ONE).await;
     story.until_value("probe_latency", 1..5 * ONE).await;
-    let clients =
-        futures::future::try_join_all([address; 5].map(TcpStream::connect)).await.expect("connections");
-    story.until_value("connections", 5 * ONE..=6 * ONE).await;
-    drop(clients);
+    // The service closes a silent connection after a while.
+    let reconnect = async {
+        loop {
+            let _clients = futures::future::try_join_all([address; 5].map(TcpStream::connect))
+                .await
+                .expect("connections");
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+    };
+    tokio::select! {
+        () = story.until_value("connections", 5 * ONE..=6 * ONE) => {}
+        () = reconnect => {}
+    }
     let pid = story.until_web_runs("1").await;
     kill_process(Pid::from_raw(pid.cast_signed()).expect("a pid"), Signal::KILL).expect("killed");
     story.until_value("restarts", ONE..=ONE).await;
@@ -114,7 +125,7 @@ async fn commands_and_queries_give_numbers_or_reasons_and_one_that_hangs_delays_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_endpoint_is_found_and_its_errors_outlast_a_release_and_the_agent() {
     let mut story = Story::begin(1, OFTEN).await;
-    story.plan = "trial_s = 1\nobjective = { target = '50%', over = '1m' }";
+    story.plan = "trial_s = 1\nobjective = { target = '50%', over = '2m' }";
     let [admin, sql]: [SocketAddr; 2] = [(); 2].map(|()| http_service().0);
     let ports = format!(
         "[ports]\nsql = {{ address = '{sql}', opened_by = 'program' }}\nadmin = {{ address = '{admin}', opened_by = 'program' }}"
@@ -122,7 +133,7 @@ async fn the_endpoint_is_found_and_its_errors_outlast_a_release_and_the_agent() 
     story.release("web", "1", SLEEPS, &ports).await;
     let (asked, failed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let (counts, failures) = (Arc::clone(&asked), Arc::clone(&failed));
-    serve(TcpListener::bind(admin).await.expect("its port"), move |_| {
+    let server = serve(TcpListener::bind(admin).await.expect("its port"), move |_| {
         let (good, bad) = (counts.fetch_add(1, Ordering::Relaxed) * 1_000, failures.load(Ordering::Relaxed));
         format!(
             "# TYPE http_requests_total counter\nhttp_requests_total{{code=\"200\"}} {good}\nhttp_requests_total{{code=\"500\"}} {bad}\n"
@@ -137,12 +148,15 @@ async fn the_endpoint_is_found_and_its_errors_outlast_a_release_and_the_agent() 
         story.until("seven errors", async || story.condition().await.filter(is_counted)).await;
     };
     until_counted(&story).await;
-    story.release("web", "2", SLEEPS, &ports).await;
+    database.set_nonblocking(true).expect("set");
+    assert!(database.accept().is_err(), "nobody has knocked");
+    server.abort();
+    drop((database, server.await));
+    story.publish("web", "2", SLEEPS, &ports);
+    story.until_web_runs("2").await;
     let is_saved =
         || read(&story.data("services/web/served")).lines().any(|line| line.split(' ').nth(2) == Some("7"));
     story.until("a saved budget", async || is_saved().then_some(())).await;
     story.kill_and_start_agent().await;
     until_counted(&story).await;
-    database.set_nonblocking(true).expect("set");
-    assert!(database.accept().is_err(), "nobody has knocked");
 }
