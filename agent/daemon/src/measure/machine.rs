@@ -29,6 +29,8 @@ pub(super) struct Scan {
     pub(super) sockets: Sockets,
     pub(super) memory_bytes: u64,
     pub(super) cores: u32,
+    /// Since the boot, from which the starts of processes count too.
+    pub(super) uptime: Duration,
 }
 
 /// Times are in clock ticks.
@@ -87,6 +89,7 @@ impl Scan {
             children: BTreeMap::new(),
             sockets: Sockets::list(),
             memory_bytes: memory_bytes(),
+            uptime: uptime().unwrap_or(Duration::MAX),
             cores: rustix::thread::sched_getaffinity(None).map_or(1, |cores| cores.count().max(1)),
         };
         for pid in proc::all_processes().map(|pid| pid.as_raw_nonzero().get().unsigned_abs()) {
@@ -126,6 +129,11 @@ fn memory_bytes() -> u64 {
     let total = field(&read("/proc/meminfo"), "MemTotal:").map_or(u64::MAX, |kib| kib.saturating_mul(1024));
     let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
     limits.into_iter().filter_map(|file| read(file).trim().parse().ok()).fold(total, u64::min)
+}
+
+fn uptime() -> Option<Duration> {
+    let seconds: f64 = read("/proc/uptime").split_ascii_whitespace().next()?.parse().ok()?;
+    Duration::try_from_secs_f64(seconds).ok()
 }
 
 fn parse_stat(text: &str) -> Option<Process> {

@@ -148,8 +148,9 @@ pub(crate) async fn run(mut channels: Channels) {
             Some((_, Ok(Sample::Share { bad, count }))) => served.add(*bad, *count),
             _ => served.add(probes.failed, probes.failed + probes.passed),
         }
-        channels.explain(&subject, &needs, &findings, &mut logged);
-        channels.publish_load(&subject, &findings);
+        let loads = without_negative_queue(&subject, findings.clone());
+        channels.explain(&subject, &needs, &loads, &mut logged);
+        channels.publish_load(&subject, &loads);
         let measurement = Measurement {
             samples: samples(findings, &needs),
             served: needs.served_over_s.map(|over_s| served.served(over_s)),
@@ -260,6 +261,17 @@ async fn read_endpoint(
         listeners: machine.latest_scan().map(|scan| scan.sockets.listeners.clone()).unwrap_or_default(),
     };
     source.sample(patience, |reader| reader.read(request)).await
+}
+
+/// Exporters say -1 when they do not know the length. A rule still gets the number as it is.
+fn without_negative_queue(subject: &Subject, mut findings: Findings) -> Findings {
+    let queue = subject.definition.scaling.as_ref().and_then(Scaling::queue);
+    for (metric, outcome) in &mut findings.samples {
+        if queue == Some(&*metric) && matches!(outcome, Ok(Sample::Level(length)) if *length < 0) {
+            *outcome = Err(failure(Missing::NotANumber, "it is below 0, which is no length of a queue"));
+        }
+    }
+    findings
 }
 
 fn probe_samples(counts: &ProbeCounts) -> [(Metric, Outcome); 2] {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::measure::{Metric, Missing, ONE, Sample, Value};
-use groundswell_release::definition::LoadKind;
+use groundswell_release::definition::{LoadKind, Scaling};
 use rustix::fs::statvfs;
 use tokio::time::Instant;
 
@@ -120,7 +120,9 @@ impl Usage {
             Sample::Level(share(count_connections(scan, &addresses, owned.as_ref()) as u64, 1)),
         ];
         let mut totals = vec![(LoadKind::Memory, share(total, 1))];
-        totals.extend(cores.map(|cores| (LoadKind::Cpu, cores)));
+        let warm_up = subject.definition.scaling.as_ref().map_or(Duration::ZERO, Scaling::warm_up);
+        let is_warm = instances.iter().all(|instance| age_of(instance, scan) >= warm_up);
+        totals.extend(cores.filter(|_| is_warm).map(|cores| (LoadKind::Cpu, cores)));
         Findings { samples: METRICS.into_iter().zip(samples.map(Ok)).collect(), totals }
     }
 
@@ -177,6 +179,11 @@ fn find_instances(
         Instance { id, processes: scan.with_descendants(roots), cgroup }
     };
     mains.into_iter().map(find).filter(|instance| !instance.processes.is_empty()).collect()
+}
+
+fn age_of(instance: &Instance, scan: &Scan) -> Duration {
+    let started = instance.processes.iter().map(|pid| scan.processes[pid].started).min().unwrap_or(0);
+    scan.uptime.saturating_sub(Duration::from_secs(started / rustix::param::clock_ticks_per_second().max(1)))
 }
 
 fn no_process(why: &str) -> Findings {

@@ -338,6 +338,9 @@ fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, Stri
 
 /// For keys that are below the wrong heading, or come from systemd, Compose or Kubernetes.
 pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Option<String> {
+    if known.contains(&"up_after") && (unknown.starts_with("min") || unknown.starts_with("max")) {
+        return Some("write instances = { min = 1, max = 4 } above the first heading in brackets".to_owned());
+    }
     if !known.contains(&"run") {
         return is_top_level_key(unknown)
             .then(|| "it belongs above the first heading in brackets".to_owned());
@@ -361,7 +364,7 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "execstartpre" | "migrate" | "migrations" => "use `before_switch` in [hooks]",
         "autoscale" | "autoscaling" | "hpa" => "use [scaling], as in cpu = 0.5",
         "prometheus" | "scrape" => "use [metrics], with port and path",
-        "traffic" => "it belongs in the plan",
+        "traffic" | "rules" | "objective" | "without" | "judge" => "it belongs in the plan",
         "allow" | "keep" | "runner" => "it belongs in a machine's agent.toml",
         _ => return None,
     };

@@ -7,10 +7,13 @@ use groundswell_protocol::measure::{Metric, ONE};
 use serde::Deserialize;
 use toml::Value;
 
+use super::Definition;
 use super::values::{Cpu, Size, Time, quantity, text_of};
 use crate::plan_file::check_fields;
 
 const PATH_MAX: usize = 1_024;
+/// In thousandths of a core. From here on, a target was probably meant in per cent.
+const CPU_UNLIKELY: u32 = 20_000;
 
 /// Where a component serves Prometheus or OpenMetrics text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -73,6 +76,7 @@ pub struct Scaling {
     queue: Option<Queue>,
     up_after: Option<Time>,
     down_after: Option<Time>,
+    warm_up: Option<Time>,
     tolerance: Option<Percentage>,
     act: Option<bool>,
 }
@@ -114,6 +118,11 @@ impl Scaling {
         self.down_after.map_or(Duration::from_secs(300), |time| time.0)
     }
 
+    /// CPU is no load while an instance is younger: starting takes some too.
+    pub fn warm_up(&self) -> Duration {
+        self.warm_up.map_or(Duration::from_secs(60), |time| time.0)
+    }
+
     /// By how many millionths a load may exceed its target.
     pub fn tolerance(&self) -> i64 {
         self.tolerance.map_or(ONE / 10, |tolerance| tolerance.0)
@@ -134,12 +143,37 @@ impl Scaling {
             queue: self.queue.clone().or(base.queue),
             up_after: self.up_after.or(base.up_after),
             down_after: self.down_after.or(base.down_after),
+            warm_up: self.warm_up.or(base.warm_up),
             tolerance: self.tolerance.or(base.tolerance),
         }
     }
 
     pub(super) fn has_tiny_memory(&self) -> bool {
         self.memory.is_some_and(|size| size.0 < 1_000_000)
+    }
+}
+
+impl Definition {
+    /// What is valid, and probably not meant. A machine's settings may still make up for it.
+    pub fn warnings(&self) -> Vec<&'static str> {
+        let Some(scaling) = &self.scaling else { return Vec::new() };
+        let reads_endpoint =
+            scaling.requests.is_some() || scaling.queue().is_some_and(Metric::is_from_endpoint);
+        let all = [
+            (
+                self.instances.min == self.instances.max && scaling.may_act(),
+                "[scaling] can only recommend: give `instances` a range, like { min = 1, max = 4 }",
+            ),
+            (
+                scaling.cpu.is_some_and(|cpu| cpu.0 >= CPU_UNLIKELY),
+                "`cpu` in [scaling] counts cores for each instance: write a share of one like \"70%\"",
+            ),
+            (
+                reads_endpoint && self.ports.is_empty(),
+                "[scaling] needs the metrics endpoint, and there is no port: add one to [ports]",
+            ),
+        ];
+        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
     }
 }
 

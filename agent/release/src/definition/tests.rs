@@ -28,6 +28,13 @@ fn a_machine_overrides_scaling_key_by_key_and_cannot_allow_what_the_release_forb
 }
 
 #[test]
+fn scaling_that_cannot_work_as_meant_gets_warnings() {
+    let warnings = |more| Definition::parse(&format!("run = 's'\n{more}")).unwrap().warnings().len();
+    assert_eq!(warnings("scaling = { cpu = 70, requests = 5 }"), 3);
+    assert_eq!(warnings("scaling = { cpu = '70%', requests = 5 }\ninstances.max = 2\nports.http = 80"), 0);
+}
+
+#[test]
 fn each_mistake_has_its_line_and_a_way_out() {
     for (line, expected) in [
         ("usre = 'a'", "did you mean `user`"),
@@ -51,6 +58,8 @@ fn each_mistake_has_its_line_and_a_way_out() {
         ("metrics.path = '/m'", "needs a port"),
         ("metrics.path = 'http://other/metrics'", "without a host"),
         ("metrics.prot = 1", "did you mean `port`"),
+        ("scaling = { cpu = 1, max = 4 }", "write instances ="),
+        ("rules = []", "belongs in the plan"),
         ("scaling.act = false", "needs a target"),
         ("scaling.requests = 0", "above 0"),
         ("scaling.memory = 200", "add a unit"),

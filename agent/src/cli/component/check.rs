@@ -40,6 +40,8 @@ pub(in crate::cli) struct CheckArgs {
 struct Checked {
     file: String,
     mistakes: Vec<Diagnostic>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<&'static str>,
     #[serde(skip)]
     name: Option<ComponentName>,
     #[serde(skip)]
@@ -66,6 +68,9 @@ pub(super) fn run(args: &CheckArgs, screen: Screen) -> Result<ExitCode, CliError
         for mistake in &one.mistakes {
             let _ = writeln!(text, "{}: {mistake}", screen.bad(&one.file));
         }
+        for warning in &one.warnings {
+            let _ = writeln!(text, "{}: warning: {warning}", one.file);
+        }
         if let Some(definition) = one.definition.as_ref().filter(|_| one.mistakes.is_empty()) {
             let _ = writeln!(text, "{} is valid: {}", screen.good(&one.file), describe(definition));
         }
@@ -91,6 +96,7 @@ fn read(path: &Path, name: Option<&ComponentName>) -> Result<Checked, CliError> 
     Ok(Checked {
         file: file.display().to_string(),
         mistakes: parsed.clone().err().unwrap_or_default(),
+        warnings: parsed.as_ref().map(Definition::warnings).unwrap_or_default(),
         name,
         definition: parsed.ok(),
     })

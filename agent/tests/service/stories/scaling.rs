@@ -12,7 +12,7 @@ up_after = '0s'
 down_after = '1s'";
 
 impl Story {
-    fn set_queue(&self, length: u32) {
+    fn set_queue(&self, length: i32) {
         std::fs::write(self.data("state/web/queue"), length.to_string()).expect("written");
     }
 
@@ -48,6 +48,8 @@ async fn instances_follow_a_queue_without_losing_a_request() {
     story.kill_and_start_agent().await;
     let view = story.until_web("a reason", |view| !view.measuring.is_empty()).await;
     assert_eq!((view.instances.len(), view.recommendation), (3, None));
+    story.set_queue(-1);
+    story.until_web("no length", |view| view.measuring.iter().any(|text| text.contains("below 0"))).await;
     story.set_queue(0);
     story.until_history("scaled from 3 to 2").await;
     story.until_instances(1).await;
@@ -83,7 +85,7 @@ async fn an_operator_the_machine_and_a_trial_each_hold_it_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_that_opens_its_port_gets_only_a_recommendation() {
-    let story = Story::begin(1, "scaling = { cpu = 0.01, up_after = '1s' }").await;
+    let story = Story::begin(1, "scaling = { cpu = 0.01, up_after = '1s', warm_up = '2s' }").await;
     let ports = format!("ports.a = {{ address = '{}', opened_by = 'program' }}", http_service().0);
     story.release("web", "1", "while :; do :; done", &ports).await;
     assert_eq!(
