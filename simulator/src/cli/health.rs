@@ -70,7 +70,7 @@ fn describe(row: &HealthRow) -> String {
         "{case:<19}{judge:<26}{runs:>6}{stopped:>9}{at_most:>7.1} %  {}, {}",
         exposed.median, exposed.worst
     )];
-    parts.extend((row.expired > 0).then(|| format!("{} expired", row.expired)));
+    parts.extend((row.expired > 0).then(|| format!("{} held until hold_s", row.expired)));
     parts.extend(row.back_ms.map(|back| {
         let [median, worst] = [back.median, back.worst].map(|milliseconds| milliseconds as f64 / 1000.0);
         format!("all back {median:.1} s after the rule's time, worst {worst:.1} s")

@@ -4,9 +4,10 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use groundswell_protocol::measure::{Metric, Rule};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_simulator::scenario::load::{LATENCY_MAX, LoadSpec, REQUESTS_MAX, Share};
-use groundswell_simulator::scenario::{file, notation};
+use groundswell_simulator::scenario::{Group, NODES_MAX, file, notation};
 use groundswell_simulator::whatif::{Answer, Percentiles, Question, Situation, predict, read_roster};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
@@ -18,7 +19,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 const EXAMPLES: &str = "\
 EXAMPLES
   swell-sim what-if --plan plan.toml --fleet roster.json
-  swell-sim what-if --plan plan.toml --fleet roster.json --slower 40%
+  swell-sim what-if --plan plan.toml --nodes 40 --slower 40%
   swell-sim what-if --plan plan.toml --fleet roster.json --base-errors 0.5% --errors 1% --requests 20
   swell-sim what-if --plan plan.toml --fleet roster.json --spread 25% --seeds 300 --json";
 
@@ -29,8 +30,11 @@ pub(crate) struct WhatIf {
     #[arg(long, value_name = "PLAN.toml")]
     plan: PathBuf,
     /// The fleet: `swell fleet show --json > roster.json` makes it.
-    #[arg(long, value_name = "ROSTER.json")]
-    fleet: PathBuf,
+    #[arg(long, value_name = "ROSTER.json", required_unless_present = "nodes")]
+    fleet: Option<PathBuf>,
+    /// Instead of a fleet: so many machines in four zones.
+    #[arg(long, conflicts_with = "fleet", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
+    nodes: Option<u32>,
     /// Seeds per situation. With fewer than 20, the middle 90 % covers all runs.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds: u64,
@@ -77,14 +81,12 @@ fn latency(text: &str) -> Result<u64, String> {
 
 impl WhatIf {
     pub(crate) fn answer(&self) -> Result<u8, CliError> {
-        let plan = read_plan(&self.plan)?;
-        let roster = read(&self.fleet)?;
-        let clean = roster::clean(&roster);
-        let groups = clean.and_then(|roster| read_roster(&roster).map_err(|bad| bad.to_string()));
-        let groups = groups.map_err(|bad| {
-            let what = format!("the roster {} cannot be used: {bad}", self.fleet.display());
-            CliError::new(what, "make one with `swell fleet show --json > roster.json`")
-        })?;
+        let mut plan = read_plan(&self.plan)?;
+        let left_out = leave_out_own_metrics(&mut plan);
+        let groups = match &self.fleet {
+            Some(path) => read_fleet(path)?,
+            None => Group::spread(self.nodes.unwrap_or(1)),
+        };
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let question = Question {
             plan,
@@ -111,11 +113,11 @@ impl WhatIf {
             print_json(&serde_json::json!({
                 "nodes": nodes, "seeds": self.seeds, "targets": question.plan.targets(nodes),
                 "interval": "5th to 95th percentile of the runs, by nearest rank", "answers": answers,
-                "rules": question.plan.all_rules(), "load": question.load,
+                "rules": question.plan.all_rules(), "left_out": left_out, "load": question.load,
                 "slower": self.slower, "errors": self.errors,
             }));
         } else {
-            print_line(&describe(&question, nodes, &answers));
+            print_line(&describe(&question, &left_out, nodes, &answers));
         }
         // A violation is a bug in the core or the simulator, not a flaw of the plan, so it must not pass unnoticed.
         Ok(if answers.iter().any(|answer| answer.breached > 0) { 3 } else { 0 })
@@ -141,6 +143,22 @@ fn read(path: &Path) -> Result<String, CliError> {
     }
     let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
     file::decode(bytes).map_err(unreadable)
+}
+
+fn read_fleet(path: &Path) -> Result<Vec<Group>, CliError> {
+    let clean = roster::clean(&read(path)?);
+    clean.and_then(|roster| read_roster(&roster).map_err(|bad| bad.to_string())).map_err(|bad| {
+        let what = format!("the roster {} cannot be used: {bad}", path.display());
+        CliError::new(what, "make one with `swell fleet show --json > roster.json`")
+    })
+}
+
+/// Takes out the rules whose values only the real component knows, and returns them.
+fn leave_out_own_metrics(plan: &mut Plan) -> Vec<Rule> {
+    let is_own = |rule: &mut Rule| {
+        matches!(rule.metric, Metric::Exposed { .. } | Metric::Command { .. } | Metric::Query { .. })
+    };
+    plan.rules.extract_if(.., is_own).collect()
 }
 
 fn read_plan(path: &Path) -> Result<Plan, CliError> {
@@ -177,19 +195,24 @@ fn title(question: &Question, situation: Situation) -> String {
     }
 }
 
-fn describe(question: &Question, nodes: u32, answers: &[Answer]) -> String {
+fn describe(question: &Question, left_out: &[Rule], nodes: u32, answers: &[Answer]) -> String {
     let plan = &question.plan;
     let targets: Vec<String> = plan.targets(nodes).iter().map(u32::to_string).collect();
     let mut text = format!("{nodes} machines, waves up to {}\n", targets.join(", "));
     text.push_str(&describe_rules(question));
+    for rule in left_out {
+        text.push_str(&format!("  left out   {rule}: commands, queries and own metrics are not simulated\n"));
+    }
     for answer in answers {
         let Answer { runs, completed, stopped, .. } = *answer;
-        let how: String =
-            [(answer.stopped_by_comparison, "by a comparison"), (answer.expired, "held until they expired")]
-                .iter()
-                .filter(|(count, _)| *count > 0)
-                .map(|(count, how)| format!(" ({count} {how})"))
-                .collect();
+        let how: String = [
+            (answer.stopped_by_comparison, "by a comparison"),
+            (answer.expired, "held until hold_s stopped them"),
+        ]
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, how)| format!(" ({count} {how})"))
+        .collect();
         text.push_str(&format!(
             "\n{}\n  ends       {runs} runs: {completed} completed, {stopped} stopped{how}{}\n",
             title(question, answer.situation),

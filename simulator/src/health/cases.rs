@@ -86,7 +86,7 @@ pub(super) fn all() -> Vec<Case> {
             load(&mut scenario.load);
         })
     };
-    add("good", Figure::Stops, (300, 2), good(|_| {}));
+    add("good", Figure::Stops, (300, 1), good(|_| {}));
     add("good-two-kinds", Figure::Stops, (300, 0), good(|load| load.slow_machines = Share::per_cent(50)));
     add("good-all-alike", Figure::Stops, (100, 0), good(|load| load.spread = Share(0)));
     let mut limits = usual(12);
@@ -95,26 +95,38 @@ pub(super) fn all() -> Vec<Case> {
 
     let slower = Regression { slower: Share::per_cent(50), ..Regression::default() };
     let errors = |per_cent| Regression { errors: Some(Share::per_cent(per_cent)), ..Regression::default() };
-    add("errors", Figure::Stops, (100, 5), compared(|scenario| scenario.releases[1].worse = errors(1)));
-    add("slower", Figure::Stops, (100, 5), compared(|scenario| scenario.releases[1].worse = slower));
+    add("errors", Figure::Stops, (100, 3), compared(|scenario| scenario.releases[1].worse = errors(1)));
+    add("slower", Figure::Stops, (100, 3), compared(|scenario| scenario.releases[1].worse = slower));
     let two_kinds = compared(|scenario| {
         (scenario.releases[1].worse, scenario.load.slow_machines) = (slower, Share::per_cent(50));
     });
     add("slower-two-kinds", Figure::Stops, (100, 0), two_kinds);
+    for (name, runs, worse) in [
+        ("small-good", (300, 40), Regression::default()),
+        ("small-errors", (100, 20), errors(1)),
+        ("small-slower", (100, 20), slower),
+    ] {
+        add(
+            name,
+            Figure::Stops,
+            runs,
+            compared(|scenario| (scenario.nodes, scenario.releases[1].worse) = (12, worse)),
+        );
+    }
 
     let mut crash = usual(NODES);
     crash.releases[1].health = HealthModel::FailsAtBoot;
-    add("crash", Figure::Stops, (0, 10), crash);
+    add("crash", Figure::Stops, (0, 5), crash);
     let mut back = usual(NODES);
     back.releases[1].worse = errors(2);
     add("back", Figure::TimeBack(120), (0, 10), back);
 
-    add("zone", Figure::Stops, (100, 2), compared(|scenario| slow_zone(scenario, 200)));
+    add("zone", Figure::Stops, (100, 1), compared(|scenario| slow_zone(scenario, 200)));
     let beyond = compared(|scenario| {
         scenario.plan.without.clear();
         slow_zone(scenario, 10_000);
     });
-    add("zone-beyond-limit", Figure::Stops, (0, 3), beyond);
+    add("zone-beyond-limit", Figure::Stops, (0, 2), beyond);
 
     for per_cent in [5, 10, 20, 30] {
         for (name, lie, worse) in
@@ -128,7 +140,7 @@ pub(super) fn all() -> Vec<Case> {
         }
     }
 
-    for nodes in [12, 200] {
+    for nodes in [12, NODES] {
         let mut scenario = usual(nodes);
         (scenario.plan.rules, scenario.plan.beacon_ms) = (compared(|_| {}).plan.rules, 30_000);
         add(&format!("bytes-{nodes}"), Figure::Bytes, (0, 1), scenario);

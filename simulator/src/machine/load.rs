@@ -151,22 +151,31 @@ impl Load {
         }
     }
 
-    /// Spreads requests over the buckets by a log-normal distribution.
+    /// Spreads requests over the buckets by a log-normal distribution. In the sum, each has its bucket's mean.
     fn histogram(&mut self, requests: u64, median_seconds: f64) -> Histogram {
-        let (mut left, mut above) = (requests, 1.0);
+        let mean = median_seconds * libm::exp(LATENCY_SIGMA * LATENCY_SIGMA / 2.0);
+        // The shares of all requests and of all their time that lie above the last bound.
+        let (mut above, mut time_above) = (1.0, 1.0);
+        let (mut left, mut sum) = (requests, 0.0);
         let mut buckets = Vec::with_capacity(BUCKETS.len() + 1);
         for bound in BUCKETS {
             let mut count = 0;
             if left > 0 {
-                let beyond =
-                    normal_below(libm::log(median_seconds * 1000.0 / f64::from(bound)) / LATENCY_SIGMA);
+                let z = libm::log(median_seconds * 1000.0 / f64::from(bound)) / LATENCY_SIGMA;
+                let (beyond, time_beyond) = (normal_below(z), normal_below(z + LATENCY_SIGMA));
                 count = self.rng.binomial(left, (1.0 - beyond / above).max(0.0));
-                (left, above) = (left - count, beyond);
+                if count > 0 {
+                    sum += count as f64 * mean * (time_above - time_beyond) / (above - beyond);
+                }
+                (left, above, time_above) = (left - count, beyond, time_beyond);
             }
             buckets.push((Value::from(bound) * ONE / 1000, count));
         }
+        if left > 0 {
+            sum += left as f64 * mean * time_above / above;
+        }
         buckets.push((Value::MAX, left));
-        Histogram { buckets, sum: None }
+        Histogram { buckets, sum: Some(value(sum)) }
     }
 
     /// Serves one interval and measures it as an agent would.
@@ -246,6 +255,7 @@ mod tests {
         let good = hour(spec, 0, Regression::default());
         assert!(near(good.requests as f64, 180_000.0) && good.times.count() == good.requests, "{good:?}");
         assert!(near(good.times.quantile(500).expect("requests") as f64, 41_000.0), "{good:?}");
+        assert!(near(good.times.sum.expect("a sum") as f64 / 1e6, good.mean_seconds * 180_000.0), "{good:?}");
         let regression = Regression {
             slower: Share::per_cent(50),
             errors: Some(Share::per_cent(2)),

@@ -41,6 +41,13 @@ fn usual_class() -> String {
 }
 
 impl Group {
+    /// So many machines, evenly over the default zones.
+    pub fn spread(nodes: u32) -> Vec<Self> {
+        let of_zone =
+            |zone: u32| Self { nodes: (nodes - zone).div_ceil(DEFAULT_ZONES), ..Self::default_for(zone) };
+        (0..nodes.min(DEFAULT_ZONES)).map(of_zone).collect()
+    }
+
     /// The labels of a machine in a fleet without groups.
     pub fn default_for(index: u32) -> Self {
         Self {

@@ -2,7 +2,7 @@
 
 use super::{Question, Situation, predict, read_roster, scenario_for};
 use crate::scenario::load::{LoadSpec, Share};
-use crate::scenario::plan;
+use crate::scenario::{Group, plan};
 
 const ROSTER: &str = r#"{ "fleet": "f", "nodes": [
     { "node": "a", "zone": "east", "ring": "production", "class": "arm", "elector": true },
@@ -41,6 +41,12 @@ fn nodes_with_the_same_labels_are_one_group() {
             ("west", "arm", true, 1)
         ]
     );
+}
+
+#[test]
+fn a_number_of_machines_is_spread_over_four_zones() {
+    let sizes = |nodes| Group::spread(nodes).iter().map(|group| group.nodes).collect::<Vec<_>>();
+    assert_eq!((sizes(2), sizes(10)), (vec![1, 1], vec![3, 3, 2, 2]));
 }
 
 #[test]
