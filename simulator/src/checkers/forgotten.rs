@@ -1,11 +1,27 @@
-//! The exception to S10: a node may sign a lower beacon if no peer could have reminded it of the earlier one.
+//! The exceptions to S10: a node may sign a lower beacon, or other numbers in the same vote, if no peer could have
+//! reminded it of the earlier one.
 
 use groundswell_protocol::bounds::JURY_MAX;
-use groundswell_protocol::facts::{Fact, Statement};
+use groundswell_protocol::facts::{Fact, Statement, Vote};
 
 use super::Checkers;
 
 impl Checkers {
+    /// Call when a machine's disk loses what was durable.
+    pub fn on_disk_lost(&mut self, machine: u32) {
+        self.lost_disks.insert(machine);
+    }
+
+    /// Whether a vote repeats the attempt and state of the last one, with other numbers. Such votes are signed all the
+    /// time, so the newest may have reached too few peers when the disk was lost.
+    pub(super) fn is_forgotten_reading(&self, machine: u32, fact: &Fact) -> bool {
+        let Statement::Vote(vote) = &fact.statement else { return false };
+        let last_of_state = Vote::rank_of(vote.attempt, vote.state, u32::MAX);
+        self.lost_disks.contains(&machine)
+            && vote.readings.is_some()
+            && self.shadow.rank(machine, &fact.key).is_some_and(|rank| rank <= last_of_state)
+    }
+
     /// Whether the peers asked during recovery may all have missed or lost the earlier beacon. Beacons are held only in
     /// memory, so a restart loses them.
     pub(super) fn is_forgotten_beacon(&self, machine: u32, fact: &Fact) -> bool {

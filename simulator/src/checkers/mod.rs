@@ -111,8 +111,10 @@ pub struct Checkers {
     started: BTreeMap<u32, Moment>,
     /// When each machine last sent a new beacon.
     beacons: BTreeMap<(u32, AgentVersion), Moment>,
-    /// Beacons excused by `is_forgotten_beacon`; they may be sent again.
-    excused_beacons: BTreeSet<Digest>,
+    /// Machines that have lost durable records.
+    lost_disks: BTreeSet<u32>,
+    /// Facts that `forgotten` excuses; they may be sent again.
+    excused: BTreeSet<Digest>,
     links_faulty_until: Moment,
     /// Whether gossip is enabled, so that beacons reach every node.
     gossip: bool,
@@ -158,7 +160,8 @@ impl Checkers {
             off: BTreeSet::new(),
             started: BTreeMap::new(),
             beacons: BTreeMap::new(),
-            excused_beacons: BTreeSet::new(),
+            lost_disks: BTreeSet::new(),
+            excused: BTreeSet::new(),
             links_faulty_until: Moment::default(),
             gossip: true,
             fleet: fleet.id,
@@ -285,9 +288,11 @@ impl Checkers {
                     self.check_statement(now, machine, fact);
                 }
             }
-            Err((Property::S10, _)) if self.excused_beacons.contains(&fact.id) => {}
-            Err((Property::S10, _)) if self.is_forgotten_beacon(machine, fact) => {
-                self.excused_beacons.insert(fact.id);
+            Err((Property::S10, _)) if self.excused.contains(&fact.id) => {}
+            Err((Property::S10, _))
+                if self.is_forgotten_beacon(machine, fact) || self.is_forgotten_reading(machine, fact) =>
+            {
+                self.excused.insert(fact.id);
             }
             Err((property, what)) => self.record_violation(now, property, Some(machine), what),
         }

@@ -67,6 +67,12 @@ impl ShadowLog {
         Ok(true)
     }
 
+    /// The highest rank that a node has sent in one of its registers.
+    pub fn rank(&self, machine: u32, key: &Key) -> Option<u64> {
+        let registers = &self.nodes.get(machine as usize)?.registers;
+        registers.iter().find(|register| register.key == *key).map(|register| register.rank)
+    }
+
     /// Records that a node persisted its own statement. Returns whether it is new.
     pub fn record_durable(&mut self, machine: u32, fact: &Fact) -> bool {
         let durable = &mut self.node(machine).durable;

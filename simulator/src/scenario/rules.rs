@@ -87,6 +87,10 @@ fn add_regression(scenario: &mut Scenario, mut draw: Generator) {
         _ => return,
     };
     scenario.releases[1].worse = worse;
+    if worse.loses_metrics {
+        // Machines that run it cannot be the controls of a later release, which is then held.
+        allow_stop(scenario);
+    }
     // Once every rank is open, a rule that only holds has nothing left to hold.
     let stops = is_certain && scenario.plan.rules.iter().all(|rule| rule.then == Action::Stop);
     if scenario.goal == Goal::Completes(1) {

@@ -102,6 +102,7 @@ impl World {
                 for node in self.select_machines(step, who) {
                     self.crash(node, Some(2_000));
                     self.machines[node as usize].restore_snapshot(self.fleet.id);
+                    self.checkers.on_disk_lost(node);
                     let what = format!("machine {node} will come back on an old image");
                     self.narrator.log(self.now, &what);
                     self.recorder.marked(self.now, "disk", Some(node), &what);

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use super::links::MachineSet;
 use super::queue::WORLD;
 use super::{SimEvent, World};
-use crate::scenario::{Act, ClockFault, Fault, Whom};
+use crate::scenario::{Act, ClockFault, DiskFault, Fault, Whom};
 use frozen::FrozenMachines;
 use traps::Trap;
 use versions::Versions;
@@ -143,6 +143,9 @@ impl World {
                 }
             }
             Fault::BadDisk { how, .. } => {
+                if *how == DiskFault::Forgets {
+                    who.iter().for_each(|node| self.checkers.on_disk_lost(*node));
+                }
                 who.iter().for_each(|node| self.machines[*node as usize].inject_disk_fault(*how));
             }
             Fault::BadClock { how, .. } => who.iter().for_each(|node| self.inject_clock_fault(*node, *how)),
@@ -265,6 +268,7 @@ impl World {
 
     fn wipe(&mut self, node: u32, away: u64) {
         self.crash(node, Some(away));
+        self.checkers.on_disk_lost(node);
         let running = self.scenario.installed.then(|| (&self.releases[0], &self.scenario.plan));
         let records = self.fleet.initial_records(running);
         let tree = running.map(|(release, _)| release.tree);
