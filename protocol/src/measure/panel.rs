@@ -208,7 +208,7 @@ impl Panel {
     pub fn record(&mut self, rank: u32, state: VoteState, readings: Option<&Readings>, now: Time) {
         let latest = readings.cloned().unwrap_or_default();
         let role = match state {
-            VoteState::Staged if latest.rules.is_empty() => Role::Empty,
+            VoteState::Staged if latest.rules.is_empty() && !self.rules.is_empty() => Role::Empty,
             VoteState::Staged => Role::Control,
             VoteState::Trying | VoteState::Healthy => Role::Canary,
             VoteState::Skip(_) | VoteState::Failed(_) => Role::Out,

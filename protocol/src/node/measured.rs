@@ -42,6 +42,7 @@ impl Measured {
         self.series.clear();
         (self.release, self.newest_at) = (None, None);
         self.alarms.clear();
+        self.scores = ScoreHistory::default();
     }
 
     pub(super) fn last_minute(&self, metric: &Metric, now: Time) -> Option<Value> {

@@ -234,7 +234,8 @@ impl Rollout {
             Statement::Vote(vote) if self.counts_votes() => {
                 if let Some(rank) = self.roster.rank(&vote.node) {
                     self.view.record_vote(rank, vote.attempt, vote.effective_state(), vote.is_baked());
-                    if let Some(panel) = &self.panel {
+                    // A rollback is made when the numbers are bad, so they must not hold it.
+                    if let Some(panel) = self.panel.as_ref().filter(|_| !self.manifest.rolls_back) {
                         let readings = vote.readings.clone().unwrap_or_default();
                         self.view.record_standing(rank, readings.standing(panel.rules()));
                     }

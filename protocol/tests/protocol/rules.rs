@@ -244,6 +244,34 @@ fn ordinary_releases_wait_while_the_budget_is_used_up() {
 }
 
 #[test]
+fn an_objective_holds_without_any_rule() {
+    let mut fleet = fleet(4);
+    let rollout = publish(&mut fleet, LIMIT, |Manifest { plan, .. }| {
+        (plan.rules, plan.without) = (Vec::new(), vec!["all".to_owned()]);
+        plan.objective = Some(Objective { target: 999_000, over_s: 3_600, wait: true });
+    });
+    fleet.advance(Span::seconds(2));
+    assert!(!run(&mut fleet, 30, |_, _| None, |fleet| exposed(fleet) > 0));
+    assert_eq!(status(&fleet, rollout).hold, Hold::BudgetUsedUp);
+}
+
+#[test]
+fn an_urgent_rollback_passes_its_limits_and_still_raises_the_alarm() {
+    let mut fleet = fleet(4);
+    let rollout = publish(&mut fleet, r#"metric = "queue", above = 100, for = "2s""#, |manifest| {
+        (manifest.rolls_back, manifest.plan.bake_s, manifest.plan.ladder) =
+            (true, 0, vec![Rung::Permille(1000)]);
+    });
+    assert!(run(
+        &mut fleet,
+        20,
+        |_, is_new| Some(if is_new { 150 } else { 20 }),
+        |fleet| fleet.all_at(rollout, Stage::Confirmed)
+    ));
+    assert_eq!(fleet.status(0).components[0].condition.as_ref().unwrap().level, AlertLevel::Critical);
+}
+
+#[test]
 fn a_command_runs_only_where_its_release_does() {
     let mut fleet = fleet(4);
     let rollout = publish(&mut fleet, r#"metric = "lag", command = ["./lag"], above = 1"#, |_| {});

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use groundswell_protocol::bounds::MANIFEST_MAX;
 use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::measure::{Action, Metric, Objective, Rule};
+use groundswell_protocol::measure::Metric;
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
@@ -94,9 +94,8 @@ impl Rollback<'_> {
         if members == 0 || !has_jury {
             return Err(nobody());
         }
-        let is_at_once = self.target.completed && !self.waves;
-        let plan = if is_at_once { at_once(&old.plan) } else { old.plan.clone() };
-        let plan = never_held(plan, is_at_once);
+        let plan = if self.target.completed && !self.waves { at_once(&old.plan) } else { old.plan.clone() };
+        let plan = without_comparisons(plan);
         let manifest = Manifest {
             order: self.next_order()?,
             policy: policy.version,
@@ -155,24 +154,11 @@ fn at_once(own: &Plan) -> Plan {
     }
 }
 
-/// A rollback is made when the numbers are bad, so they must not hold it. Comparisons go, since the controls would run
-/// the version that is being left. Limits become warnings; in waves, those that stop stay, where they have a value.
-fn never_held(plan: Plan, is_at_once: bool) -> Plan {
-    if !plan.is_measured() {
-        return plan;
-    }
-    let mut rules = Vec::new();
-    for rule in plan.all_rules().into_iter().filter(|rule| !rule.is_comparison()) {
-        let rule = match rule.then {
-            Action::Stop if !is_at_once => Rule { optional: true, ..rule },
-            _ => Rule { then: Action::Warn, ..rule },
-        };
-        if !rules.contains(&rule) {
-            rules.push(rule);
-        }
-    }
-    let objective = plan.objective.map(|objective| Objective { wait: false, ..objective });
-    Plan { rules, without: vec!["all".to_owned()], objective, ..plan }
+/// The controls would run the version that is being left. The core lets neither limits nor the budget hold a rollback.
+fn without_comparisons(mut plan: Plan) -> Plan {
+    plan.rules.retain(|rule| !rule.is_comparison());
+    plan.objective.iter_mut().for_each(|objective| objective.wait = false);
+    plan
 }
 
 /// Rules can run commands, so a rollback must bring none of its own.

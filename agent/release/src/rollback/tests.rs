@@ -93,20 +93,10 @@ fn measurements_are_kept_on_show_and_hold_no_rollback() {
     let mut fleet = Fleet::with(&[]);
     fleet.add(Manifest { plan: plan.clone(), needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
     fleet.add(fleet.draft("2"));
-    let limits = plan.all_rules().len() - 1;
 
     let quick = fleet.back_to("1", false).plan;
-    assert_eq!(
-        quick.all_rules().iter().map(|rule| rule.then).collect::<Vec<_>>(),
-        vec![Action::Warn; limits]
-    );
+    assert_eq!(quick.all_rules(), plan.all_rules()[1..]);
     assert_eq!(quick.objective.map(|objective| (objective.target, objective.wait)), Some((990_000, false)));
-
-    let waves = fleet.back_to("1", true).plan.all_rules();
-    let memory: Vec<_> =
-        waves.iter().filter(|rule| rule.metric == Metric::Memory).map(|rule| rule.then).collect();
-    assert_eq!((waves.len(), memory), (limits, vec![Action::Warn; 2]), "the usual limit stays replaced");
-    assert_eq!((waves[1].then, waves[1].optional), (Action::Stop, true));
 
     let smuggled =
         crate::plan_file::parse("rules = [{ metric = 'queue', command = ['sh'], above = 9 }]").unwrap();

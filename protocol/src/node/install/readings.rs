@@ -5,7 +5,7 @@ use crate::facts::{Vote, VoteState};
 use crate::measure::alarm::{blames_release, is_no_worse_than};
 use crate::measure::reading::Standing;
 use crate::measure::words::breach;
-use crate::measure::{Action, Missing, Reading, Readings, Rule, RuleState, Value};
+use crate::measure::{Action, Missing, Reading, Readings, Rule, RuleState, Served, Value};
 use crate::node::event::Stage;
 use crate::node::measured::Measured;
 use crate::node::outbox::Outbox;
@@ -42,9 +42,11 @@ impl<O: Outbox> Installer<'_, O> {
         self.state_mut().reported.get_or_insert_default()
     }
 
-    /// Fails the release if a rule says so, unless the version before was as bad.
+    /// Fails the release if a rule says so, unless the version before was as bad, or this is an urgent rollback.
     pub(super) fn fail_by_rule(&mut self) -> bool {
-        let Some(measured) = self.measured() else { return false };
+        let Some(measured) = self.measured().filter(|_| !self.rollout().roster.goes_back_at_once) else {
+            return false;
+        };
         let mut stops = self.rules().iter().enumerate().filter(|(_, rule)| rule.then == Action::Stop);
         let fired = stops.find_map(|(index, rule)| {
             let condition = measured.rule_state(self.rollout().id, index, rule, self.now);
@@ -108,8 +110,10 @@ impl<O: Outbox> Installer<'_, O> {
             VoteState::Staged => false,
             VoteState::Trying | VoteState::Healthy => true,
         };
+        let over_s = self.rollout().manifest.plan.objective.map(|objective| objective.over_s);
         if !is_canary && self.active_slot().is_none() {
-            return Some(Box::default());
+            let served = over_s.map(|over_s| Served { over_s, ..Served::default() });
+            return Some(Box::new(Readings { served, ..Readings::default() }));
         }
         let values =
             if reported.role == Some((is_canary, self.state().attempt)) { &reported.values[..] } else { &[] };
@@ -135,9 +139,7 @@ impl<O: Outbox> Installer<'_, O> {
         Some(Box::new(Readings {
             period: reported.period,
             rules: self.rules().iter().enumerate().map(reading).collect(),
-            served: measured
-                .served
-                .filter(|_| !is_canary && self.rollout().manifest.plan.objective.is_some()),
+            served: measured.served.filter(|served| !is_canary && over_s == Some(served.over_s)),
         }))
     }
 
