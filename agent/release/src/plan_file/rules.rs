@@ -1,11 +1,15 @@
 //! A plan's rules and objective: mistakes with their lines, warnings, and the rules in words.
 
+use std::path::Path;
+
 use groundswell_protocol::measure::rule::usual_rules;
 use groundswell_protocol::measure::{Metric, Objective, Rule, Test};
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::probe::ProbeAction;
 use toml::{Table, Value};
 
 use super::{Mistake, Place, check_not_misplaced, tables, unknown_field};
+use crate::definition::Definition;
 use crate::diagnostics::describe_type_mismatch;
 use crate::nearest::nearest;
 use crate::problem::Problem;
@@ -150,6 +154,27 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
         ));
     }
     warnings
+}
+
+/// Rules that this tree will probably give no value.
+pub fn unmeasurable(plan: &Plan, tree: &Path, definition: Option<&Definition>) -> Vec<String> {
+    let is_probed = plan.probes.iter().any(|probe| matches!(probe.action, ProbeAction::Http { .. }));
+    let has_no_endpoint = !is_probed && definition.is_some_and(|definition| definition.ports.is_empty());
+    let is_absent = |program: &&String| {
+        program.contains('/') && !program.starts_with(['/', '$']) && !tree.join(program).exists()
+    };
+    let warning = |rule: &Rule| match &rule.metric {
+        Metric::Command { name, command } => command
+            .first()
+            .filter(is_absent)
+            .map(|program| format!("{name} is measured by {program}, which is not in the tree")),
+        metric => (metric.is_from_endpoint() && has_no_endpoint && !rule.optional).then(|| {
+            format!(
+                "{metric} comes from a metrics endpoint, and the definition has no port: add one to [ports]"
+            )
+        }),
+    };
+    plan.rules.iter().filter_map(warning).collect()
 }
 
 /// `below` is easily read as "must stay below".
@@ -310,6 +335,18 @@ mod tests {
         assert!(of("metric = 'error_ratio', below = '1%'").ends_with("write `above`"));
         assert!(of("metric = 'requests', compare = true").contains("\"lower\""));
         assert_eq!(of("metric = 'requests', below = 5"), "");
+    }
+
+    #[test]
+    fn what_a_tree_cannot_measure_is_named() {
+        let plan = "rules = [{ metric = 'lag', command = ['./lagg'], above = 1 }, { metric = 'requests', below = 1 }]";
+        let (plan, tree) = (parse(plan).unwrap(), tempfile::tempdir().unwrap());
+        let bare = Definition::parse("run = 'x'").unwrap();
+        assert_eq!(unmeasurable(&plan, tree.path(), Some(&bare)).len(), 2);
+        std::fs::write(tree.path().join("lagg"), "").unwrap();
+        let whole = "run = 'x'\nports.http = 80";
+        let whole = Definition::parse(whole).unwrap();
+        assert_eq!(unmeasurable(&plan, tree.path(), Some(&whole)).len(), 0);
     }
 
     #[test]

@@ -203,6 +203,9 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let default = || if definition.is_some() { plan_file::measured_plan() } else { Plan::default() };
     let plan = written.unwrap_or_else(default);
     warnings.extend(plan_file::rules::warnings(&plan));
+    let defined = definition.as_ref().map(|source| &source.definition);
+    warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
+    warnings.extend(defined.iter().flat_map(|definition| definition.warnings()).map(str::to_owned));
     if let Some(client) = named_agent(args.socket.as_deref())? {
         let daemon = Daemon::new(client)?;
         fleet = fleet.newer_of(&daemon.bundle()?).map_err(|why| {

@@ -5,6 +5,7 @@ mod chart;
 #[cfg(test)]
 mod tests;
 
+use groundswell_protocol::measure::Action;
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::node::status::RolloutStatus;
 
@@ -43,8 +44,11 @@ pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary) -> String {
     let name = literal(&format!("{} {}", rollout.component, rollout.version));
     let mut canvas = Canvas::new(&format!("Machines with and without {name}"));
     heading(&mut canvas, &name, rollout, summary);
+    // The usual warnings would make the picture twice as long.
+    let is_quiet =
+        |one: &RuleSummary| one.rule.optional && one.rule.then == Action::Warn && rule_concern(one) == 0;
     let (mut drawn, bare): (Vec<&RuleSummary>, Vec<&RuleSummary>) =
-        summary.rules.iter().partition(|one| chart::values(one).next().is_some());
+        summary.rules.iter().partition(|one| !is_quiet(one) && chart::values(one).next().is_some());
     drawn.sort_by_key(|one| std::cmp::Reverse(rule_concern(one)));
     if !drawn.is_empty() {
         legend(&mut canvas);
@@ -58,7 +62,7 @@ pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary) -> String {
     }
     if !bare.is_empty() {
         canvas.divide();
-        paragraph(&mut canvas, "section", HEADING, "Rules without values");
+        paragraph(&mut canvas, "section", HEADING, "Other rules");
     }
     for one in bare {
         let state = if summary.is_counted_here { format!(" · {}", state(one)) } else { String::new() };

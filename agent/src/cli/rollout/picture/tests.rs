@@ -34,7 +34,7 @@ fn each_machine_is_a_dot_and_the_verdict_is_written() {
     {
         assert!(picture.contains(expected), "{expected} is missing in:\n{picture}");
     }
-    assert!(drawn("usual", &sample::summary(4, 8)).contains("Rules without values"));
+    assert!(drawn("usual", &sample::summary(4, 8)).contains("Other rules"));
 
     let mut large = sample::summary(64, 32);
     large.rules = large.rules.iter().cycle().take(16).cloned().collect();
