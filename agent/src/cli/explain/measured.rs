@@ -124,11 +124,12 @@ pub(super) fn findings(rollout: &RolloutStatus) -> Vec<String> {
     if !summary.is_counted_here {
         return vec![whom_to_ask(rollout)];
     }
+    let is_compared_worse = rules(rollout).any(|one| verdict(one) == Some(Verdict::Worse));
     let has_evidence = |one: &&RuleSummary| match rollout.ending {
         None => open_count(rollout) > 0 && (one.rule.is_comparison() || rule_concern(one) > 0),
         // A machine that had only just switched had no values yet, which is no news.
         Some(_) if is_not_known(one) && one.firing == 0 => {
-            missing(one).is_some_and(|why| why != Missing::NotMeasured)
+            !is_compared_worse && missing(one).is_some_and(|why| why != Missing::NotMeasured)
         }
         Some(_) => one.firing > 0 || matches!(verdict(one), Some(Verdict::Worse | Verdict::Unclear)),
     };
