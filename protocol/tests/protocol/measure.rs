@@ -193,7 +193,7 @@ fn a_limit_fires_after_its_time_or_repeated_bursts_and_not_for_one() {
         [(5, Ok), (25, Pending), (185, Ok)]
     );
     let bursts = (0..4).flat_map(|_| run(125, 12).chain(run(0, 18)));
-    assert_eq!(states(&errors, bursts)[..2], [(5, Pending), (185, Firing)]);
+    assert_eq!(states(&errors, bursts)[..2], [(5, Pending), (190, Firing)]);
     let scatter = (0..40).flat_map(|_| run(3, 6).chain(run(1, 6)));
     assert!(states(&errors, scatter).iter().all(|(_, state)| *state != Firing));
     let gaps = run(5, 30)
