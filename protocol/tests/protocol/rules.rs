@@ -235,7 +235,7 @@ fn ordinary_releases_wait_while_the_budget_is_used_up() {
         let mut fleet = fleet(4);
         let objective = Some(Objective { target, over_s: 3_600, wait: true });
         let rollout = publish(&mut fleet, LIMIT, |manifest| {
-            (manifest.plan.objective, manifest.kind) = (objective, kind)
+            (manifest.plan.objective, manifest.kind) = (objective, kind);
         });
         assert_eq!(run(&mut fleet, 150, |_, _| Some(20), |fleet| exposed(fleet) > 0), !waits);
         let status = status(&fleet, rollout);

@@ -160,7 +160,7 @@ impl<O: Outbox> Installer<'_, O> {
             // Whatever kept the old version from starting at first may have hit the release too.
             Health::Healthy if !self.state().old_version_failed => match self.is_blamed_by_numbers() {
                 Some(true) => {
-                    self.conclude(Failure::Recovered, "the old version is well: the release is bad")
+                    self.conclude(Failure::Recovered, "the old version is well: the release is bad");
                 }
                 Some(false) => self.doubt(OLD_FAILS_TOO),
                 None => {
