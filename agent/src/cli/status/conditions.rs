@@ -7,13 +7,17 @@ use groundswell_protocol::measure::condition::{AlertLevel, Condition};
 use groundswell_protocol::node::status::ComponentStatus;
 
 use crate::cli::screen::{Screen, literal, table};
-use groundswell_agent::component::api::ComponentView;
+use groundswell_agent::component::api::{ComponentState, ComponentView};
 use groundswell_agent::telemetry::describe::{describe_budget_left, notable_rules};
 
 /// Empty if nothing is measured.
 pub(super) fn render(components: &[ComponentStatus], views: &[ComponentView], screen: Screen) -> String {
-    let measured =
-        || components.iter().filter_map(|one| Some((one.component.as_str(), one.condition.as_ref()?)));
+    // What an operator has stopped is neither well nor ill.
+    let is_stopped = |one: &ComponentStatus| {
+        views.iter().any(|view| view.component == one.component && view.state == ComponentState::Stopped)
+    };
+    let shown = || components.iter().filter(|one| !is_stopped(one));
+    let measured = || shown().filter_map(|one| Some((one.component.as_str(), one.condition.as_ref()?)));
     let rows: Vec<_> = measured().map(|(name, condition)| row(name, condition)).collect();
     let mut text = String::new();
     if !rows.is_empty() {
