@@ -31,7 +31,7 @@ const FIRST: [&str; 9] =
 pub(super) fn to_toml(scenario: &Scenario) -> String {
     let mut table = Table::try_from(scenario).expect("BUG: a scenario is made of tables, texts and numbers");
     let mut usual = scenario.clone();
-    (usual.links, usual.plan) = (LinkSpec::default(), plan());
+    (usual.links, usual.load, usual.plan) = (LinkSpec::default(), Default::default(), plan());
     let usual = Table::try_from(usual).expect("BUG: a scenario is made of tables, texts and numbers");
     let versions: Vec<&str> = scenario.releases.iter().map(|release| release.version.as_str()).collect();
     for (key, value) in &mut table {
