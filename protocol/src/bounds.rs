@@ -46,6 +46,21 @@ pub const NAME_MAX: usize = 64;
 /// Bytes of a note for people.
 pub const NOTE_MAX: usize = 256;
 pub const LADDER_MAX: usize = 32;
+/// Any time in a plan: 30 days.
+pub const PLAN_SECONDS_MAX: u32 = 30 * 24 * 3600;
+pub const WINDOWS_MAX: usize = 16;
+/// Ranges of days on which no trial begins.
+pub const BLACKOUTS_MAX: usize = 128;
+/// Census zones with a time zone of their own in one plan.
+pub const ZONE_TIMES_MAX: usize = 256;
+pub const TIME_ZONES_MAX: usize = 48;
+/// Changes of one time zone's offset.
+pub const OFFSETS_MAX: usize = 64;
+pub const RINGS_MAX: usize = 16;
+/// Bytes of the command that checks a ring.
+pub const CHECK_BYTES_MAX: usize = 1_024;
+/// Pins in force at once.
+pub const PINS_MAX: u16 = 1_024;
 pub const PROBES_MAX: usize = 16;
 /// Rules of a plan, the usual ones included.
 pub const RULES_MAX: usize = 24;
@@ -213,6 +228,28 @@ pub const REFUSED_RETRY_MAX: Span = Span::seconds(30);
 pub const PERSIST_RETRY: Span = Span::seconds(2);
 /// With no beacon from f+1 electors for this long while linked, a freeze is suspected.
 pub const FREEZE_AFTER: Span = Span::seconds(600);
+/// A clock is wrong if it is further than this from most electors'. Their readings can be a minute old.
+pub const CLOCK_TOLERANCE_S: u64 = 90;
+/// Readings of other clocks count if they are this close to the newest.
+pub const CLOCKS_COMPARED_WITHIN: Span = Span::seconds(600);
+pub const CLOCK_READING_KEPT: Span = Span::seconds(7 * 24 * 3600);
+/// Time beyond its own limit for a ring's check to begin and be reported.
+pub const CHECK_EXTRA: Span = Span::seconds(30);
+/// Between the last revert of a bundle's part and the first of the part before.
+pub const PART_REVERT_MARGIN: Span = Span::seconds(10);
+pub const LEASE_ANSWER_TIMEOUT: Span = Span::seconds(3);
+/// Mean pause after a refusal, in the normal lane.
+pub const LEASE_RETRY: Span = Span::seconds(1);
+pub const LEASE_RETRY_LARGE: Span = Span::seconds(10);
+/// A trial may begin under a lease for this long after it was asked for.
+pub const LEASE_BEGIN_WITHIN: Span = Span::seconds(30);
+pub const LEASE_RENEW_EVERY: Span = Span::seconds(60);
+/// A grantor that must refuse asks each holder this often whether it still needs its lease.
+pub const LEASE_REMIND_EVERY: Span = Span::seconds(5);
+/// How long a release is remembered, so that its request is not granted if that arrives later.
+pub const LEASE_ROUND_KEPT: Span = Span::seconds(60);
+/// The least silence after which a member uses up a place of a budget.
+pub const DOWN_AFTER_MIN: Span = Span::seconds(10);
 
 const _: () = assert!(SUMMARY_ENTRIES_MAX * 24 + 256 <= FRAME_MAX, "a page of a summary fits a frame");
 const _: () = assert!(ROLLOUTS_MAX < ROLLOUTS_KEPT_MAX);

@@ -28,10 +28,11 @@
 //! | module | contents |
 //! |---|---|
 //! | [`node`] | the state machine that takes these steps; start here |
-//! | [`trust`] | documents that people sign: policy, census, manifest with its plan, command |
+//! | [`trust`] | documents that people sign: policy, census, manifest with its plan, command, pin |
 //! | [`facts`] | statements that nodes sign (vote, ballot, proposal, beacon), and the registers |
 //! | [`rollout`] | what facts imply: ranks, jury, leader, open ranks, stop; a juror's view and gate |
 //! | [`measure`] | health by numbers: rules, comparisons with waiting machines, the error budget |
+//! | [`lease`] | the leases that keep machines on trial within a budget |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
 //! | [`transfer`] | which piece to request from which peer |
 //! | [`recording`] | recording and replay of a node's inputs and effects |
@@ -59,6 +60,7 @@ pub mod bounds;
 pub mod digest;
 pub mod facts;
 pub mod identity;
+pub mod lease;
 pub mod marks;
 pub mod measure;
 pub mod mutations;

@@ -130,6 +130,32 @@ mutations! {
     NeverIdle: ["L5"];
     /// A lack of fresh jurors is not reported.
     TooFewUnsaid: ["L6"];
+    /// Windows count as always open.
+    WindowIgnored: ["S11"];
+    /// A node goes by its own clock although most electors disagree.
+    WrongClockTrusted: ["S11"];
+    /// A pinned machine begins a release.
+    PinIgnored: ["S11"];
+    /// A ring without a good machine opens the next.
+    DeadRingPasses: ["S12"];
+    /// The next ring opens without soak or check.
+    SoakAndCheckSkipped: ["S12"];
+    /// A ring opens without its approval.
+    ApprovalIgnored: ["S12"];
+    /// A machine switches without a lease.
+    LeaseIgnored: ["S13"];
+    /// Every lease is granted.
+    PlaceGivenTwice: ["S13"];
+    /// A grantor forgets its leases when it restarts.
+    LeasesForgotten: ["S13"];
+    /// A critical release needs no emergency role.
+    EmergencyUnsigned: ["S1"];
+    /// The parts of a bundle do not wait for each other.
+    PartsUnordered: ["S14"];
+    /// The stop of one part leaves the others running.
+    BundleStopsInPart: ["S14"];
+    /// The parts of a bundle go back all at once.
+    PartsRevertUnordered: ["S14"];
 }
 
 #[cfg(feature = "mutations")]

@@ -13,7 +13,7 @@ pub struct Time(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Span(pub u64);
 
-/// Wall-clock time in whole seconds since 1970-01-01 UTC; used for expiry dates alone.
+/// Wall-clock time in whole seconds since 1970-01-01 UTC; used for dates: expiry, windows and pins.
 pub type UnixSeconds = u64;
 
 impl Span {

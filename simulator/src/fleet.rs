@@ -305,6 +305,8 @@ impl Fleet {
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
+            uses: Vec::new(),
+            bundle: None,
         };
         let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec);
         let rollout = RolloutId(fact.id);

@@ -77,6 +77,7 @@ impl CorruptPeer {
             numbers: HealthNumbers::default(),
             readings: None,
             note: String::new(),
+            check: None,
         };
         let fact = Fact::sign(release.fleet(), Statement::Vote(vote), &[machine.key()]);
         client.submit(&fact.signed).await.expect("a member may vote");

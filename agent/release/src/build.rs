@@ -214,6 +214,8 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         left_out,
         definition: request.definition.map(|source| source.text.clone()),
         rolls_back: false,
+        uses: Vec::new(),
+        bundle: None,
     };
     write_documents(&paths, request, manifest, census, &earlier)?;
     pending.finish()?;

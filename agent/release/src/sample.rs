@@ -78,6 +78,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         needs_agent: AgentVersion::FIRST,
         left_out: Vec::new(),
         measured: None,
+        gates: Default::default(),
     }
 }
 
@@ -145,6 +146,8 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         ended: Vec::new(),
         facts: 100,
         needs_agent: Vec::new(),
+        pins: Vec::new(),
+        clock: Default::default(),
     }
 }
 

@@ -120,6 +120,8 @@ pub fn released(bundle: &Bundle, component: &str, key: &KeyPair) -> (RolloutStat
         left_out: Default::default(),
         definition: None,
         rolls_back: false,
+        uses: Vec::new(),
+        bundle: None,
     };
     let fact = Fact::sign(bundle.fleet(), Statement::Manifest(Arc::new(manifest)), &[key]);
     (RolloutStatus { rollout: RolloutId(fact.id), ..rollout(component, 1) }, fact.signed)

@@ -271,6 +271,7 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
         Hold::Comparison => measured::held_by_comparison(rollout),
         Hold::NotKnown => measured::held_by_missing_values(rollout),
         Hold::BudgetUsedUp => measured::held_by_budget(rollout),
+Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::CheckFailed | Hold::NoGoodMachine | Hold::Bundle => format!("It {}.", groundswell_agent::telemetry::describe::describe_hold(rollout.hold)),
         Hold::WaitingForLeader => describe_leader_wait(status, rollout),
         Hold::Ended => "It has ended.".to_owned(),
     }
@@ -441,6 +442,9 @@ fn operator_advice(rollout: &RolloutStatus) -> String {
         Hold::Failures => {
             "promote it past the failures if they are not its fault, or abort it and release a fix"
         }
+        Hold::Window | Hold::Pinned | Hold::Soak | Hold::Check | Hold::Bundle => "wait, or abort it",
+        Hold::Approval => "approve the ring, or abort it",
+        Hold::CheckFailed | Hold::NoGoodMachine => "promote it into the next ring, or abort it",
         Hold::Paused => "resume it, or abort it",
         Hold::Superseded => "wait for the later release, or abort this one",
         Hold::Bound | Hold::Conflict => "release again with a higher sequence, and find out who signed twice",

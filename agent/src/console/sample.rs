@@ -87,6 +87,8 @@ impl SampleFleet {
             ended: Vec::new(),
             facts: 61,
             needs_agent: Vec::new(),
+            pins: Vec::new(),
+            clock: Default::default(),
         };
         let mut fleet = Self { status, bad: BTreeMap::new(), steps: 0 };
         fleet.publish("1.1.0", 2, false);
@@ -157,6 +159,7 @@ impl SampleFleet {
             needs_agent: AgentVersion::FIRST,
             left_out: Vec::new(),
             measured: None,
+            gates: Default::default(),
         });
         let component = web();
         let accepted = Event::Rollout { rollout, component, version: version.to_owned(), order, members };

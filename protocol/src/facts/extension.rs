@@ -15,9 +15,18 @@
 //! | 6 | manifest | [`ROLLS_BACK`]: the release brings an earlier version back | 0.2.0 |
 //! | 7 | manifest | [`RULES`]: the plan's rules and objective | 0.2.0 |
 //! | 8 | vote | [`READINGS`]: the machine's numbers | 0.2.0 |
+//! | 9 | manifest | [`SCHEDULE`]: the plan's start, windows and blackout days | 0.2.0 |
+//! | 10 | manifest | [`RINGS`]: the plan's rings | 0.2.0 |
+//! | 11 | manifest | [`UNAVAILABLE`]: the plan's budgets | 0.2.0 |
+//! | 12 | manifest | [`LANE`]: the plan's lane | 0.2.0 |
+//! | 13 | manifest | [`USES`]: components that are not tried together with it | 0.2.0 |
+//! | 14 | manifest | [`BUNDLE`]: the releases that it goes live with | 0.2.0 |
+//! | 15 | policy | [`EMERGENCY`]: the role that signs critical releases | 0.2.0 |
+//! | 16 | vote | [`CHECK`]: the result of its ring's check | 0.2.0 |
+//! | 17 | beacon | [`CLOCK`]: the author's wall clock | 0.2.0 |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
-//! type a field with `#[wincode(skip)]`; write and read it in `Statement::extensions` and `Statement::extend`. An
+//! type a field with `#[wincode(skip)]`; write and read it in `extending.rs`. An
 //! extension that must be understood names the version of the workspace that it comes with, never an older one.
 
 use wincode::{SchemaRead, SchemaWrite};
@@ -34,6 +43,15 @@ pub const TRAFFIC: u16 = 5;
 pub const ROLLS_BACK: u16 = 6;
 pub const RULES: u16 = 7;
 pub const READINGS: u16 = 8;
+pub const SCHEDULE: u16 = 9;
+pub const RINGS: u16 = 10;
+pub const UNAVAILABLE: u16 = 11;
+pub const LANE: u16 = 12;
+pub const USES: u16 = 13;
+pub const BUNDLE: u16 = 14;
+pub const EMERGENCY: u16 = 15;
+pub const CHECK: u16 = 16;
+pub const CLOCK: u16 = 17;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

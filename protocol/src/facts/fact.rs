@@ -14,10 +14,7 @@ use std::sync::Arc;
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::body::{Body, Signatures};
-use super::extension::{
-    DEFINITION, ENDED, Extended, Extension, LEAST_AGENT, LEFT_OUT, LIMITS, READINGS, ROLLS_BACK, RULES,
-    TRAFFIC, min_agent_extension, min_agent_of,
-};
+use super::extension::{Extended, min_agent_of};
 use super::key::Key;
 use super::statements::{Ballot, Beacon, Propose, RolloutId, Vote};
 use crate::bounds::{CENSUS_MAX, MANIFEST_MAX, POLICY_MAX, SIGNATURES_MAX, STATEMENT_MAX};
@@ -28,6 +25,7 @@ use crate::trust::census::Census;
 use crate::trust::command::Command;
 use crate::trust::manifest::Manifest;
 use crate::trust::names::{is_label, is_note};
+use crate::trust::pin::Pin;
 use crate::trust::policy::{FleetId, Policy, Role};
 use crate::version::AgentVersion;
 use crate::wire::codec;
@@ -72,6 +70,7 @@ pub enum Statement {
     Propose(Propose),
     Command(Command),
     Beacon(Beacon),
+    Pin(Arc<Pin>),
 }
 
 /// A decoded fact. It has not necessarily been accepted.
@@ -123,6 +122,7 @@ impl Statement {
             Self::Propose(_) => 6,
             Self::Command(_) => 7,
             Self::Beacon(_) => 8,
+            Self::Pin(_) => 9,
         }
     }
 
@@ -136,104 +136,7 @@ impl Statement {
             Self::Propose(x) => codec::encode(x),
             Self::Command(x) => codec::encode(x),
             Self::Beacon(x) => codec::encode(x),
-        }
-    }
-
-    fn extensions(&self) -> Vec<Extension> {
-        let mut extensions = Vec::new();
-        let needs = match self {
-            Self::Policy(x) => x.needs_agent,
-            Self::Census(x) => x.needs_agent,
-            Self::Manifest(x) => x.needs_agent,
-            Self::Beacon(x) => x.needs_agent,
-            Self::Vote(_) | Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => AgentVersion::FIRST,
-        };
-        extensions.extend(min_agent_extension(needs));
-        let mut add = |number, value: Option<Vec<u8>>| {
-            extensions.extend(value.map(|value| Extension {
-                number,
-                needs: Some(AgentVersion::EXTENSIBLE),
-                value,
-            }));
-        };
-        if let Self::Manifest(manifest) = self {
-            let plan = &manifest.plan;
-            let traffic = || codec::encode(&(plan.traffic.clone(), plan.traffic_by, plan.keep_old_s));
-            add(LEFT_OUT, (!manifest.left_out.is_empty()).then(|| codec::encode(&manifest.left_out)));
-            add(DEFINITION, manifest.definition.as_ref().map(codec::encode));
-            add(TRAFFIC, (!plan.traffic.is_empty()).then(traffic));
-            add(ROLLS_BACK, manifest.rolls_back.then(Vec::new));
-            let rules = || codec::encode(&(plan.rules.clone(), plan.without.clone(), plan.objective));
-            add(RULES, plan.is_measured().then(rules));
-        }
-        if let Self::Vote(vote) = self {
-            add(READINGS, vote.readings.as_deref().map(codec::encode));
-        }
-        if let Self::Policy(policy) = self {
-            add(ENDED, policy.ended.as_ref().map(codec::encode));
-            add(LIMITS, policy.limits.as_ref().map(codec::encode));
-        }
-        extensions
-    }
-
-    /// Minimum agent version.
-    pub fn needs(&self) -> AgentVersion {
-        let extensions = self.extensions();
-        if extensions.is_empty() { AgentVersion::FIRST } else { min_agent_of(&extensions) }
-    }
-
-    fn extend(&mut self, extensions: &[Extension]) -> Result<(), BadFact> {
-        for Extension { number, needs, value } in extensions {
-            match (number, &mut *self, needs) {
-                (&LEAST_AGENT, statement, Some(needs)) if value.is_empty() => {
-                    statement.set_min_agent(*needs);
-                }
-                (&LEFT_OUT, Self::Manifest(manifest), Some(_)) => {
-                    let left_out = codec::decode(value).map_err(|_| BadFact::Malformed)?;
-                    Arc::make_mut(manifest).left_out = left_out;
-                }
-                (&DEFINITION, Self::Manifest(manifest), Some(_)) => {
-                    let text = codec::decode(value).map_err(|_| BadFact::Malformed)?;
-                    Arc::make_mut(manifest).definition = Some(text);
-                }
-                (&TRAFFIC, Self::Manifest(manifest), Some(_)) => {
-                    let plan = &mut Arc::make_mut(manifest).plan;
-                    (plan.traffic, plan.traffic_by, plan.keep_old_s) =
-                        codec::decode(value).map_err(|_| BadFact::Malformed)?;
-                }
-                (&ROLLS_BACK, Self::Manifest(manifest), Some(_)) if value.is_empty() => {
-                    Arc::make_mut(manifest).rolls_back = true;
-                }
-                (&RULES, Self::Manifest(manifest), Some(_)) => {
-                    let plan = &mut Arc::make_mut(manifest).plan;
-                    (plan.rules, plan.without, plan.objective) =
-                        codec::decode(value).map_err(|_| BadFact::Malformed)?;
-                }
-                (&READINGS, Self::Vote(vote), Some(_)) => {
-                    vote.readings = Some(Box::new(codec::decode(value).map_err(|_| BadFact::Malformed)?));
-                }
-                (&ENDED, Self::Policy(policy), Some(_)) => {
-                    let ended = codec::decode(value).map_err(|_| BadFact::Malformed)?;
-                    Arc::make_mut(policy).ended = Some(ended);
-                }
-                (&LIMITS, Self::Policy(policy), Some(_)) => {
-                    let limits = codec::decode(value).map_err(|_| BadFact::Malformed)?;
-                    Arc::make_mut(policy).limits = Some(limits);
-                }
-                (_, _, Some(needs)) => return Err(BadFact::NeedsAgent(*needs)),
-                (_, _, None) => {}
-            }
-        }
-        Ok(())
-    }
-
-    fn set_min_agent(&mut self, needs: AgentVersion) {
-        match self {
-            Self::Policy(x) => Arc::make_mut(x).needs_agent = needs,
-            Self::Census(x) => Arc::make_mut(x).needs_agent = needs,
-            Self::Manifest(x) => Arc::make_mut(x).needs_agent = needs,
-            Self::Beacon(x) => x.needs_agent = needs,
-            Self::Vote(_) | Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => {}
+            Self::Pin(x) => codec::encode(x.as_ref()),
         }
     }
 
@@ -261,6 +164,7 @@ impl Statement {
             6 => Self::Propose(codec::decode(payload).map_err(bad)?),
             7 => Self::Command(codec::decode(payload).map_err(bad)?),
             8 => Self::Beacon(codec::decode(payload).map_err(bad)?),
+            9 => Self::Pin(Arc::new(codec::decode(payload).map_err(bad)?)),
             _ => return Err(BadFact::UnknownFormat),
         })
     }
@@ -273,6 +177,7 @@ impl Statement {
             Self::Vote(x) => x.is_valid(),
             Self::Command(x) => is_note(&x.note),
             Self::Beacon(x) => x.is_valid(),
+            Self::Pin(x) => x.is_valid(),
             Self::Ballot(_) | Self::Propose(_) => true,
         }
     }
@@ -284,7 +189,7 @@ impl Statement {
             Self::Ballot(x) => Some(x.juror),
             Self::Propose(x) => Some(x.leader),
             Self::Beacon(x) => Some(x.node),
-            Self::Policy(_) | Self::Census(_) | Self::Manifest(_) | Self::Command(_) => None,
+            Self::Policy(_) | Self::Census(_) | Self::Manifest(_) | Self::Command(_) | Self::Pin(_) => None,
         }
     }
 
@@ -305,6 +210,7 @@ impl Statement {
             Self::Command(x) => Key::Command(x.rollout, x.kind()),
             Self::Beacon(x) if x.needs_agent.is_first() => Key::Beacon(x.node),
             Self::Beacon(x) => Key::LaterBeacon(x.node, x.needs_agent),
+            Self::Pin(x) => Key::Pin(x.register),
         }
     }
 
@@ -316,6 +222,7 @@ impl Statement {
             Self::Propose(x) => x.rank(),
             Self::Command(x) => x.rank(),
             Self::Beacon(x) => x.rank(),
+            Self::Pin(x) => x.rank(),
         }
     }
 }
@@ -410,7 +317,7 @@ impl Fact {
             (Some(tag), Some(version)) => (tag, version),
             _ => return Err(BadFact::Malformed),
         };
-        if !matches!(version, PLAIN | EXTENDED) || !(1..=8).contains(&tag) {
+        if !matches!(version, PLAIN | EXTENDED) || !(1..=9).contains(&tag) {
             return Err(BadFact::UnknownFormat);
         }
         if body.len() > body_max(tag) {
@@ -426,9 +333,13 @@ impl Fact {
             PLAIN => (Statement::decode(tag, &body[HEADER_BYTES..])?, AgentVersion::FIRST),
             _ => Self::read_extended(tag, &body[HEADER_BYTES..])?,
         };
-        // The first agents refuse `judge = 2`, so it must not reach them.
-        let hides_its_needs =
-            matches!(&statement, Statement::Manifest(x) if x.plan.is_measured() && needs.is_first());
+        // The first agents refuse `judge = 2` and pins, so those must not reach them.
+        let hides_its_needs = match &statement {
+            Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
+            Statement::Pin(_) => needs.is_first(),
+            Statement::Beacon(x) => x.clock.is_some() && x.needs_agent.is_first(),
+            _ => false,
+        };
         if !statement.is_valid() || hides_its_needs {
             return Err(BadFact::OutOfBounds);
         }

@@ -21,6 +21,7 @@ pub enum Key {
     Beacon(NodeId),
     /// A beacon for agents of at least this version, covering all that they understand.
     LaterBeacon(NodeId, AgentVersion),
+    Pin(u16),
 }
 
 impl Key {
@@ -41,6 +42,10 @@ impl Key {
                 numbers = [needs.major, needs.minor, needs.patch].map(u16::to_be_bytes).concat();
                 (3, vec![b"N", &node.0, &numbers])
             }
+            Self::Pin(register) => {
+                numbers = register.to_be_bytes().to_vec();
+                (3, vec![b"k", &numbers])
+            }
         };
         let digest = Digest::of_parts("groundswell 2026 key", &parts);
         class << 62 | prefix_u64(&digest.0) >> 2
@@ -53,11 +58,13 @@ impl Key {
             | Self::Ballot(rollout, _, _)
             | Self::Propose(rollout, _)
             | Self::Vote(rollout, _) => Some(*rollout),
-            Self::Policy(..) | Self::Census(..) | Self::Beacon(_) | Self::LaterBeacon(..) => None,
+            Self::Policy(..) | Self::Census(..) | Self::Beacon(_) | Self::LaterBeacon(..) | Self::Pin(_) => {
+                None
+            }
         }
     }
 
-    /// The policy, census or manifest that the register is about; `None` for beacons.
+    /// The policy, census or manifest that the register is about; `None` for beacons and pins.
     pub fn document(&self) -> Option<Digest> {
         match self {
             Self::Policy(_, id) | Self::Census(_, id) => Some(*id),
@@ -75,6 +82,7 @@ fn command_tag(kind: CommandKind) -> &'static [u8] {
         CommandKind::Flow => b"f",
         CommandKind::Promote => b"p",
         CommandKind::Stop => b"s",
+        CommandKind::Approve => b"a",
     }
 }
 

@@ -3,6 +3,7 @@
 //! A [`Fact`] is a signed [`Statement`]. [`Registers`] keep the highest-ranked fact for each [`Key`].
 
 pub mod body;
+mod extending;
 pub mod extension;
 pub mod fact;
 pub mod health;

@@ -37,6 +37,7 @@ fn sort_key(key: &Key, unsynced: &[RolloutId]) -> u64 {
         Key::Vote(rollout, node) => (both(rollout, node), 0, vote_category(*rollout, unsynced)),
         Key::Beacon(node) => (prefix_u64(&node.0), 0, BEACONS),
         Key::LaterBeacon(node, _) => (prefix_u64(&node.0), 1, BEACONS),
+        Key::Pin(register) => (u64::from(*register).reverse_bits(), 0, 3),
     };
     names & !0x3f | which << CATEGORY_BITS | category
 }
@@ -177,8 +178,7 @@ impl Registers {
 
     /// The facts that this agent version understands, without beacons and excluded votes.
     pub fn synced_for(&self, agent: AgentVersion) -> impl Iterator<Item = &Arc<Fact>> {
-        let all = self.document_versions.is_empty();
-        self.in_categories(0..=BEACONS - 1).filter(move |fact| all || self.needs(fact) <= agent)
+        self.in_categories(0..=BEACONS - 1).filter(move |fact| self.needs(fact) <= agent)
     }
 
     /// Minimum agent version for a document and all that it refers to.
@@ -188,14 +188,16 @@ impl Registers {
 
     /// Minimum agent version for a fact and the document that it is about.
     pub fn needs(&self, fact: &Fact) -> AgentVersion {
-        let Some(document) = fact.key.document().filter(|_| !self.document_versions.is_empty()) else {
+        if self.document_versions.is_empty() {
             return fact.needs;
-        };
+        }
         let policy = match &fact.statement {
             Statement::Command(command) => self.policy_versions.get(&command.policy).copied(),
+            Statement::Pin(pin) => self.policy_versions.get(&pin.policy).copied(),
             _ => None,
         };
-        self.document_needs(document).max(fact.needs).max(policy.unwrap_or_default())
+        let document = fact.key.document().map(|document| self.document_needs(document));
+        document.max(policy).unwrap_or_default().max(fact.needs)
     }
 
     /// Call before merging the policy.

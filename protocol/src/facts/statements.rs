@@ -7,7 +7,9 @@ use super::health::HealthNumbers;
 use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, ATTEMPTS_MAX, BEACON_ACTIVE_MAX};
 use crate::identity::NodeId;
 use crate::measure::Readings;
+use crate::time::UnixSeconds;
 use crate::trust::names::is_note;
+use crate::trust::rings::CheckResult;
 use crate::version::AgentVersion;
 
 pub use crate::trust::manifest::RolloutId;
@@ -73,6 +75,10 @@ pub struct Vote {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readings: Option<Box<Readings>>,
+    /// If it has run its ring's check.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<Box<CheckResult>>,
 }
 
 impl Vote {
@@ -116,6 +122,7 @@ impl Vote {
         (1..=ATTEMPTS_MAX).contains(&self.attempt)
             && is_note(&self.note)
             && self.readings.as_deref().is_none_or(Readings::is_valid)
+            && self.check.as_ref().is_none_or(|check| is_note(&check.note))
     }
 }
 
@@ -130,6 +137,8 @@ pub enum StopReason {
     Evidence,
     /// Machines with the release are worse than those without. Only under `judge = 2`.
     Comparison,
+    /// Another part of its bundle is stopped.
+    Bundle,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -243,6 +252,10 @@ pub struct Beacon {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "AgentVersion::is_first")]
     pub needs_agent: AgentVersion,
+    /// The author's wall clock, while it tracks a rollout with a schedule.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock: Option<UnixSeconds>,
 }
 
 impl Beacon {

@@ -3,6 +3,7 @@
 use super::{Mutation, PLANTED};
 use crate::facts::{BallotValue, Fact, Statement};
 use crate::identity::NodeId;
+use crate::lease::Answer;
 use crate::node::event::Hold;
 use crate::node::install::Installer;
 use crate::node::record::{Installed, SlotRecord};
@@ -10,6 +11,7 @@ use crate::node::{Node, Outbox};
 use crate::rollout::quorum::Quorum;
 use crate::rollout::roster::Roster;
 use crate::rollout::view::MemberClass;
+use crate::time::Span;
 use crate::trust::policy::Role;
 
 /// Defines a function for each rule. It returns `None` where the honest rule is to run.
@@ -75,6 +77,21 @@ twins! {
     revert_target(slots: &Installed) -> Option<SlotRecord> { WrongSlot => slots.previous.clone() }
     trees_to_keep<T>() -> Vec<T> { SlotsDropped => Vec::new() }
     clear_expired_deadline() -> () { DeadlineStands => () }
+
+    // Windows, pins, rings, budgets, lanes and bundles
+    is_window_open() -> bool { WindowIgnored => true }
+    correction() -> i64 { WrongClockTrusted => 0 }
+    own_pin<T>() -> Option<T> { PinIgnored => None }
+    ring_is_complete(is_settled: bool) -> bool { DeadRingPasses => is_settled }
+    soak_and_check<T>() -> Option<T> { SoakAndCheckSkipped => None }
+    lacks_approval() -> bool { ApprovalIgnored => false }
+    has_lease_for() -> bool { LeaseIgnored => true }
+    judge() -> Answer { PlaceGivenTwice => Answer::Granted }
+    restore_lease() -> () { LeasesForgotten => () }
+    allows_lane() -> bool { EmergencyUnsigned => true }
+    awaits<T>() -> Option<T> { PartsUnordered => None }
+    is_other_part_stopped() -> bool { BundleStopsInPart => false }
+    later_parts_time() -> Option<Span> { PartsRevertUnordered => Some(Span(0)) }
 
     // Durability
     must_persist(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }

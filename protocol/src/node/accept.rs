@@ -15,9 +15,8 @@ use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::rollout::roster::Roster;
 use crate::trust::command::{Command, Instruction};
-use crate::trust::limits::Approval;
 use crate::trust::manifest::Manifest;
-use crate::trust::policy::{Policy, RoleName};
+use crate::trust::policy::{Policy, Role, RoleName};
 
 impl Node {
     /// Returns the fact if it is valid and new, and `None` if its register already holds the same or a greater one.
@@ -64,6 +63,13 @@ impl Node {
             }
             Statement::Manifest(manifest) => self.check_manifest(fact, manifest),
             Statement::Command(command) => self.check_command(fact, command),
+            Statement::Pin(pin) => {
+                let policy = self.trust.policy(pin.policy).ok_or(Refusal::MissingParent)?;
+                if self.is_withdrawn(fact, None, RoleName::Operator) {
+                    return Err(Refusal::StalePolicy);
+                }
+                self.signed_by(fact, policy, RoleName::Operator)
+            }
             Statement::Vote(vote) => {
                 let roster = self.roster_of(fact)?;
                 roster.rank(&vote.node).ok_or(Refusal::NoSeat)?;
@@ -78,13 +84,13 @@ impl Node {
                 if matches!(ballot.say, BallotValue::Open(open) if open > roster.done()) {
                     return Err(Refusal::OutOfRange);
                 }
-                // The first agents could not read it.
-                if ballot.say == BallotValue::Stop(StopReason::Comparison)
-                    && self
-                        .rollouts
-                        .get(ballot.rollout)
-                        .is_some_and(|rollout| !rollout.manifest.plan.is_measured())
-                {
+                // The first agents could not read these.
+                let is_unknown = |manifest: &Manifest| match ballot.say {
+                    BallotValue::Stop(StopReason::Comparison) => !manifest.plan.is_measured(),
+                    BallotValue::Stop(StopReason::Bundle) => manifest.bundle.is_none(),
+                    _ => false,
+                };
+                if self.rollouts.get(ballot.rollout).is_some_and(|rollout| is_unknown(&rollout.manifest)) {
                     return Err(Refusal::OutOfRange);
                 }
                 self.check_agent_version(fact)?;
@@ -146,7 +152,7 @@ impl Node {
             return Err(Refusal::OutOfRange);
         }
         self.trust.census(manifest.census).ok_or(Refusal::MissingParent)?;
-        if self.is_withdrawn(fact, *rollout, RoleName::Release) {
+        if self.is_withdrawn(fact, Some(*rollout), RoleName::Release) {
             return Err(Refusal::StalePolicy);
         }
         let of_component: Vec<_> =
@@ -159,10 +165,13 @@ impl Node {
         }
         self.signed_by(fact, policy, RoleName::Release)?;
         // Signatures are not part of a fact's id, so a copy stripped of approvals would shut out the complete one.
-        let is_given = |approval: &Approval| {
-            fact.role_signed_if(&approval.role(), |one| self.reader.is_signed(fact, one))
-        };
-        if policy.approvals().iter().all(is_given) { Ok(()) } else { Err(Refusal::Unsigned) }
+        let is_signed = |role: &Role| fact.role_signed_if(role, |one| self.reader.is_signed(fact, one));
+        let is_approved = policy.approvals().iter().all(|approval| is_signed(&approval.role()));
+        if is_approved && policy.allows_lane(manifest.plan.lane, is_signed) {
+            Ok(())
+        } else {
+            Err(Refusal::Unsigned)
+        }
     }
 
     fn check_command(&self, fact: &Arc<Fact>, command: &Command) -> Result<(), Refusal> {
@@ -170,12 +179,17 @@ impl Node {
         if command.policy < rollout.manifest.policy {
             return Err(Refusal::StalePolicy);
         }
-        if matches!(command.instruction, Instruction::Promote(open) if open > rollout.roster.done()) {
+        let is_in_range = match command.instruction {
+            Instruction::Promote(open) => open <= rollout.roster.done(),
+            Instruction::Approve(ring) => (ring as usize) < rollout.manifest.plan.rings.len(),
+            Instruction::Flow { .. } | Instruction::Stop => true,
+        };
+        if !is_in_range {
             return Err(Refusal::OutOfRange);
         }
         self.check_agent_version(fact)?;
         let policy = self.trust.policy(command.policy).ok_or(Refusal::MissingParent)?;
-        if self.is_withdrawn(fact, command.rollout, RoleName::Operator) {
+        if self.is_withdrawn(fact, None, RoleName::Operator) {
             return Err(Refusal::StalePolicy);
         }
         self.signed_by(fact, policy, RoleName::Operator)

@@ -193,14 +193,14 @@ impl Node {
         if agent.is_first() {
             self.beacons.last_compatible_at = Some(now);
         }
-        let beacon = self.compose_beacon(agent);
+        let beacon = self.compose_beacon(agent, now);
         let fact = self.sign(Statement::Beacon(beacon), out);
         self.beacons.latest = Some((fact.needs, fact.signed.clone()));
         self.merge(now, &fact, out);
         fact
     }
 
-    fn compose_beacon(&self, agent: AgentVersion) -> Beacon {
+    fn compose_beacon(&self, agent: AgentVersion, now: Time) -> Beacon {
         let mut live: Vec<&Rollout> = self
             .rollouts
             .iter()
@@ -227,6 +227,8 @@ impl Node {
             let healthy = component.report.as_ref().is_some_and(|r| r.health == Health::Healthy);
             Some(BeaconInstalled { rollout: slot.rollout, healthy })
         });
+        let has_schedule =
+            |rollout: &Rollout| rollout.needs <= agent && !rollout.manifest.plan.schedule.is_empty();
         Beacon {
             node: self.me,
             boot: self.signer.boot().unwrap_or(0),
@@ -237,6 +239,7 @@ impl Node {
             installed: super::installed::page(installed.collect(), self.beacons.count),
             addresses: self.addresses.clone(),
             needs_agent: agent,
+            clock: self.clocks.own(now).filter(|_| self.rollouts.iter().any(has_schedule)),
         }
     }
 

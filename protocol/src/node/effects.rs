@@ -8,6 +8,7 @@ use crate::identity::{NodeId, Signature};
 use crate::node::{Event, InputVerdict, Outbox, Record, Work, WriteId};
 use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
+use crate::trust::rings::Check;
 use crate::version::AgentVersion;
 
 /// A call of the [`Outbox`] method of the same name, as a value. `Bytes` holds a frame: the simulator shares one
@@ -31,6 +32,7 @@ pub enum Effect<Bytes = Vec<u8>> {
     Learn { node: NodeId, addresses: Vec<String> },
     Report(Event),
     BroadcastTo { agents: AgentVersion, frame: Bytes },
+    RunCheck { rollout: RolloutId, component: ComponentName, tree: Digest, check: Check },
 }
 
 /// The effects of one `handle` call.
@@ -92,6 +94,14 @@ impl Outbox for Effects {
     }
     fn probe(&mut self, component: &ComponentName, tree: Digest, probes: &[Probe]) {
         self.list.push(Effect::Probe { component: component.clone(), tree, probes: probes.to_vec() });
+    }
+    fn run_check(&mut self, rollout: RolloutId, component: &ComponentName, tree: Digest, check: &Check) {
+        self.list.push(Effect::RunCheck {
+            rollout,
+            component: component.clone(),
+            tree,
+            check: check.clone(),
+        });
     }
     fn admit(&mut self, members: &[NodeId]) {
         self.list.push(Effect::Admit(members.to_vec()));

@@ -14,6 +14,7 @@ pub use crate::rollout::gate::Hold;
 use crate::trust::command::Instruction;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
+use crate::trust::pin::Pin;
 use crate::version::AgentVersion;
 
 /// Whose fault a refusal is.
@@ -300,6 +301,27 @@ pub enum Event {
         /// A sentence with the numbers.
         what: String,
     },
+    /// A pin was set, changed or lifted.
+    Pinned {
+        pin: Pin,
+    },
+    /// This machine's clock is so far ahead of most electors', whose time it now goes by. 0 when it is right again.
+    Clock {
+        ahead_s: i64,
+    },
+    /// A machine has run its ring's check.
+    Checked {
+        rollout: RolloutId,
+        node: NodeId,
+        passed: bool,
+        note: String,
+    },
+    /// A maintenance job ran on this machine. The driver reports these.
+    Maintenance {
+        job: String,
+        ok: bool,
+        what: String,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -319,4 +341,7 @@ pub enum ServiceStep {
     HealRepair,
     HealPrevious,
     HealStop,
+    /// Instances were added or removed automatically.
+    Scale,
+    Maintenance,
 }

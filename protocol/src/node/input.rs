@@ -10,6 +10,7 @@ use crate::measure::Measurement;
 use crate::time::UnixSeconds;
 use crate::trust::census::Labels;
 use crate::trust::names::ComponentName;
+use crate::trust::rings::CheckResult;
 use crate::version::AgentVersion;
 
 /// Increases with every write. `Persisted(n)` covers all writes up to `n`.
@@ -56,7 +57,7 @@ impl DriverError {
 pub enum Input<'a> {
     /// The deadline has passed. Also the first input.
     Wake,
-    /// Sent at the start and about once a minute; used only for expiry.
+    /// Sent at the start and about once a minute; used for expiry, windows and pins.
     WallClock(UnixSeconds),
     /// A frame arrived. The driver has checked that the link belongs to `from`.
     Received {
@@ -112,4 +113,6 @@ pub enum Input<'a> {
     Guest(Labels),
     /// One round of measuring the active slot. [`Node::wanted`](super::Node::wanted) says what and how often.
     Measured { component: ComponentName, tree: Digest, measurement: Measurement },
+    /// A `run_check` ended.
+    Checked { rollout: RolloutId, result: CheckResult },
 }

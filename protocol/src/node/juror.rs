@@ -1,6 +1,8 @@
 //! A juror's duties: count votes, stop, elect a leader, propose as leader, and open ranks.
 
 use super::Node;
+use super::bundles::BundleProgress;
+use super::deferring::Deferrals;
 use super::event::{Event, Hold};
 use super::outbox::Outbox;
 use super::record::Record;
@@ -15,12 +17,31 @@ use crate::measure::compare::Verdict;
 use crate::measure::words;
 use crate::mutations::swappable;
 use crate::rollout::derived::ballot_of;
-use crate::rollout::gate::{GateBlockers, allowed, runs_somewhere};
-use crate::rollout::view::ViewContext;
+use crate::rollout::gate::{Ceiling, GateBlockers, allowed, room, runs_somewhere};
+use crate::rollout::view::{Deferral, ViewContext};
 use crate::time::{Span, Time};
 use crate::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Requirement};
 use crate::trust::names::ComponentName;
 use crate::version::AgentVersion;
+
+/// What a recount needs to know beyond its own rollout.
+struct Surroundings {
+    blockers: GateBlockers,
+    deferrals: Option<Deferrals>,
+    bundle: Option<BundleProgress>,
+    /// A component that its definition needs is being rolled out.
+    used_in_progress: bool,
+}
+
+impl Deferral {
+    fn hold(self) -> Option<Hold> {
+        match self {
+            Self::Window => Some(Hold::Window),
+            Self::GroupPin => Some(Hold::Pinned),
+            Self::OwnPin | Self::Turn => None,
+        }
+    }
+}
 
 impl Node {
     /// Recounts a rollout if that is due, and does a juror's duties if this node is one.
@@ -34,18 +55,28 @@ impl Node {
             return;
         }
         rollout.check_policy(&self.trust, &*self.reader);
-        let blockers = self.gate_blockers(self.rollouts.at(position), now);
+        let rollout = self.rollouts.at(position);
+        let around = Surroundings {
+            blockers: self.gate_blockers(rollout, now),
+            deferrals: self.deferrals(rollout, now),
+            bundle: self.bundle_progress(rollout),
+            used_in_progress: self
+                .rollouts
+                .unfinished()
+                .any(|other| rollout.manifest.uses.contains(&other.manifest.component)),
+        };
         // Taken out so that it can be borrowed beside the node; it returns to the same position.
         let mut rollout = self.rollouts.remove(position);
-        rollout.recount(&self.registers, self.me, &blockers, now, out);
+        rollout.recount(&self.registers, self.me, &around, now, out);
         if rollout.is_juror {
             self.inquire_if_due(&mut rollout, now, out);
+            self.ask_for_check(&mut rollout, now, out);
         }
         if rollout.is_juror && self.may_sign() && self.has_recovered_for(&rollout) {
             self.stop_if_needed(&rollout, out);
             self.vote_on_term(&rollout, now, out);
             self.propose_if_leading(&mut rollout, now, out);
-            self.open_if_proposed(&rollout, &blockers, out);
+            self.open_if_proposed(&rollout, &around.blockers, out);
         }
         self.rollouts.insert(rollout);
     }
@@ -62,12 +93,14 @@ impl Node {
             superseded: self.superseded(tracked),
             signers_revoked: tracked.policy_check.as_ref().is_some_and(|review| !review.accepts_signers),
             outside_limits: tracked.is_limited_at(tracked.roster.count().saturating_sub(1)),
-            census_outdated: newer_census && !opened && now >= self.census_since + hold,
-            expired: self.unix_seconds(now).is_some_and(|wall| wall > manifest.expires),
+            census_outdated: newer_census
+                && !opened
+                && now >= self.census_since.max(tracked.timers.waited_at) + hold,
+            expired: self.clocks.corrected(now).is_some_and(|wall| wall > manifest.expires),
             sequence_too_far: self.is_too_far_ahead(&manifest.component, manifest.order),
             requirement_not_done,
             requirements_in_progress: requirement_not_done && self.requirements_in_progress(manifest),
-            numbers: None,
+            ..GateBlockers::default()
         }
     }
 
@@ -104,11 +137,6 @@ impl Node {
                 return are_live(manifest, &live);
             }
         }
-    }
-
-    /// The last wall-clock reading, advanced by the monotonic clock.
-    fn unix_seconds(&self, now: Time) -> Option<u64> {
-        self.wall_clock.map(|(seconds, at)| seconds.saturating_add(now.since(at).0 / 1000))
     }
 
     /// The order of the component's newest done release.
@@ -261,14 +289,16 @@ impl Rollout {
         &mut self,
         registers: &Registers,
         me: NodeId,
-        blockers: &GateBlockers,
+        around: &Surroundings,
         now: Time,
         out: &mut impl Outbox,
     ) {
         let open = self.derived.open;
-        let context = ViewContext { roster: &self.roster, plan: &self.manifest.plan, me, open, now };
-        self.tally = self.view.tally(&context, open);
-        let blockers = &GateBlockers { numbers: self.weigh_numbers(now, out), ..*blockers };
+        let deferrals = around.deferrals.as_ref();
+        let deferred_by = self.count_members(me, deferrals, now);
+        let ceiling = self.review_rings(around.bundle.as_ref()).or_else(|| self.deferred_ceiling(deferrals?));
+        let blockers =
+            &GateBlockers { numbers: self.weigh_numbers(now, out), ceiling, deferred_by, ..around.blockers };
         self.allowed = allowed(&self.roster, &self.derived, &self.tally, blockers);
         let clock = self.view.clock();
         let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
@@ -291,13 +321,19 @@ impl Rollout {
             && runs_somewhere(&self.roster, tally)
             && tally.good + tally.lost >= self.roster.count();
         let receives = self.timers.received_at.is_some_and(|at| now < at + RECEIVING_TIMEOUT);
+        let is_planned = ceiling.is_some_and(|ceiling| !ceiling.is_stall);
+        if is_planned {
+            self.timers.waited_at = now;
+        }
         // No trial begins while failures hold the rollout, so there is nothing to wait for.
         let waits = match self.allowed.hold {
             Hold::Failures | Hold::Comparison => false,
-            Hold::BudgetUsedUp => true,
+            Hold::BudgetUsedUp | Hold::Window | Hold::Pinned => true,
+            hold if ceiling.is_some_and(|ceiling| ceiling.hold == hold) => is_planned,
+            _ if tally.blocked > 0 && around.used_in_progress && !blockers.expired => true,
             _ => tally.waiting > 0 || receives || runs_elsewhere || blockers.requirements_in_progress,
         };
-        if more && !alone {
+        if more && !alone || is_planned && ceiling.is_some_and(|ceiling| ceiling.hold == self.allowed.hold) {
             self.timers.stalled_for = Span(0);
         } else if !self.derived.paused && !blockers.superseded && !waits {
             self.timers.stalled_for.0 = self.timers.stalled_for.0.saturating_add(passed.0);
@@ -317,6 +353,31 @@ impl Rollout {
         let soonest = if self.has_drawn_jury() { self.count_every() } else { Span(1) };
         let by_clock = self.tally.next.map(|next| self.view.driver_time(now, next));
         self.review_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
+    }
+
+    /// Returns why open members are deferred.
+    fn count_members(&mut self, me: NodeId, deferrals: Option<&Deferrals>, now: Time) -> Option<Hold> {
+        let (roster, open) = (&*self.roster, self.derived.open);
+        let cause = |rank: u32| deferrals?.of(roster.members.get(rank as usize)?);
+        let defers = deferrals.is_some() || self.view.has_deferred();
+        let strongest = defers.then(|| self.view.defer(open.min(roster.count()), cause)).flatten();
+        let context = ViewContext { roster, plan: &self.manifest.plan, me, open, now };
+        self.tally = self.view.tally(&context, open);
+        if defers && self.view.resume(room(roster, &self.derived, &self.tally)) {
+            self.tally = self.view.tally(&context, open);
+        }
+        strongest.and_then(Deferral::hold)
+    }
+
+    /// Opening more is of no use if all the ring's remaining members would have to wait.
+    fn deferred_ceiling(&self, deferrals: &Deferrals) -> Option<Ceiling> {
+        let open = self.derived.open;
+        let end = self.roster.ring_ranks(self.roster.ring_at(open)).end;
+        let mut strongest = None;
+        for node in self.roster.members.get(open as usize..end as usize)? {
+            strongest = strongest.max(Some(deferrals.of(node)?));
+        }
+        Some(Ceiling { open, hold: strongest?.hold()?, is_stall: false })
     }
 
     /// Looks at comparisons and the error budget. Returns what they hold against opening more.

@@ -44,6 +44,9 @@ impl Rollout {
         if rank < self.ballots.promoted() || self.is_done() {
             return true;
         }
+        if self.view.is_deferred(rank) {
+            return false;
+        }
         let (open, wave) = (self.derived.open, wave_capacity(&self.roster, &self.tally));
         // If the others open more, or do not stop it in time, they do not see these failures.
         let hold = self.manifest.plan.hold_time();

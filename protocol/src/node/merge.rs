@@ -16,6 +16,7 @@ use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::time::Time;
 use crate::trust::manifest::Manifest;
+use crate::trust::pin::Pin;
 
 impl Node {
     /// Merges a validated fact from outside. One that this node signed in an earlier boot is persisted again (S10).
@@ -34,9 +35,21 @@ impl Node {
         matches!(held, Some(Statement::Vote(held)) if (held.attempt, held.state) == (vote.attempt, vote.state))
     }
 
+    /// Call before merging: later votes repeat the result.
+    fn report_check(&self, fact: &Fact, out: &mut impl Outbox) {
+        let Statement::Vote(vote) = &fact.statement else { return };
+        let Some(check) = &vote.check else { return };
+        let held = self.registers.get(&fact.key).map(|held| &held.statement);
+        if !matches!(held, Some(Statement::Vote(held)) if held.check.is_some()) {
+            let (passed, note) = (check.passed, check.note.clone());
+            out.report(Event::Checked { rollout: vote.rollout, node: vote.node, passed, note });
+        }
+    }
+
     pub(super) fn merge(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         self.note_needs(fact);
         let repeats = self.repeats_vote(fact);
+        self.report_check(fact, out);
         self.registers.merge(fact);
         if !fact.key.is_beacon() {
             self.last_change = now;
@@ -103,6 +116,11 @@ impl Node {
                     note: command.note.clone(),
                 });
             }
+            Statement::Pin(pin) => {
+                self.add_pin(pin);
+                self.rollouts.review_all_at(now);
+                out.report(Event::Pinned { pin: Pin::clone(pin) });
+            }
             Statement::Beacon(beacon) => self.handle_beacon(now, beacon, out),
         }
     }
@@ -136,6 +154,9 @@ impl Node {
                 rollout.record_beacon(&beacon.node, last, now);
             }
         }
+        if let Some(seconds) = beacon.clock.filter(|_| is_newest) {
+            self.record_clock(now, beacon.node, seconds, out);
+        }
         out.learn(beacon.node, &beacon.addresses);
         self.sync_if_behind(now, beacon, out);
     }
@@ -153,6 +174,7 @@ impl Node {
         self.freshness.retain(|node| census.member(node).is_some());
         self.installed_elsewhere.retain(|node| census.member(node).is_some());
         self.forget_versions();
+        self.update_leases_for_census(out);
         for rollout in self.rollouts.iter_mut() {
             let roster = Arc::clone(&rollout.roster);
             let stays = |node: Option<&NodeId>| node.is_some_and(|node| census.member(node).is_some());
@@ -269,13 +291,18 @@ impl Node {
     /// Returns the rollouts whose open ranks or stop changed.
     pub(super) fn rederive_stale(&mut self, now: Time, out: &mut impl Outbox) -> Vec<Position> {
         let mut moved = Vec::new();
-        for position in self.rollouts.positions() {
+        // Twice, because a stop reaches the other parts of a bundle.
+        for position in self.rollouts.positions().chain(self.rollouts.positions()) {
             let rollout = self.rollouts.at(position);
             if !rollout.stale {
                 continue;
             }
             let (before, after) = (rollout.derived, self.derive(rollout));
             self.rollouts.at_mut(position).advance(after, now, out);
+            if after.stop != before.stop && self.rollouts.at(position).manifest.bundle.is_some() {
+                let bundle = self.rollouts.at(position).manifest.bundle.clone();
+                self.rollouts.iter_mut().for_each(|part| part.stale |= part.manifest.bundle == bundle);
+            }
             if after != before {
                 self.schedule.mark_changed();
             }
@@ -292,7 +319,11 @@ impl Node {
 fn must_persist(statement: &Statement) -> bool {
     swappable!(must_persist(statement));
     match statement {
-        Statement::Policy(_) | Statement::Census(_) | Statement::Manifest(_) | Statement::Command(_) => true,
+        Statement::Policy(_)
+        | Statement::Census(_)
+        | Statement::Manifest(_)
+        | Statement::Command(_)
+        | Statement::Pin(_) => true,
         Statement::Ballot(_) | Statement::Vote(_) | Statement::Propose(_) | Statement::Beacon(_) => false,
     }
 }

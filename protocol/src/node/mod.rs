@@ -10,6 +10,9 @@
 //! | `timers`, `schedule` | all timers, the pass over due work, and when it can be skipped |
 //! | `rollout`, `rollouts` | one tracked rollout; queries across all |
 //! | `juror`, `inquiry` | open, propose, elect, stop; ask other jurors for missing facts |
+//! | `rings`, `bundles` | what stands before the next ring; the parts of a bundle |
+//! | `deferring`, `clocks` | windows and pins; the time that they go by |
+//! | `leasing`, `granting` | leases: asking for them, and giving them |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
 //! | `measured` | measurements on this machine, and the state of its rules |
 //! | `beacons`, `installed` | heartbeats, and the component lists in them |
@@ -22,15 +25,20 @@
 
 mod accept;
 mod beacons;
+mod bundles;
+mod clocks;
+mod deferring;
 mod effects;
 pub mod entropy;
 pub mod event;
+mod granting;
 pub mod input;
 mod inquiry;
 pub(crate) mod install;
 mod installed;
 mod juror;
 mod large_fleet;
+mod leasing;
 mod measured;
 mod merge;
 pub mod outbox;
@@ -40,6 +48,7 @@ mod relays;
 mod report;
 mod restore;
 mod retention;
+mod rings;
 mod rollout;
 mod rollouts;
 mod schedule;
@@ -55,13 +64,16 @@ mod versions;
 mod withdrawn;
 mod writes;
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::beacons::{Beacons, FreezeWatch};
+use self::clocks::Clocks;
 use self::entropy::Generator;
 use self::install::Component;
 use self::installed::InstalledElsewhere;
+use self::leasing::Leasing;
 use self::reader::{DecodedFrame, Reader, Strict};
 use self::relays::Relays;
 use self::rollouts::Rollouts;
@@ -75,13 +87,15 @@ use self::writes::Writes;
 use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, FRAME_MAX};
 use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact};
 use crate::identity::{KeyPair, NodeId, Signature};
+use crate::lease::book::Book;
 use crate::marks::mark;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::{SmallMap, SmallSet};
-use crate::time::{Time, UnixSeconds};
+use crate::time::Time;
 use crate::trust::census::{Labels, Members};
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
+use crate::trust::pin::Pin;
 use crate::trust::policy::FleetId;
 use crate::trust::store::Trust;
 use crate::version::AgentVersion;
@@ -128,7 +142,12 @@ pub struct Node {
     relays: Relays,
     links: SmallSet<NodeId>,
     addresses: Vec<String>,
-    wall_clock: Option<(UnixSeconds, Time)>,
+    clocks: Clocks,
+    /// By register, as are the signers.
+    pins: BTreeMap<u16, Pin>,
+    pin_signers: BTreeMap<u16, OnceCell<Vec<SignedBy>>>,
+    leasing: Leasing,
+    book: Book,
     /// When a register other than a beacon last rose.
     last_change: Time,
     freeze: FreezeWatch,
@@ -201,7 +220,7 @@ impl Node {
         match input {
             Input::Wake | Input::AgentComponent(_) => {}
             Input::Guest(labels) => self.guest = Some(Box::new(labels)),
-            Input::WallClock(seconds) => self.wall_clock = Some((seconds, now)),
+            Input::WallClock(seconds) => self.handle_wall_clock(now, seconds, out),
             Input::Received { from, via, frame } => self.receive(now, from, via, frame, out),
             Input::LinkUp(node) => {
                 self.links.insert(node);
@@ -239,6 +258,12 @@ impl Node {
             Input::Measured { component, tree, measurement } => {
                 self.handle_measured(now, &component, tree, measurement, out);
             }
+            Input::Checked { rollout, result } => {
+                self.rollouts
+                    .get_mut(rollout)
+                    .into_iter()
+                    .for_each(|one| one.install.handle_checked(&result));
+            }
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
             Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
         }
@@ -266,6 +291,7 @@ impl Node {
             (rollout.timers.since, rollout.timers.term_since) = (now, now);
             rollout.panel.iter_mut().for_each(|panel| panel.start(now));
         }
+        self.book.entries.values_mut().for_each(|entry| entry.asked_at = now);
         self.freeze.start(now);
         self.syncs.start(now);
         self.admit_members(out);

@@ -7,6 +7,7 @@ use crate::facts::RolloutId;
 use crate::identity::{NodeId, Signature};
 use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
+use crate::trust::rings::Check;
 use crate::version::AgentVersion;
 
 use super::event::{Event, Refusal};
@@ -108,6 +109,8 @@ pub trait Outbox {
     fn confirm(&mut self, component: &ComponentName, tree: Digest, keep: &[Digest]);
     /// Probes the component's active slot from now on, instead of what was probed before, and reports by `Probed`.
     fn probe(&mut self, component: &ComponentName, tree: Digest, probes: &[Probe]);
+    /// Runs a ring's check once for the active slot, which holds `tree`, then answers `Checked`. Without an answer it fails.
+    fn run_check(&mut self, _rollout: RolloutId, _component: &ComponentName, _tree: Digest, _check: &Check) {}
     /// Sets the membership: links to other nodes are closed and refused.
     fn admit(&mut self, members: &[NodeId]);
     /// Passes on the addresses that a member advertises.

@@ -5,6 +5,8 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use crate::digest::Digest;
 use crate::facts::{Fact, Key, RolloutId, SignedFact};
+use crate::identity::NodeId;
+use crate::lease::Claim;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
@@ -79,6 +81,12 @@ pub enum Record {
         rollout: RolloutId,
         ending: Ending,
     },
+    /// This node has granted a lease.
+    Lease {
+        node: NodeId,
+        round: u64,
+        claim: Claim,
+    },
 }
 
 impl Record {
@@ -103,6 +111,7 @@ impl Record {
             }
             Self::Installed { component, .. } => [b"installed/", component.as_str().as_bytes()].concat(),
             Self::Tombstone { rollout, .. } => Self::tombstone_key(*rollout),
+            Self::Lease { node, .. } => Self::lease_key(node),
         }
     }
 
@@ -112,6 +121,10 @@ impl Record {
 
     pub fn tombstone_key(rollout: RolloutId) -> Vec<u8> {
         [b"tombstone/", &rollout.0.0[..]].concat()
+    }
+
+    pub fn lease_key(node: &NodeId) -> Vec<u8> {
+        [b"lease/", &node.0[..]].concat()
     }
 
     pub fn encode(&self) -> Vec<u8> {

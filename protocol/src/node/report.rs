@@ -1,5 +1,7 @@
 //! Read-only queries for drivers, above all the status.
 
+mod gates;
+
 use std::collections::BTreeSet;
 
 use super::Node;
@@ -19,6 +21,7 @@ use crate::measure::panel::Summary;
 use crate::rollout::derived::{Derived, ballot_of};
 use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
+use crate::trust::lane::Lane;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::{Manifest, Requirement};
 use crate::trust::names::ComponentName;
@@ -67,6 +70,8 @@ impl Node {
                 .filter(|newer| !self.is_overtaken(&newer.name))
                 .cloned()
                 .collect(),
+            pins: self.pin_statuses(now),
+            clock: self.clock_status(now),
         }
     }
 
@@ -105,6 +110,11 @@ impl Node {
         let decisions =
             self.registers.iter().filter(|(key, _)| decides(key)).map(|(_, fact)| fact.signed.clone());
         self.release_facts(rollout).into_iter().rev().chain(decisions).collect()
+    }
+
+    /// `Normal` for an unknown rollout.
+    pub fn lane_of(&self, rollout: RolloutId) -> Lane {
+        self.rollouts.get(rollout).map(|tracked| tracked.manifest.plan.lane).unwrap_or_default()
     }
 
     pub fn is_done(&self, rollout: RolloutId) -> bool {
@@ -263,6 +273,7 @@ impl Node {
             needs_agent: rollout.needs,
             left_out: self.left_out(manifest),
             measured: self.summary(rollout, now),
+            gates: self.gates(rollout, now),
         }
     }
 

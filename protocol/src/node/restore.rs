@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use super::Node;
 use super::beacons::{Beacons, FreezeWatch};
+use super::clocks::Clocks;
 use super::entropy::{Entropy, Generator};
 use super::install::Component;
 use super::installed::InstalledElsewhere;
+use super::leasing::Leasing;
 use super::reader::Reader;
 use super::record::Record;
 use super::relays::Relays;
@@ -20,6 +22,7 @@ use super::tombstones::{Tombstone, Tombstones};
 use super::versions::Versions;
 use super::writes::Writes;
 use crate::facts::{BadFact, Fact, Registers, SignedFact, Statement};
+use crate::lease::book::Book;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::SmallSet;
 use crate::time::Time;
@@ -58,7 +61,11 @@ pub(super) fn node(
         addresses: Vec::new(),
         trials_at_once: 1,
         installed_elsewhere: InstalledElsewhere::default(),
-        wall_clock: None,
+        clocks: Clocks::default(),
+        pins: BTreeMap::new(),
+        pin_signers: BTreeMap::new(),
+        leasing: Leasing::default(),
+        book: Book::default(),
         last_change: Time(0),
         census_since: Time(0),
         generator: Generator::new(entropy, "jitter and partners"),
@@ -93,6 +100,7 @@ impl Node {
                         known.installed = *installed;
                     }
                 }
+                Record::Lease { node, round, claim } => self.restore_lease(node, round, claim),
                 Record::Tombstone { component, order, rollout, ending } => {
                     self.tombstones.add(Tombstone { rollout, component, order, ending });
                 }
@@ -131,6 +139,7 @@ impl Node {
                     self.rollouts.insert(rollout);
                 }
             }
+            Statement::Pin(pin) => self.add_pin(pin),
             statement => {
                 if let Some(rollout) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
                     rollout.record(statement);

@@ -9,6 +9,7 @@ use super::install::Install;
 use super::outbox::Outbox;
 use super::reader::Reader;
 use super::record::Ending;
+use super::rings::RingProgress;
 use super::schedule::Schedule;
 use super::signers::SignedBy;
 use crate::bounds::{COUNT_AT_ONCE_MAX, FRESH_PERIODS, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX, LIVE_LINGER};
@@ -48,6 +49,7 @@ pub(super) struct Rollout {
     /// Under `judge = 2`.
     pub(super) panel: Option<Box<Panel>>,
     pub(super) tally: Tally,
+    pub(super) rings: RingProgress,
     pub(super) allowed: Allowed,
     /// When to recount the votes.
     pub(super) review_at: Time,
@@ -82,6 +84,8 @@ pub(super) struct JurorTimers {
     /// When failures began to hold the rollout, and how many ranks were open then.
     pub(super) failures: Option<(Span, u32)>,
     pub(super) proposed_at: Option<Time>,
+    /// When it last waited for something that its plan or an operator asks for.
+    pub(super) waited_at: Time,
     /// The hold that was last reported.
     pub(super) hold: Hold,
 }
@@ -120,6 +124,7 @@ impl Rollout {
             stale: true,
             view: View::default(),
             tally: Tally::default(),
+            rings: RingProgress::default(),
             allowed: Allowed { open: 0, hold: Hold::WaitingForHealth },
             review_at: now,
             timers: JurorTimers {
@@ -132,6 +137,7 @@ impl Rollout {
                 leader_timeout: LEADER_TIMEOUT,
                 failures: None,
                 proposed_at: None,
+                waited_at: Time(0),
                 hold: Hold::WaitingForHealth,
             },
             inquiry: Inquiry::default(),
@@ -184,6 +190,10 @@ impl Rollout {
         let stop = self.derived.stop?;
         let held_by = match self.timers.hold {
             _ if stop != Stop::Jury(StopReason::Expired) => None,
+            Hold::CheckFailed => Some("the check of a ring failed".to_owned()),
+            Hold::Check => Some("the check of a ring gave no result".to_owned()),
+            Hold::NoGoodMachine => Some("no machine of a ring ran it".to_owned()),
+            Hold::Bundle => Some("a part of its bundle was missing".to_owned()),
             Hold::Rule => Some("machines were beyond the limit of a rule".to_owned()),
             Hold::NotKnown if self.tally.not_known > 0 => Some("a rule had no value".to_owned()),
             Hold::NotKnown | Hold::Comparison => {
@@ -220,10 +230,12 @@ impl Rollout {
                 let pace = limits.check(self.manifest.kind, &self.manifest.plan, self.roster.count());
                 pace.and_then(|()| limits.check_approvals(is_signed)).err()
             };
+            let lane =
+                (!policy.allows_lane(self.manifest.plan.lane, is_signed)).then_some(OutsideLimits::Emergency);
             self.policy_check = Some(PolicyCheck {
                 policy: Arc::clone(policy),
                 accepts_signers: is_signed(&policy.roles.release),
-                outside_limits: policy.limits.as_ref().and_then(check),
+                outside_limits: lane.or_else(|| policy.limits.as_ref().and_then(check)),
             });
         }
     }
@@ -234,6 +246,9 @@ impl Rollout {
             Statement::Vote(vote) if self.counts_votes() => {
                 if let Some(rank) = self.roster.rank(&vote.node) {
                     self.view.record_vote(rank, vote.attempt, vote.effective_state(), vote.is_baked());
+                    if let Some(check) = &vote.check {
+                        self.rings.results.insert(rank, check.passed);
+                    }
                     // A rollback is made when the numbers are bad, so they must not hold it.
                     if let Some(panel) = self.panel.as_ref().filter(|_| !self.manifest.rolls_back) {
                         let readings = vote.readings.clone().unwrap_or_default();

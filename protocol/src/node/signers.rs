@@ -11,6 +11,7 @@ use super::rollout::Rollout;
 use super::{Event, Node};
 use crate::facts::{Fact, Key, Statement};
 use crate::identity::PublicKey;
+use crate::trust::lane::Emergency;
 use crate::trust::policy::RoleName;
 
 /// A key with a valid signature on a document.
@@ -54,23 +55,32 @@ impl Node {
                 matches!(&fact.statement, Statement::Command(held) if held.instruction == *instruction)
                     .then_some(fact)
             }
+            Event::Pinned { pin } => {
+                let fact = self.registers.get(&Key::Pin(pin.register))?;
+                matches!(&fact.statement, Statement::Pin(held) if **held == *pin).then_some(fact)
+            }
             _ => None,
         }
     }
 
-    fn signers(&self, fact: &Arc<Fact>) -> Vec<SignedBy> {
+    pub(super) fn signers(&self, fact: &Arc<Fact>) -> Vec<SignedBy> {
         let newest = self.trust.newest_policy().map_or(0, |policy| policy.version);
         let (role, versions) = match &fact.statement {
             Statement::Policy(policy) => (RoleName::Root, [policy.version.saturating_sub(1), policy.version]),
             Statement::Census(census) => (RoleName::Enrol, [census.policy, newest]),
             Statement::Manifest(manifest) => (RoleName::Release, [manifest.policy, newest]),
             Statement::Command(command) => (RoleName::Operator, [command.policy, newest]),
+            Statement::Pin(pin) => (RoleName::Operator, [pin.policy, newest]),
             _ => return Vec::new(),
         };
         let role_of = |key: &PublicKey| {
             versions.iter().filter_map(|version| self.trust.policy(*version)).find_map(|policy| {
                 if policy.role(role).keys.contains(key) {
                     return Some(role.as_str().to_owned());
+                }
+                let is_emergency = policy.emergency().is_some_and(|emergency| emergency.keys.contains(key));
+                if is_emergency && role == RoleName::Release {
+                    return Some(Emergency::NAME.to_owned());
                 }
                 let approval = policy.approvals().iter().find(|approval| approval.keys.contains(key))?;
                 (role == RoleName::Release).then(|| format!("approval:{}", approval.name))

@@ -268,6 +268,7 @@ impl Node {
                     }
                 }
                 AfterWrite::Switch(rollout) => self.with_installer(rollout, now, out, Installer::activate),
+                AfterWrite::Grant(node) => self.grant_when_durable(now, node, out),
                 AfterWrite::Publish(fact) => {
                     self.merge(now, &fact, out);
                     self.spread(&fact, out);

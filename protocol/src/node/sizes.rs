@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Node;
 use crate::bounds::{
-    CENSUSES_MAX, COMPONENTS_MAX, JURY_MAX, MEMBERS_MAX, PENDING_MAX, POLICIES_MAX, ROLLOUTS_HELD_MAX,
-    SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
+    CENSUSES_MAX, COMPONENTS_MAX, JURY_MAX, MEMBERS_MAX, PENDING_MAX, PINS_MAX, POLICIES_MAX,
+    ROLLOUTS_HELD_MAX, SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
 };
 use crate::trust::names::ComponentName;
 
@@ -51,6 +51,8 @@ impl Node {
             size("writes under way", self.writes.len(), PENDING_MAX),
             size("syncs", self.syncs.len(), SYNCS_MAX),
             size("members heard from", self.freshness.len(), members),
+            size("pins", self.pins.len(), PINS_MAX.into()),
+            size("leases", self.book.entries.len(), members),
             size("links", self.links.len(), MEMBERS_MAX),
             size("nodes seen beyond a rollout's members", seen.unwrap_or(0), 0),
         ]
@@ -69,10 +71,14 @@ impl Node {
     fn registers_max(&self) -> usize {
         let of_rollouts = self.rollouts.iter().map(|rollout| {
             let jury = rollout.roster.jury.len().min(JURY_MAX);
-            // Term, open, stop and proposal of each juror; a vote of each member; three commands; the manifest.
-            4 * jury + rollout.roster.members.len() + 4
+            // Term, open, stop and proposal of each juror; a vote of each member; four commands; the manifest.
+            4 * jury + rollout.roster.members.len() + 5
         });
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
-        of_rollouts.sum::<usize>() + members + self.trust.policy_count() + self.censuses_max()
+        of_rollouts.sum::<usize>()
+            + members
+            + self.pins.len()
+            + self.trust.policy_count()
+            + self.censuses_max()
     }
 }

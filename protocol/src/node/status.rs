@@ -1,7 +1,10 @@
 //! A node's status as plain data, for screens and tools.
 
+pub mod gates;
+
 use serde::{Deserialize, Serialize};
 
+use self::gates::{ClockStatus, Gates, PinStatus};
 use super::event::{Hold, Stage};
 use super::record::{Ending, Installed};
 use super::signers::SignedBy;
@@ -50,6 +53,11 @@ pub struct Status {
     /// Signed documents that this agent is too old for.
     #[serde(default)]
     pub needs_agent: Vec<NewerDocument>,
+    /// By register, ended ones too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pins: Vec<PinStatus>,
+    #[serde(default)]
+    pub clock: ClockStatus,
 }
 
 /// A short summary of one rollout on this node.
@@ -175,6 +183,8 @@ pub struct RolloutStatus {
     /// Its rules and their numbers, under `judge = 2`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<Summary>,
+    #[serde(default)]
+    pub gates: Gates,
 }
 
 /// The last failure to fetch or build a release on this node.

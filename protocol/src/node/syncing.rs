@@ -294,6 +294,16 @@ impl Node {
                 self.answer_inquiry(now, from, *rollout, *seats, ranks, out);
             }
             Frame::Seen { entries } => self.handle_acknowledgement(from, entries),
+            Frame::LeaseRequest { round, claim } => self.handle_lease_request(now, from, *round, *claim, out),
+            Frame::LeaseAnswer { round, answer } => self.handle_lease_answer(now, from, *round, *answer, out),
+            Frame::CheckRequest { rollout } => {
+                if let Some(rollout) =
+                    self.rollouts.get_mut(*rollout).filter(|one| one.roster.is_juror(&from))
+                {
+                    rollout.install.note_check_request(from);
+                    self.schedule.mark_changed();
+                }
+            }
             // Valid ones are handled earlier.
             Frame::Gossip(_) | Frame::ForAgents { .. } => {
                 out.report(Event::Refused { from: Some(from), why: Refusal::BadFrame });

@@ -9,6 +9,7 @@
 //! | sync | `SYNC_EVERY_*` | The node syncs with a random member. |
 //! | relay | the rate limit's window | A change that was held back is gossiped. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
+//! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
 //! | **Per rollout** | | |
 //! | review | beacon period, or sooner | Votes are recounted, and a juror checks the next four timers. |
 //! | inquiry | up to `INQUIRY_PAUSE_MAX` | A juror asks another about nodes that it has not heard from. |
@@ -46,6 +47,7 @@ impl Node {
         at(self.beacons.deadline());
         at(self.syncs.deadline());
         at(self.relays.deadline());
+        at(self.leasing.deadline);
         for component in self.components.values() {
             at(component.restart_at);
         }
@@ -75,6 +77,8 @@ impl Node {
         for position in self.rollouts.positions() {
             self.installer(position, now, out).advance();
         }
+        self.lease_if_due(now, out);
+        self.vote_to_stop_parts(out);
         self.beacon_if_due(now, out);
         self.watch_for_freeze(now, out);
         self.sync_if_due(now, out);

@@ -26,13 +26,13 @@ pub(super) enum Ruling {
 }
 
 impl Node {
-    /// Whether a document is void because the newest policy removed its signers.
-    pub(super) fn is_withdrawn(&self, fact: &Arc<Fact>, rollout: RolloutId, role: RoleName) -> bool {
+    /// Whether a document is void because the newest policy removed its signers. `rollout` is a manifest's own.
+    pub(super) fn is_withdrawn(&self, fact: &Arc<Fact>, rollout: Option<RolloutId>, role: RoleName) -> bool {
         swappable!(is_withdrawn());
         let Some(policy) = self.trust.newest_policy().filter(|policy| policy.ended.is_some()) else {
             return false;
         };
-        let names_it = role == RoleName::Release && policy.ending(rollout.0).is_some();
+        let names_it = rollout.is_some_and(|rollout| policy.ending(rollout.0).is_some());
         !names_it && !fact.role_signed_if(policy.role(role), |one| self.reader.is_signed(fact, one))
     }
 
@@ -43,7 +43,9 @@ impl Node {
         match policy.ending(rollout.id.0) {
             Some(ending) if ending.done => Some(Ruling::Done),
             Some(_) => Some(Ruling::Stopped),
-            None if !rollout.is_done() && self.is_withdrawn(&rollout.fact, rollout.id, RoleName::Release) => {
+            None if !rollout.is_done()
+                && self.is_withdrawn(&rollout.fact, Some(rollout.id), RoleName::Release) =>
+            {
                 Some(Ruling::Void)
             }
             None => None,
@@ -61,20 +63,21 @@ impl Node {
                 derived.stop = None;
             }
             Some(Ruling::Stopped | Ruling::Void) => derived.stop = derived.stop.or(Some(Stop::Policy)),
+            None if derived.stop.is_none() && self.is_other_part_stopped(rollout) => {
+                derived.stop = Some(Stop::Bundle)
+            }
             None => {}
         }
         derived
     }
 
-    /// Drops commands that are now void, and marks all rollouts stale.
+    /// Drops commands and pins that are now void, and marks all rollouts stale.
     pub(super) fn apply_policy(&mut self, now: Time, out: &mut impl Outbox) {
         let withdrawn: Vec<(Key, RolloutId)> = self
             .registers
             .iter()
             .filter_map(|(key, fact)| match &fact.statement {
-                Statement::Command(command)
-                    if self.is_withdrawn(fact, command.rollout, RoleName::Operator) =>
-                {
+                Statement::Command(command) if self.is_withdrawn(fact, None, RoleName::Operator) => {
                     Some((key.clone(), command.rollout))
                 }
                 _ => None,
@@ -85,6 +88,15 @@ impl Node {
             out.forget(Record::fact_key(&key));
             if let Some(tracked) = self.rollouts.get_mut(rollout) {
                 tracked.ballots = BallotBox::read(rollout, &tracked.roster, &self.registers);
+            }
+        }
+        for register in self.pins.keys().copied().collect::<Vec<_>>() {
+            let key = Key::Pin(register);
+            if self.registers.get(&key).is_some_and(|fact| self.is_withdrawn(fact, None, RoleName::Operator))
+            {
+                self.registers.remove(&key);
+                self.pins.remove(&register);
+                out.forget(Record::fact_key(&key));
             }
         }
         for tracked in self.rollouts.iter_mut() {

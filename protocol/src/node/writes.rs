@@ -8,6 +8,7 @@ use super::outbox::Outbox;
 use super::record::Record;
 use crate::bounds::{PENDING_MAX, PERSIST_RETRY};
 use crate::facts::{Fact, Key, RolloutId};
+use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::time::Time;
@@ -21,6 +22,8 @@ pub(super) enum AfterWrite {
     Boot,
     /// The trial is durable, so the component may switch to this release.
     Switch(RolloutId),
+    /// The lease of this machine would survive a crash, so it may be told.
+    Grant(NodeId),
 }
 
 /// The queue of writes that are not yet known to be durable; at most `PENDING_MAX`.

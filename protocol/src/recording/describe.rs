@@ -39,6 +39,9 @@ pub fn describe_input(input: &Input<'_>) -> String {
             let note = &report.note;
             format!("probed {component} at {}: {:?} {note}", tree.short(), report.health)
         }
+        Input::Checked { rollout, result } => {
+            format!("has checked {}: {}", rollout.0.short(), if result.passed { "passed" } else { "failed" })
+        }
         Input::Measured { component, measurement, .. } => {
             format!("has measured {} metrics of {component}", measurement.samples.len())
         }
@@ -57,6 +60,7 @@ pub fn describe_effect(effect: &Effect) -> String {
     match effect {
         Effect::Send { to, frame } => format!("sends {} {}", to.short(), describe_frame(frame)),
         Effect::Broadcast(frame) => format!("gossips {}", describe_frame(frame)),
+        Effect::RunCheck { component, check, .. } => format!("checks {component} with {:?}", check.command),
         Effect::BroadcastTo { agents, frame } => format!("gossips to {agents}: {}", describe_frame(frame)),
         Effect::Persist { id, record } => {
             let bytes = record.encode();
@@ -109,6 +113,12 @@ fn describe_frame(bytes: &[u8]) -> String {
         }
         Ok(Frame::Want { keys }) => format!("a request for {} facts", keys.len()),
         Ok(Frame::Facts { facts, .. }) => format!("{} facts", facts.len()),
+        Ok(Frame::LeaseRequest { round, claim: Some(_) }) => format!("a request for lease {round}"),
+        Ok(Frame::LeaseRequest { round, claim: None }) => {
+            format!("the release of lease {}", round.saturating_sub(1))
+        }
+        Ok(Frame::LeaseAnswer { round, answer }) => format!("the answer on lease {round}: {answer:?}"),
+        Ok(Frame::CheckRequest { rollout }) => format!("a request to check {}", rollout.0.short()),
         Ok(Frame::Seen { entries }) => format!("an acknowledgement of {}", entries.len()),
         Ok(Frame::ForAgents { version, frame }) => format!("for {version}: {}", describe_frame(&frame)),
         Err(error) => error.to_string(),
@@ -141,6 +151,7 @@ fn describe_fact(signed: &SignedFact) -> String {
         Statement::Command(command) => {
             format!("the command {:?} on {}", command.instruction, command.rollout.0.short())
         }
+        Statement::Pin(pin) => format!("pin {}", pin.register),
         Statement::Beacon(beacon) => format!("the beacon of {}", beacon.node.short()),
     }
 }

@@ -16,6 +16,8 @@ pub enum Stop {
     Conflict,
     /// The newest policy removes its signers' keys, or lists it as stopped.
     Policy,
+    /// Another part of its bundle is stopped.
+    Bundle,
 }
 
 impl Stop {
@@ -24,6 +26,7 @@ impl Stop {
             Self::Jury(StopReason::Evidence) => "enough nodes failed",
             Self::Jury(StopReason::Comparison) => "machines with it measure worse than those without",
             Self::Jury(StopReason::Expired) => "it stood still for longer than its plan allows",
+            Self::Jury(StopReason::Bundle) | Self::Bundle => "another part of its bundle was stopped",
             Self::Operator => "an operator aborted it",
             Self::Conflict => "two signed releases claim the same sequence",
             Self::Policy => "the newest policy no longer accepts enough of the keys that signed it",
@@ -57,6 +60,8 @@ pub struct BallotBox {
     flow: Option<(u32, bool)>,
     /// Whether an operator stopped it.
     stopped: bool,
+    /// The last ring that an operator approved.
+    approved: Option<u32>,
 }
 
 impl BallotBox {
@@ -69,7 +74,7 @@ impl BallotBox {
                 }
             }
         }
-        for kind in [CommandKind::Promote, CommandKind::Flow, CommandKind::Stop] {
+        for kind in [CommandKind::Promote, CommandKind::Flow, CommandKind::Stop, CommandKind::Approve] {
             if let Some(instruction) = instruction(registers, rollout, kind) {
                 all.record_command(instruction);
             }
@@ -82,11 +87,16 @@ impl BallotBox {
         self.promoted
     }
 
+    pub fn approved(&self) -> Option<u32> {
+        self.approved
+    }
+
     pub fn record_command(&mut self, instruction: Instruction) {
         match instruction {
             Instruction::Promote(open) => self.promoted = open,
             Instruction::Flow { counter, pause } => self.flow = Some((counter, pause)),
             Instruction::Stop => self.stopped = true,
+            Instruction::Approve(ring) => self.approved = Some(ring),
         }
     }
 
@@ -117,8 +127,11 @@ impl Derived {
         let terms = &ballots.terms;
         let stops = || ballots.stops.iter().flatten().copied();
 
-        let jury_stop =
-            roster.quorum.enough_to_stop(stops().count()).then(|| stops().max().map(Stop::Jury)).flatten();
+        let jury_stop = roster
+            .quorum
+            .enough_to_stop(stops().count())
+            .then(|| stops().max_by_key(|reason| (*reason != StopReason::Bundle, *reason)).map(Stop::Jury))
+            .flatten();
         let operator_stop = ballots.stopped.then_some(Stop::Operator);
         Self {
             open: roster.quorum.opened_by_quorum(self.open, &ballots.opens).max(ballots.promoted),

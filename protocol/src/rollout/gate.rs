@@ -52,6 +52,30 @@ pub enum Hold {
     NotKnown,
     /// It has not begun, and the component's error budget is used up.
     BudgetUsedUp,
+    /// The machines that are next are before the plan's start, outside its windows, or on a blackout day.
+    Window,
+    /// The machines that are next are pinned.
+    Pinned,
+    /// The next ring needs an operator's approval.
+    Approval,
+    /// A ring is complete, and has not been healthy for long enough.
+    Soak,
+    /// A ring is complete, and its check has not ended.
+    Check,
+    CheckFailed,
+    /// No machine of the current ring runs the release, and none is left to try it.
+    NoGoodMachine,
+    /// Another part of its bundle is missing, or must get further first.
+    Bundle,
+}
+
+/// Keeps a rollout from opening more than `open` ranks, and from being done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ceiling {
+    pub open: u32,
+    pub hold: Hold,
+    /// Whether waiting for it counts towards the plan's `hold_s`.
+    pub is_stall: bool,
 }
 
 /// Reasons other than the tally to close the gate, as one juror sees them.
@@ -77,6 +101,10 @@ pub struct GateBlockers {
     pub requirements_in_progress: bool,
     /// What a comparison or the error budget holds against opening more.
     pub numbers: Option<Hold>,
+    /// What stands before the next ring, or keeps all its remaining machines from beginning.
+    pub ceiling: Option<Ceiling>,
+    /// Why open members are deferred.
+    pub deferred_by: Option<Hold>,
 }
 
 impl GateBlockers {
@@ -103,10 +131,29 @@ pub struct Allowed {
     pub hold: Hold,
 }
 
-/// The size of the current wave.
-fn target(roster: &Roster, tally: &Tally) -> u32 {
-    let reached = roster.targets.iter().filter(|target| tally.wave_is_complete(**target)).count();
-    roster.targets.get(reached).copied().unwrap_or_else(|| roster.count())
+/// How many good members the current wave ends with. The `skipped` ones of earlier rings are not made up for.
+fn target(roster: &Roster, tally: &Tally, skipped: u32) -> u32 {
+    let reached =
+        roster.targets.iter().filter(|target| tally.wave_is_complete(target.saturating_sub(skipped))).count();
+    roster.targets.get(reached).copied().unwrap_or_else(|| roster.count()).saturating_sub(skipped)
+}
+
+/// How many deferred members fit into the current wave.
+pub fn room(roster: &Roster, derived: &Derived, tally: &Tally) -> u32 {
+    let taken = derived.open.min(roster.count()).saturating_sub(tally.lost);
+    target(roster, tally, tally.earlier_lost).saturating_sub(taken)
+}
+
+/// Whether nothing more will happen in the current ring. A live member that has not begun may still find the release bad.
+fn ring_is_settled(roster: &Roster, derived: &Derived, tally: &Tally) -> bool {
+    let end = roster.ring_ranks(roster.current_ring(derived.open)).end;
+    derived.open >= end && tally.good.saturating_add(tally.lost) >= end && tally.overdue + tally.deferred == 0
+}
+
+/// Whether the current ring is settled, and gives evidence for the release.
+pub fn ring_is_complete(roster: &Roster, derived: &Derived, tally: &Tally) -> bool {
+    swappable!(ring_is_complete(ring_is_settled(roster, derived, tally)));
+    ring_is_settled(roster, derived, tally) && tally.good > tally.earlier_good && !tally.failures_hold()
 }
 
 impl Tally {
@@ -142,7 +189,7 @@ fn on_trial_max(roster: &Roster) -> u32 {
 
 /// The limit on members that have begun, not counting failed or lost ones.
 pub fn wave_capacity(roster: &Roster, tally: &Tally) -> u32 {
-    let size = target(roster, tally);
+    let size = target(roster, tally, tally.earlier_lost);
     if roster.everybody_judges { size.min(tally.good.saturating_add(on_trial_max(roster))) } else { size }
 }
 
@@ -164,27 +211,44 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
         return closed(Hold::Failures);
     }
     let (count, settled) = (roster.count(), tally.good.saturating_add(tally.lost));
-    if derived.open >= count {
-        // A live member that has not begun may still find the release bad.
-        let done = settled >= count && runs_somewhere(roster, tally) && tally.overdue == 0;
-        return if done {
-            Allowed { open: roster.done(), hold: Hold::None }
-        } else {
-            Allowed { open: count, hold: Hold::WaitingForHealth }
-        };
+    let is_complete = ring_is_complete(roster, derived, tally);
+    let mut open = if derived.open >= count {
+        if is_complete && runs_somewhere(roster, tally) { roster.done() } else { count }
+    } else {
+        let ring = if is_complete { roster.ring_at(derived.open) } else { roster.current_ring(derived.open) };
+        let skipped = if is_complete { tally.lost } else { tally.earlier_lost };
+        let mut open =
+            target(roster, tally, skipped).saturating_add(tally.lost).min(roster.ring_ranks(ring).end);
+        if roster.everybody_judges {
+            let off_trial = on_trial_max(roster);
+            mark!(StepBounded if open > settled.saturating_add(off_trial));
+            open = open.min(settled.saturating_add(off_trial));
+        }
+        open
+    };
+    if let Some(ceiling) = blockers.ceiling.filter(|ceiling| open > ceiling.open) {
+        if ceiling.open <= derived.open {
+            return closed(ceiling.hold);
+        }
+        open = ceiling.open;
     }
-    let mut open = target(roster, tally).saturating_add(tally.lost).min(count);
-    if roster.everybody_judges {
-        let off_trial = on_trial_max(roster);
-        mark!(StepBounded if open > settled.saturating_add(off_trial));
-        open = open.min(settled.saturating_add(off_trial));
+    if open <= derived.open {
+        return Allowed { open, hold: reason_to_wait(roster, derived, tally, blockers) };
     }
     // Until a machine is good, more are opened only to replace others, and a comparison cannot do without them.
-    if let Some(hold) =
-        blockers.numbers.filter(|_| open > derived.open && (tally.good > 0 || derived.open == 0))
-    {
-        return closed(hold);
+    match blockers.numbers.filter(|_| open <= count && (tally.good > 0 || derived.open == 0)) {
+        Some(hold) => closed(hold),
+        None => Allowed { open, hold: Hold::None },
     }
-    let hold = if open > derived.open { Hold::None } else { Hold::WaitingForHealth };
-    Allowed { open, hold }
+}
+
+fn reason_to_wait(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &GateBlockers) -> Hold {
+    let lacks_evidence = ring_is_settled(roster, derived, tally) && tally.good == tally.earlier_good;
+    let has_rings = roster.ring_ranks(0).end < roster.count();
+    match blockers.deferred_by {
+        Some(hold) if tally.deferred > 0 && tally.good + tally.lost >= derived.open => hold,
+        _ if lacks_evidence && tally.pinned > 0 => Hold::Pinned,
+        _ if lacks_evidence && has_rings => Hold::NoGoodMachine,
+        _ => Hold::WaitingForHealth,
+    }
 }

@@ -1,6 +1,7 @@
 //! A rollout's members, rank order and jury, as pure functions of manifest and census.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::quorum::Quorum;
 use crate::bounds::{
@@ -15,9 +16,10 @@ use crate::time::Span;
 use crate::trust::census::{Census, Member};
 use crate::trust::manifest::Manifest;
 use crate::trust::plan::Plan;
+use crate::trust::rings;
 
 /// Members and jurors are sorted by a hash of the rollout's id, which commits to the census. Keys are thus fixed before
-/// the order is known, and cannot be chosen to get an early rank or a seat.
+/// the order is known, and cannot be chosen to get an early rank or a seat. Rings go before that order.
 #[derive(Debug)]
 pub struct Roster {
     /// The members, by rank.
@@ -33,6 +35,10 @@ pub struct Roster {
     pub(crate) goes_back_at_once: bool,
     /// Zones have three members on average, enough to compare machines within them.
     pub(crate) has_zones_to_compare: bool,
+    /// Some member's zone is not among the plan's `zone_times`.
+    pub(crate) has_zones_without_own_time: bool,
+    /// Where the ranks of each of the plan's rings end. Without rings, all members are one.
+    ring_ends: Vec<u32>,
     /// By rank, as indexes into the census' zones.
     zones: Vec<u16>,
     ranks: NodeIndex,
@@ -43,6 +49,15 @@ fn order(rollout: RolloutId, purpose: &[u8], node: NodeId) -> Digest {
     Digest::of_parts("groundswell 2026 order", &[&rollout.0.0, purpose, &node.0])
 }
 
+/// The ladder of each ring, after the rings before it.
+fn targets(plan: &Plan, ring_ends: &[u32]) -> Vec<u32> {
+    let mut targets = Vec::new();
+    for (first, end) in [0].iter().chain(ring_ends).zip(ring_ends).filter(|(first, end)| first < end) {
+        targets.extend(plan.targets(end - first).into_iter().map(|target| first + target));
+    }
+    if targets.is_empty() { vec![0] } else { targets }
+}
+
 impl Roster {
     pub fn draw(rollout: RolloutId, manifest: &Manifest, census: &Census) -> Self {
         let takes_part = |index: usize| !manifest.left_out.contains(index);
@@ -50,23 +65,37 @@ impl Roster {
         let mut jury: Vec<NodeId> =
             members().filter(|(_, member)| member.elector).map(|(_, member)| member.node).collect();
         let everybody_judges = jury.len() <= JURY_MAX;
-        jury.sort_by_cached_key(|node| order(rollout, b"jury", *node));
+        let of_bundle =
+            |id: Digest| Digest::of_parts("groundswell 2026 bundle", &[&id.0, &manifest.census.0]);
+        let seed = manifest.bundle.as_ref().map_or(rollout, |bundle| RolloutId(of_bundle(bundle.id)));
+        jury.sort_by_cached_key(|node| order(seed, b"jury", *node));
         jury.truncate(JURY_MAX);
         let seats = NodeIndex::of(&jury);
         let mut ranked: Vec<&Member> = members()
             .map(|(_, member)| member)
             .filter(|member| manifest.select.includes(census, member))
             .collect();
+        let plan = &manifest.plan;
+        let positions: Vec<usize> =
+            census.rings.iter().map(|label| rings::position(&plan.rings, label)).collect();
+        let ring = |member: &Member| positions.get(usize::from(member.ring)).copied().unwrap_or(0);
         ranked.sort_by_cached_key(|member| {
             let judges_last = !everybody_judges && seats.find(&jury, &member.node).is_some();
-            (judges_last, order(rollout, b"wave", member.node))
+            (ring(member), judges_last, order(seed, b"wave", member.node))
         });
         let members: Vec<NodeId> = ranked.iter().map(|member| member.node).collect();
-        let count = u32::try_from(members.len()).unwrap_or(u32::MAX);
+        let end =
+            |index| u32::try_from(ranked.partition_point(|member| ring(member) <= index)).unwrap_or(u32::MAX);
+        let ring_ends: Vec<u32> = (0..plan.rings.len().max(1)).map(end).collect();
+        let targets = targets(plan, &ring_ends);
+        let has_own_time = |zone: &u16| {
+            let label = census.zones.get(usize::from(*zone));
+            plan.schedule.zone_times.iter().any(|(listed, _)| Some(listed) == label)
+        };
         let zones: BTreeSet<u16> = ranked.iter().map(|member| member.zone).collect();
         Self {
             has_zones_to_compare: members.len() >= 3 * zones.len(),
-            targets: manifest.plan.targets(count),
+            has_zones_without_own_time: !zones.iter().all(has_own_time),
             quorum: Quorum::of(u32::try_from(jury.len()).unwrap_or(u32::MAX)),
             zones: ranked.iter().map(|member| member.zone).collect(),
             ranks: NodeIndex::of(&members),
@@ -74,9 +103,9 @@ impl Roster {
             jury,
             seats,
             everybody_judges,
-            goes_back_at_once: manifest.rolls_back
-                && manifest.plan.bake_s == 0
-                && manifest.plan.targets(count).len() == 1,
+            goes_back_at_once: manifest.rolls_back && plan.bake_s == 0 && targets.len() == 1,
+            targets,
+            ring_ends,
         }
     }
 
@@ -93,12 +122,29 @@ impl Roster {
             everybody_judges: false,
             goes_back_at_once: false,
             has_zones_to_compare: false,
+            has_zones_without_own_time: true,
+            ring_ends: vec![count],
             zones: Vec::new(),
         }
     }
 
     pub fn rank(&self, node: &NodeId) -> Option<u32> {
         self.ranks.find(&self.members, node)
+    }
+
+    /// The position in the plan of the ring that has this rank; the number of rings beyond the last rank.
+    pub fn ring_at(&self, rank: u32) -> usize {
+        self.ring_ends.partition_point(|end| *end <= rank)
+    }
+
+    /// The ring of the last open rank, or the first with members.
+    pub fn current_ring(&self, open: u32) -> usize {
+        self.ring_at(open.min(self.count()).saturating_sub(1))
+    }
+
+    pub fn ring_ranks(&self, ring: usize) -> Range<u32> {
+        let end = |ring: usize| self.ring_ends.get(ring).copied().unwrap_or_else(|| self.count());
+        ring.checked_sub(1).map_or(0, end)..end(ring)
     }
 
     pub(crate) fn zone(&self, rank: u32) -> Option<u16> {

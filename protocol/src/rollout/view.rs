@@ -1,5 +1,7 @@
 //! A juror's classification and tally of the open members. Its clock pauses while too few jurors are fresh.
 
+mod counts;
+mod deferred;
 mod missed;
 mod rules;
 #[cfg(test)]
@@ -7,9 +9,12 @@ mod tests;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
-
+use self::counts::Counts;
+pub(crate) use self::counts::MemberClass;
+pub use self::counts::Tally;
+pub use self::deferred::Deferral;
 use super::freshness::LastHeard;
 use super::outage::{Clocks, LastContact, Outages};
 use super::roster::Roster;
@@ -21,46 +26,6 @@ use crate::measure::reading::Standing;
 use crate::mutations::swappable;
 use crate::time::{Span, Time};
 use crate::trust::plan::Plan;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tally {
-    /// Healthy, baked, and not silent since.
-    pub good: u32,
-    /// Failed while the old version is healthy, or silent after trying.
-    pub bad: u32,
-    /// Failed, or silent together with its zone: the release may not be to blame.
-    pub doubt: u32,
-    /// Of the doubtful, those that are silent together with their zone.
-    #[serde(default)]
-    pub zone_out: u32,
-    /// Of the doubtful, those that run the release while a rule is pending, fires or is not known.
-    #[serde(default)]
-    pub by_rules: u32,
-    /// Of those, the ones whose rules are only not known.
-    #[serde(default)]
-    pub not_known: u32,
-    /// To be replaced by opening one rank more: bad, doubtful, skipped, too late, or gone after the bake.
-    pub lost: u32,
-    /// Heard from, and ready to begin: they wait for their turn, while another component is on trial there.
-    #[serde(default)]
-    pub waiting: u32,
-    /// Of the lost, those that are heard from: they still fetch, or have waited for their turn for longer than the
-    /// plan's `hold_s`. They may begin later, so the rollout is not done without them.
-    #[serde(default)]
-    pub overdue: u32,
-    /// Of the lost, those that are out of space or cannot fetch or build the release.
-    #[serde(default)]
-    pub blocked: u32,
-    /// Bad and doubtful nodes at which nothing more opens.
-    pub hold_at: u32,
-    /// Bad nodes at which it ends.
-    pub stop_at: u32,
-    /// Fresh jurors, this node among them.
-    pub fresh_jurors: u32,
-    /// When, on the juror's clock, time alone will next change the count.
-    #[serde(skip)]
-    pub next: Option<Span>,
-}
 
 pub struct ViewContext<'a> {
     pub roster: &'a Roster,
@@ -111,29 +76,6 @@ impl MemberView {
 
 const NEVER: Span = Span(u64::MAX);
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum MemberClass {
-    /// Undecided.
-    #[default]
-    Open,
-    /// Heard from, and waits for its turn.
-    Waiting,
-    /// Heard from, and has not begun for so long that another is opened in its place.
-    Overdue,
-    /// Out of space, or cannot fetch or build the release.
-    Blocked,
-    Good,
-    Bad,
-    /// Bad, unless its zone is out.
-    Silent,
-    Doubt,
-    /// Doubtful while a rule is pending or fires.
-    Suspect,
-    /// Doubtful while a rule is not known.
-    Unmeasured,
-    Lost,
-}
-
 /// The release may have hung the machine, so silence counts against it.
 fn silent_in_trial() -> MemberClass {
     swappable!(silent_in_trial());
@@ -143,38 +85,6 @@ fn silent_in_trial() -> MemberClass {
 fn has_baked(clock: Span, bake_ends: Span) -> bool {
     swappable!(has_baked());
     clock >= bake_ends
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Counts {
-    waiting: u32,
-    overdue: u32,
-    blocked: u32,
-    good: u32,
-    bad: u32,
-    silent: u32,
-    doubt: u32,
-    suspect: u32,
-    unmeasured: u32,
-    lost: u32,
-}
-
-impl Counts {
-    fn of(&mut self, counted: MemberClass) -> Option<&mut u32> {
-        match counted {
-            MemberClass::Open => None,
-            MemberClass::Waiting => Some(&mut self.waiting),
-            MemberClass::Overdue => Some(&mut self.overdue),
-            MemberClass::Blocked => Some(&mut self.blocked),
-            MemberClass::Good => Some(&mut self.good),
-            MemberClass::Bad => Some(&mut self.bad),
-            MemberClass::Silent => Some(&mut self.silent),
-            MemberClass::Doubt => Some(&mut self.doubt),
-            MemberClass::Suspect => Some(&mut self.suspect),
-            MemberClass::Unmeasured => Some(&mut self.unmeasured),
-            MemberClass::Lost => Some(&mut self.lost),
-        }
-    }
 }
 
 /// The granularity of `by_silence`.
@@ -200,6 +110,9 @@ pub struct View {
     heard: LastHeard,
     jurors: LastHeard,
     counts: Counts,
+    /// The first rank of the current ring, and the counts of those below it.
+    earlier: (u32, Counts),
+    deferred: BTreeMap<u32, Deferral>,
     /// Ranks to recount; `is_changed` prevents duplicates.
     changed: Vec<u32>,
     is_changed: Vec<bool>,
@@ -283,21 +196,8 @@ impl View {
     /// Moves the clock to now, notes what is new, and counts the ranks below `open`, which never falls.
     pub fn tally(&mut self, context: &ViewContext<'_>, open: u32) -> Tally {
         let fresh_jurors = self.advance(context);
-        let f_is_zero = context.roster.quorum.faulty == 0;
-        let counted = open.min(context.roster.count()).max(1);
-        let band = |permille: u16| {
-            if f_is_zero {
-                return 1;
-            }
-            let share = (u64::from(counted) * u64::from(permille)).div_ceil(1000);
-            u32::try_from(share).unwrap_or(u32::MAX).max(2)
-        };
-        let mut tally = Tally {
-            hold_at: band(context.plan.hold_permille),
-            stop_at: band(context.plan.stop_permille),
-            fresh_jurors,
-            ..Tally::default()
-        };
+        let counted = open.min(context.roster.count());
+        self.enter_ring(context.roster.ring_ranks(context.roster.current_ring(open)).start);
         let open = context.roster.open_members(open);
         let from = self.members.len();
         if from < open.len() {
@@ -311,12 +211,38 @@ impl View {
                 self.count(context, rank, node);
             }
         }
-        let Counts { waiting, overdue, blocked, good, bad, silent, doubt, suspect, unmeasured, lost } =
-            self.counts;
-        (tally.by_rules, tally.not_known) = (suspect + unmeasured, unmeasured);
-        let doubt = doubt + tally.by_rules;
-        (tally.good, tally.lost) = (good, lost + overdue + blocked + bad + silent + doubt);
-        (tally.waiting, tally.overdue, tally.blocked) = (waiting, overdue, blocked);
+        let Counts { waiting, overdue, blocked, good, bad, silent, deferred, pinned, .. } = self.counts;
+        let (first, earlier) = self.earlier;
+        let band = |permille: u16, of: u32| {
+            let share = (u64::from(of) * u64::from(permille)).div_ceil(1000);
+            if context.roster.quorum.faulty == 0 {
+                1
+            } else {
+                u32::try_from(share).unwrap_or(u32::MAX).max(2)
+            }
+        };
+        // A large ring that went well must not hide the failures of a small one.
+        let limit = |permille, earlier: u32| {
+            band(permille, counted).min(earlier + band(permille, counted.saturating_sub(first)))
+        };
+        let mut tally = Tally {
+            good,
+            waiting,
+            overdue,
+            blocked,
+            deferred,
+            pinned,
+            fresh_jurors,
+            lost: self.counts.all_lost(),
+            by_rules: self.counts.suspect + self.counts.unmeasured,
+            not_known: self.counts.unmeasured,
+            earlier_good: earlier.good,
+            earlier_lost: earlier.all_lost(),
+            hold_at: limit(context.plan.hold_permille, earlier.failures()),
+            stop_at: limit(context.plan.stop_permille, earlier.bad + earlier.silent),
+            ..Tally::default()
+        };
+        let doubt = self.counts.doubt + tally.by_rules;
         let (doubted, doubt_ends) = if silent > 0 && bad + silent + doubt >= tally.hold_at {
             self.doubted(context)
         } else {
@@ -328,6 +254,32 @@ impl View {
         (tally.bad, tally.doubt) = (bad + (silent - doubted), doubt + doubted);
         tally.next = [self.next_by_clock(), doubt_ends].into_iter().flatten().min();
         tally
+    }
+
+    fn enter_ring(&mut self, first: u32) {
+        let (before, earlier) = &mut self.earlier;
+        for seen in self.members.iter().take(first as usize).skip(*before as usize).flatten() {
+            earlier.exchange(MemberClass::Open, seen.counted);
+        }
+        *before = first.max(*before);
+    }
+
+    pub fn first_good(&self, mut ranks: Range<u32>) -> Option<u32> {
+        ranks.find(|rank| {
+            self.members
+                .get(*rank as usize)
+                .copied()
+                .flatten()
+                .is_some_and(|seen| seen.counted == MemberClass::Good)
+        })
+    }
+
+    /// The ranks that say that they are on trial.
+    pub fn trying(&self) -> impl Iterator<Item = usize> {
+        (0..)
+            .zip(&self.votes)
+            .filter(|(_, vote)| matches!(vote, Some((_, VoteState::Trying))))
+            .map(|(rank, _)| rank)
     }
 
     /// Whether the member of `rank` may begin without exceeding the wave, as far as this view knows.
@@ -347,7 +299,13 @@ impl View {
                     return false;
                 }
                 (_, MemberClass::Lost | MemberClass::Bad | MemberClass::Silent | MemberClass::Doubt) => false,
-                (_, MemberClass::Suspect | MemberClass::Unmeasured) => false,
+                (
+                    _,
+                    MemberClass::Suspect
+                    | MemberClass::Unmeasured
+                    | MemberClass::Deferred
+                    | MemberClass::Pinned,
+                ) => false,
                 // It is about to begin. Retries go first, since others may be waiting for their outcome.
                 (Some(VoteState::Staged), _) => (self.has_tried(other), other) > (self.has_tried(rank), rank),
                 (state, _) => !matches!(state, None | Some(VoteState::Skip(_))),
@@ -472,6 +430,14 @@ impl View {
         if phase(seen.vote) != phase(vote) {
             seen = MemberView { watched: before.watched, ..first };
         }
+        let deferral = self.deferred.get(&rank).copied();
+        if alive
+            && (deferral.is_some() || matches!(before.counted, MemberClass::Deferred | MemberClass::Pinned))
+            && phase(vote) == phase(None)
+        {
+            // Its time to begin runs only from the end of the wait.
+            seen.since = clock;
+        }
         let seconds = |s: u32| Span::seconds(u64::from(s));
         let since = seen.since;
         let silent_limit =
@@ -492,7 +458,9 @@ impl View {
                 let mut for_longer_than = |limit: Span| wait_until(Span(since.0.saturating_add(limit.0)));
                 let (late, overdue) = (for_longer_than(stage), for_longer_than(stage.max(hold)));
                 let absent = for_longer_than(OVERDUE_MAX);
-                if !alive || absent {
+                if let Some(deferral) = deferral.filter(|_| alive || !late) {
+                    deferral.class()
+                } else if !alive || absent {
                     mark!(StagedTooLate if late);
                     if late { MemberClass::Lost } else { MemberClass::Open }
                 } else if vote.is_some() && !overdue {
@@ -557,11 +525,10 @@ impl View {
 
     fn store(&mut self, rank: u32, seen: MemberView) {
         let before = self.members[rank as usize].replace(seen);
-        if let Some(count) = before.and_then(|before| self.counts.of(before.counted)) {
-            *count -= 1;
-        }
-        if let Some(count) = self.counts.of(seen.counted) {
-            *count += 1;
+        let class = before.map(|before| before.counted).unwrap_or_default();
+        self.counts.exchange(class, seen.counted);
+        if rank < self.earlier.0 {
+            self.earlier.1.exchange(class, seen.counted);
         }
         if seen.next != NEVER && before.is_none_or(|before| before.next != seen.next) {
             self.by_clock.push(Reverse((seen.next, rank)));

@@ -1,4 +1,4 @@
-//! Signed operator commands: pause, resume, promote and stop.
+//! Signed operator commands: pause, resume, promote, stop and approve.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -18,9 +18,11 @@ pub enum Instruction {
     Promote(u32),
     /// Ends the rollout. No command undoes it.
     Stop,
+    /// Approves the ring at this position in the plan, and those before it.
+    Approve(u32),
 }
 
-/// Which of a rollout's three command registers a command is for.
+/// Which of a rollout's command registers a command is for.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize,
 )]
@@ -29,6 +31,7 @@ pub enum CommandKind {
     Flow,
     Promote,
     Stop,
+    Approve,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -47,6 +50,7 @@ impl Instruction {
             Self::Flow { .. } => CommandKind::Flow,
             Self::Promote(_) => CommandKind::Promote,
             Self::Stop => CommandKind::Stop,
+            Self::Approve(_) => CommandKind::Approve,
         }
     }
 }
@@ -59,7 +63,7 @@ impl Command {
     pub fn rank(&self) -> u64 {
         match self.instruction {
             Instruction::Flow { counter, pause } => u64::from(counter) << 1 | u64::from(pause),
-            Instruction::Promote(open) => u64::from(open),
+            Instruction::Promote(number) | Instruction::Approve(number) => u64::from(number),
             Instruction::Stop => 0,
         }
     }

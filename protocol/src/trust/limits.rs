@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
+use super::lane::{Emergency, Lane};
 use super::manifest::ComponentKind;
 use super::names::is_label;
 use super::plan::{Plan, Rung, check_ladder};
@@ -26,6 +27,10 @@ pub struct ReleaseLimits {
     pub users: Vec<String>,
     /// Signatures that a release needs besides those of the release role.
     pub approvals: Vec<Approval>,
+    /// Without it there are no critical releases.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub emergency: Option<Emergency>,
 }
 
 /// An attestation that a release needs, such as a scan or review. It is given by signing the manifest.
@@ -66,6 +71,8 @@ pub enum OutsideLimits {
     Kind,
     #[error("it lacks the approval `{name}`: {threshold} of its {keys} keys must sign the release")]
     Approval { name: String, threshold: u8, keys: usize },
+    #[error("it is critical, and lacks the signatures of the policy's emergency role")]
+    Emergency,
 }
 
 impl ReleaseLimits {
@@ -76,6 +83,7 @@ impl ReleaseLimits {
             && self.users.iter().all(|user| is_label(user))
             && self.approvals.len() <= APPROVALS_MAX
             && self.approvals.iter().all(|approval| is_label(&approval.name) && approval.role().is_valid())
+            && self.emergency.as_ref().is_none_or(|emergency| emergency.role().is_valid())
     }
 
     /// Returns the first missing approval. `is_signed` checks a role's threshold.
@@ -97,14 +105,15 @@ impl ReleaseLimits {
     }
 
     fn check_plan(&self, plan: &Plan, members: u32) -> Result<(), OutsideLimits> {
-        for (field, seconds, least) in
-            [("trial_s", plan.trial_s, self.trial_s), ("bake_s", plan.bake_s, self.bake_s)]
-        {
+        let emergency = self.emergency.as_ref().filter(|_| plan.lane == Lane::Critical);
+        let (trial_s, bake_s) =
+            emergency.map_or((self.trial_s, self.bake_s), |own| (own.trial_s, own.bake_s));
+        for (field, seconds, least) in [("trial_s", plan.trial_s, trial_s), ("bake_s", plan.bake_s, bake_s)] {
             if seconds < least {
                 return Err(OutsideLimits::Time { field, seconds, least });
             }
         }
-        if self.ladder.is_empty() {
+        if self.ladder.is_empty() || emergency.is_some() {
             return Ok(());
         }
         let largest = Plan { ladder: self.ladder.clone(), ..Plan::default() }.targets(members);

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
+use super::bundle::Bundle;
 use super::census::{Census, Labels, Member};
 use super::left_out::LeftOut;
 use super::names::{ComponentName, is_label, is_note};
@@ -167,6 +168,13 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rolls_back: bool,
+    /// Components that its definition needs on the machine. It is not tried at the same time as they are.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uses: Vec<ComponentName>,
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle: Option<Bundle>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -180,6 +188,8 @@ pub enum BadManifest {
     List,
     #[error("the plan is out of bounds: {0}")]
     Plan(#[from] BadPlan),
+    #[error("a bundle has 2 to 32 parts, each of another component, and this release among them")]
+    Bundle,
 }
 
 impl Manifest {
@@ -195,9 +205,14 @@ impl Manifest {
             || self.requires.len() > MANIFEST_LIST_MAX
             || labels.iter().any(|l| l.len() > MANIFEST_LIST_MAX || !l.iter().all(|x| is_label(x)))
             || !requires_ok
+            || self.uses.len() > MANIFEST_LIST_MAX
+            || !self.uses.iter().all(ComponentName::is_valid)
             || !self.left_out.is_valid()
         {
             return Err(BadManifest::List);
+        }
+        if self.bundle.as_ref().is_some_and(|bundle| !bundle.is_valid_in(self)) {
+            return Err(BadManifest::Bundle);
         }
         self.plan.check()?;
         Ok(())

@@ -3,9 +3,16 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use wincode::{SchemaRead, SchemaWrite};
 
+use super::lane::Lane;
 use super::probe::{Probe, ProbeFault, check_probes};
+use super::rings::{self, Ring};
+use super::schedule::Schedule;
 use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares, read_shares};
-use crate::bounds::{JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, REPORT_EVERY, RULES_MAX};
+use super::unavailable::Unavailable;
+use crate::bounds::{
+    BLACKOUTS_MAX, JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, PLAN_SECONDS_MAX, REPORT_EVERY, RINGS_MAX,
+    RULES_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX,
+};
 use crate::measure::rule::usual_rules;
 use crate::measure::{Metric, Objective, Rule};
 use crate::rollout::quorum::Quorum;
@@ -69,6 +76,19 @@ pub struct Plan {
     #[wincode(skip)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Schedule::is_empty")]
+    pub schedule: Schedule,
+    /// The ladder and the failure bands apply to each.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rings: Vec<Ring>,
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Unavailable::is_empty")]
+    pub unavailable: Unavailable,
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Lane::is_normal")]
+    pub lane: Lane,
 }
 
 impl Serialize for Plan {
@@ -118,6 +138,10 @@ impl Default for Plan {
             without: Vec::new(),
             objective: None,
             rules: Vec::new(),
+            schedule: Schedule::default(),
+            rings: Vec::new(),
+            unavailable: Unavailable::default(),
+            lane: Lane::Normal,
         }
     }
 }
@@ -152,9 +176,17 @@ pub enum BadPlan {
     Traffic,
     #[error("traffic_by and keep_old_s need traffic, and keep_old_s must be below 30 days")]
     TrafficOptions,
+    #[error(
+        "a plan has at most {WINDOWS_MAX} windows, {BLACKOUTS_MAX} blackouts, {ZONE_TIMES_MAX} zones with their own time and {TIME_ZONES_MAX} time zones, all of them known"
+    )]
+    Schedule,
+    #[error(
+        "a plan lists at most {RINGS_MAX} rings, each once; a soak or check takes at most 30 days, and a check needs a command"
+    )]
+    Rings,
+    #[error("`unavailable` must allow at least 1 machine, and at most 100 %")]
+    Unavailable,
 }
-
-const DAYS_30: u32 = 30 * 24 * 3600;
 
 pub(super) fn check_ladder(ladder: &[Rung]) -> bool {
     let is_sound = |rung: &Rung| match *rung {
@@ -170,10 +202,10 @@ impl Plan {
         if !check_ladder(&self.ladder) {
             return Err(BadPlan::Ladder);
         }
-        let some_time = 1..=DAYS_30;
+        let some_time = 1..=PLAN_SECONDS_MAX;
         if ![self.trial_s, self.stage_s, self.hold_s].iter().all(|t| some_time.contains(t))
-            || self.bake_s > DAYS_30
-            || self.revert_spread_s > DAYS_30
+            || self.bake_s > PLAN_SECONDS_MAX
+            || self.revert_spread_s > PLAN_SECONDS_MAX
             || !(200..=60_000).contains(&self.beacon_ms)
         {
             return Err(BadPlan::Times);
@@ -193,6 +225,9 @@ impl Plan {
             return Err(BadPlan::Rule);
         }
         self.check_rules()?;
+        self.schedule.is_valid().then_some(()).ok_or(BadPlan::Schedule)?;
+        rings::are_valid(&self.rings).then_some(()).ok_or(BadPlan::Rings)?;
+        self.unavailable.is_valid().then_some(()).ok_or(BadPlan::Unavailable)?;
         self.check_traffic()
     }
 
@@ -259,7 +294,7 @@ impl Plan {
 
     fn check_traffic(&self) -> Result<(), BadPlan> {
         let has_options = self.keep_old_s.is_some() || !self.traffic_by.is_random();
-        if self.traffic.is_empty() && has_options || self.keep_old_s > Some(DAYS_30) {
+        if self.traffic.is_empty() && has_options || self.keep_old_s > Some(PLAN_SECONDS_MAX) {
             return Err(BadPlan::TrafficOptions);
         }
         (self.traffic.is_empty() || are_valid_shares(&self.traffic)).then_some(()).ok_or(BadPlan::Traffic)

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
+use super::lane::{Emergency, Lane};
 use super::limits::{Approval, ReleaseLimits};
 use super::names::is_label;
 use crate::bounds::{ENDED_MAX, ROLE_KEYS_MAX};
@@ -33,7 +34,7 @@ pub enum RoleName {
     Root,
     /// Signs manifests.
     Release,
-    /// Signs pause, resume, promote and stop.
+    /// Signs commands and pins.
     Operator,
     /// Signs the census.
     Enrol,
@@ -144,6 +145,16 @@ impl Policy {
     /// The approvals that a release needs.
     pub fn approvals(&self) -> &[Approval] {
         self.limits.as_ref().map_or(&[], |limits| &limits.approvals)
+    }
+
+    pub fn emergency(&self) -> Option<&Emergency> {
+        self.limits.as_ref()?.emergency.as_ref()
+    }
+
+    /// Whether a release may use this lane. `is_signed` checks a role's threshold.
+    pub fn allows_lane(&self, lane: Lane, is_signed: impl Fn(&Role) -> bool) -> bool {
+        swappable!(allows_lane());
+        lane != Lane::Critical || self.emergency().is_some_and(|emergency| is_signed(&emergency.role()))
     }
 
     /// The fleet's id, if this is its first policy.

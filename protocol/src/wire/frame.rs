@@ -11,6 +11,7 @@ use super::codec;
 use crate::bounds::{FACTS_PER_FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, SUMMARY_ENTRIES_MAX};
 use crate::digest::Digest;
 use crate::facts::{RolloutId, SignedFact};
+use crate::lease::{Answer, Claim};
 use crate::version::AgentVersion;
 
 /// The version byte of every frame.
@@ -87,6 +88,19 @@ pub enum Frame {
         /// An encoded frame other than `ForAgents`.
         frame: Vec<u8>,
     },
+    /// Asks for a [lease](crate::lease) or renews it; without a claim, gives it back. The highest round counts.
+    LeaseRequest {
+        round: u64,
+        claim: Option<Claim>,
+    },
+    LeaseAnswer {
+        round: u64,
+        answer: Answer,
+    },
+    /// A juror asks a member to run its ring's check.
+    CheckRequest {
+        rollout: RolloutId,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -138,6 +152,7 @@ impl Frame {
     fn is_bounded(&self) -> bool {
         match self {
             Self::Gossip(_) | Self::Digest { .. } => true,
+            Self::LeaseRequest { .. } | Self::LeaseAnswer { .. } | Self::CheckRequest { .. } => true,
             Self::ForAgents { version, .. } => !version.is_first(),
             Self::Summary { first, last, entries, .. } => {
                 first <= last

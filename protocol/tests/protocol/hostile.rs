@@ -62,6 +62,7 @@ fn vote(rollout: RolloutId, node: PublicKey) -> Statement {
         numbers,
         readings: None,
         note: String::new(),
+        check: None,
     })
 }
 
@@ -208,6 +209,7 @@ fn invalid_facts_are_refused_with_the_right_reason_and_blame() {
         installed: Vec::new(),
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
+        clock: None,
     };
     let beacon = Fact::sign(fixtures.fleet, Statement::Beacon(beacon), &[&outsider]).signed;
     assert_eq!(refusal(&mut fleet, beacon), Refusal::NotAMember);

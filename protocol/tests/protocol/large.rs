@@ -170,5 +170,6 @@ fn beacon(node: NodeId, count: u32) -> Beacon {
         installed: Vec::new(),
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
+        clock: None,
     }
 }

@@ -77,6 +77,7 @@ pub(crate) fn pool() -> FactPool {
                 numbers,
                 readings: None,
                 note: String::new(),
+                check: None,
             };
             facts.push(fixtures.sign_as_node(node, Statement::Vote(vote)));
         }

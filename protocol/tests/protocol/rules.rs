@@ -305,8 +305,17 @@ fn vote(
     readings: Readings,
 ) -> Fact {
     let (numbers, note, readings) = (Default::default(), String::new(), Some(Box::new(readings)));
-    let vote =
-        Vote { rollout, node: fleet.machines[node].id, state, attempt: 1, beat, numbers, note, readings };
+    let vote = Vote {
+        rollout,
+        node: fleet.machines[node].id,
+        state,
+        attempt: 1,
+        beat,
+        numbers,
+        note,
+        readings,
+        check: None,
+    };
     fleet.fixtures.sign_as_node(node, Statement::Vote(vote))
 }
 

@@ -74,6 +74,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         },
         readings: None,
         note: "GET /health answered 500".into(),
+        check: None,
     };
     let beacon = Beacon {
         node,
@@ -85,6 +86,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         installed: vec![BeaconInstalled { rollout, healthy: true }],
         addresses: vec!["/ip4/127.0.0.1/udp/7946/quic-v1".into()],
         needs_agent: AgentVersion::FIRST,
+        clock: None,
     };
     let later_beacon = Beacon { needs_agent: AgentVersion::EXTENSIBLE, ..beacon.clone() };
     let command = Command {

@@ -75,7 +75,12 @@ impl JurorContact {
             Frame::Seen { .. } => self.acknowledged.insert(seat(&from)),
             // Members of a drawn jury exchange beacons in these frames.
             Frame::Facts { facts, .. } => facts.iter().for_each(take),
-            Frame::Want { .. } | Frame::Missed { .. } | Frame::ForAgents { .. } => {}
+            Frame::Want { .. }
+            | Frame::Missed { .. }
+            | Frame::ForAgents { .. }
+            | Frame::LeaseRequest { .. }
+            | Frame::LeaseAnswer { .. }
+            | Frame::CheckRequest { .. } => {}
         }
     }
 }

@@ -34,7 +34,7 @@ impl Checkers {
                 }
             }
             Record::Installed { component, installed } => self.update_trial(machine, component, installed),
-            Record::Boot(_) | Record::Binding { .. } | Record::Tombstone { .. } => {}
+            Record::Boot(_) | Record::Binding { .. } | Record::Tombstone { .. } | Record::Lease { .. } => {}
         }
     }
 
@@ -87,7 +87,7 @@ impl Checkers {
                                 Instruction::Flow { counter, pause } => {
                                     stored.flow = stored.flow.max((counter, pause));
                                 }
-                                Instruction::Promote(_) => {}
+                                Instruction::Promote(_) | Instruction::Approve(_) => {}
                             }
                         }
                         Some((Statement::Manifest(manifest), id)) => {

@@ -78,8 +78,17 @@ impl Fixture {
     fn vote(&self, machine: u32, release: usize, state: VoteState, beat: u32) -> SignedFact {
         let (rollout, node) = (self.releases[release].rollout, self.fleet.nodes[machine as usize]);
         let numbers = HealthNumbers::default();
-        let vote =
-            Vote { rollout, node, state, attempt: 1, beat, numbers, readings: None, note: String::new() };
+        let vote = Vote {
+            rollout,
+            node,
+            state,
+            attempt: 1,
+            beat,
+            numbers,
+            readings: None,
+            note: String::new(),
+            check: None,
+        };
         self.sign(machine, Statement::Vote(vote))
     }
 
@@ -102,6 +111,7 @@ impl Fixture {
                 installed: Vec::new(),
                 addresses: Vec::new(),
                 needs_agent: AgentVersion::FIRST,
+                clock: None,
             });
             let frame = Frame::Gossip(self.sign(other, beacon));
             self.checkers.on_receive(machine, self.fleet.nodes[0], &Message::new(frame.encode()));

@@ -168,6 +168,12 @@ fn describe_event(event: &Event) -> Option<String> {
             format!("{component}: {}", words::alert(rule, *firing, *value))
         }
         Event::Compared { rollout, what, .. } => format!("{}: {what}", rollout.0.short()),
+        Event::Pinned { pin } => format!("pin {} until {}: {}", pin.register, pin.until, pin.reason),
+        Event::Clock { ahead_s } => format!("its clock is {ahead_s:+} s off"),
+        Event::Checked { rollout, passed, note, .. } => {
+            format!("{}: check {}: {note}", rollout.0.short(), if *passed { "passed" } else { "failed" })
+        }
+        Event::Maintenance { job, what, .. } => format!("{job}: {what}"),
         Event::Service { component, what, .. } => format!("{component}: {what}"),
         Event::StopTakenBack { rollout } => format!("{}: its stop no longer counts", rollout.0.short()),
         Event::Done { rollout } => format!("{}: done", rollout.0.short()),

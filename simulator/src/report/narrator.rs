@@ -88,6 +88,7 @@ impl Narrator {
                     StopReason::Evidence => "enough nodes failed",
                     StopReason::Comparison => "machines with it measure worse than those without",
                     StopReason::Expired => "it stalled for too long",
+                    StopReason::Bundle => "another part of its bundle was stopped",
                 };
                 self.log(
                     now,

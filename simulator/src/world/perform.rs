@@ -24,6 +24,8 @@ const VOTE_TAG: u8 = 4;
 impl World {
     pub(super) fn perform(&mut self, node: u32, effect: Effect) {
         match effect {
+            // Unanswered, it fails at its time limit.
+            Effect::RunCheck { .. } => {}
             Effect::Send { to, frame } => {
                 self.checkers.on_send(self.now, node, &frame);
                 if let Some(to) = self.fleet.index_of(to)

@@ -151,6 +151,7 @@ async fn an_unenrolled_peer_gets_no_link_and_no_facts() {
         installed: Vec::new(),
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
+        clock: None,
     };
     let fleet = cluster.fleet.directory().read_bundle().expect("a bundle").fleet();
     let fact = Fact::sign(fleet, Statement::Beacon(beacon), &[&key]);

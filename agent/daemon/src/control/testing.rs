@@ -85,6 +85,8 @@ pub fn status() -> Status {
         ended: vec![],
         facts: 2,
         needs_agent: Vec::new(),
+        pins: Vec::new(),
+        clock: Default::default(),
     }
 }
 
@@ -126,6 +128,7 @@ pub fn rollout() -> RolloutStatus {
         needs_agent: AgentVersion::FIRST,
         left_out: Vec::new(),
         measured: None,
+        gates: Default::default(),
     }
 }
 

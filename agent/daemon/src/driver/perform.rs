@@ -59,6 +59,8 @@ impl Agent {
                         ended.push((work.rollout, refused));
                     }
                 },
+                // Unanswered, it fails at its time limit.
+                Effect::RunCheck { .. } => {}
                 Effect::Stage(work) => self.stage(work),
                 Effect::Cancel(rollout) => {
                     self.fetcher.cancel(rollout);

@@ -36,6 +36,14 @@ pub fn describe_hold(hold: Hold) -> &'static str {
     match hold {
         Hold::None => "nothing holds it",
         Hold::WaitingForHealth => "waits for open nodes to prove healthy",
+        Hold::Window => "waits for its window",
+        Hold::Pinned => "waits for pinned machines",
+        Hold::Approval => "waits for an approval",
+        Hold::Soak => "waits while a ring soaks",
+        Hold::Check => "waits for a ring's check",
+        Hold::CheckFailed => "held: a ring's check failed",
+        Hold::NoGoodMachine => "held: no machine of a ring runs it",
+        Hold::Bundle => "waits for another part of its bundle",
         Hold::TooFewJurors => "held: too few jurors can be heard",
         Hold::Failures => "held: too many open nodes failed",
         Hold::Paused => "paused by an operator",
@@ -117,12 +125,15 @@ pub fn step_name(step: ServiceStep) -> &'static str {
         ServiceStep::HealRepair => "heal_repair",
         ServiceStep::HealPrevious => "heal_previous",
         ServiceStep::HealStop => "heal_stop",
+        ServiceStep::Scale => "scale",
+        ServiceStep::Maintenance => "maintenance",
     }
 }
 
 pub fn describe_stop_reason(reason: StopReason) -> &'static str {
     match reason {
         StopReason::Expired => "it made no progress for too long",
+        StopReason::Bundle => "another part of its bundle was stopped",
         StopReason::Evidence => "enough nodes failed",
         StopReason::Comparison => "machines with it measure worse than those without",
     }
@@ -133,6 +144,7 @@ pub fn describe_instruction(instruction: Instruction) -> String {
         Instruction::Flow { pause: true, .. } => "pause".to_owned(),
         Instruction::Flow { pause: false, .. } => "resume".to_owned(),
         Instruction::Promote(open) => format!("promote to {}", nodes(open)),
+        Instruction::Approve(ring) => format!("approval of ring {}", u64::from(ring) + 1),
         Instruction::Stop => "abort".to_owned(),
     }
 }
@@ -237,6 +249,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Holding { rollout, .. }
         | Event::Stage { rollout, .. }
         | Event::Compared { rollout, .. }
+        | Event::Checked { rollout, .. }
         | Event::Trouble { rollout, .. } => Some(*rollout),
         Event::Recovered { .. }
         | Event::Refused { .. }
@@ -249,6 +262,9 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::PersistFailed
         | Event::Service { .. }
         | Event::Alert { .. }
+        | Event::Pinned { .. }
+        | Event::Clock { .. }
+        | Event::Maintenance { .. }
         | Event::FreezeSuspected { .. }
         | Event::Synced { .. } => None,
         Event::NeedsAgent { name, .. } => match name {
@@ -297,6 +313,20 @@ pub fn describe_event(event: &Event) -> String {
         Event::Alert { component, rule, firing, value } => {
             format!("{component}: {}.", words::alert(rule, *firing, *value))
         }
+        Event::Pinned { pin } if pin.until == 0 => "A pin was lifted.".to_owned(),
+        Event::Pinned { pin } => format!("Pinned: {}.", pin.reason),
+        Event::Clock { ahead_s: 0 } => "This machine's clock agrees with the fleet's again.".to_owned(),
+        Event::Clock { ahead_s } => {
+            format!("This machine's clock is {ahead_s:+} s off most electors'; windows go by theirs.")
+        }
+        Event::Checked { node, passed, note, .. } => {
+            format!(
+                "The ring's check {} on {}: {note}.",
+                if *passed { "passed" } else { "failed" },
+                node.short()
+            )
+        }
+        Event::Maintenance { job, what, .. } => format!("maintenance {job}: {what}."),
         Event::Compared { what, .. } => format!("Compared: {what}."),
         Event::StopTakenBack { .. } => {
             "Its stop no longer applies: the fleet's policy removed the keys that had caused it.".to_owned()

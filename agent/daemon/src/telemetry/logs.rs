@@ -158,6 +158,7 @@ fn level_of(event: &Event) -> Level {
         | Event::Stopped { .. }
         | Event::Alert { firing: true, .. }
         | Event::Compared { verdict: Verdict::Worse, .. }
+        | Event::Maintenance { ok: false, .. }
         | Event::Service {
             step:
                 ServiceStep::Failure

@@ -346,6 +346,10 @@ impl EventMetrics {
             | Event::Stage { .. }
             | Event::Alert { .. }
             | Event::Compared { .. }
+            | Event::Pinned { .. }
+            | Event::Clock { .. }
+            | Event::Checked { .. }
+            | Event::Maintenance { .. }
             | Event::StopTakenBack { .. } => {}
         }
     }
@@ -438,6 +442,7 @@ fn instruction_case(instruction: Instruction) -> &'static str {
         Instruction::Flow { pause: true, .. } => "pause",
         Instruction::Flow { pause: false, .. } => "resume",
         Instruction::Promote(_) => "promote",
+        Instruction::Approve(_) => "approve",
         Instruction::Stop => "stop",
     }
 }

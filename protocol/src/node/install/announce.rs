@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::{Installer, Node, Participation};
+use super::{Installer, Node};
 use crate::bounds::{ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT};
 use crate::facts::health::HealthNumbers;
 use crate::facts::{Key, SkipReason, Statement, VoteState};
@@ -22,29 +22,28 @@ use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
 
 impl<O: Outbox> Installer<'_, O> {
-    /// Every condition for a trial except fresh news.
+    /// Every condition for a trial except a lease and fresh news.
     fn may_activate(&self) -> bool {
         let (node, rollout) = (&*self.node, self.rollout());
-        let manifest = &rollout.manifest;
-        let is_open = match node.participation(rollout) {
-            Participation::Member(rank) => rank < rollout.derived.open && !rollout.is_limited_at(rank),
-            Participation::Late => rollout.admits_late_joiners(),
-            Participation::None => false,
-        };
-        is_open
-            && self.component().is_some()
-            && self.active_slot().is_none_or(|slot| manifest.order.is_upgrade_from(slot.order))
+        node.is_open_for_me(rollout)
             && node.blocking_trials(rollout).is_none()
-            && rollout.wave_admits_me()
-            && self.may_still_switch()
-            && node.requirements_confirmed(manifest)
-            && node.done_order(&manifest.component).is_none_or(|done| !done.supersedes(manifest.order))
+            && node.is_ready(rollout, self.now)
+            && node.higher_lane(rollout, self.now).is_none()
     }
 
     pub(super) fn may_still_switch(&self) -> bool {
-        (self.node.may_sign() || self.node.guest_labels().is_some())
-            && !self.rollout().stop_blocks_switch()
-            && !self.rollout().pause_blocks_switch()
+        self.node.may_switch(self.rollout(), self.now)
+    }
+
+    /// Jurors must not wait for a machine on which an earlier part of the bundle cannot run.
+    fn skip_without_earlier_part(&mut self) {
+        let rollout = self.rollout();
+        if self.node.is_open_for_me(rollout)
+            && let Some((part, true)) = self.node.missing_part(rollout, self.now)
+        {
+            self.state_mut().note = format!("{} of its bundle does not run here", part.component);
+            self.ensure_vote(VoteState::Skip(SkipReason::NoSpace));
+        }
     }
 
     /// Without numbers of the old version, the first machine could not tell that a metric has gone with the new one.
@@ -58,6 +57,7 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn consider_activation(&mut self) {
         self.ensure_vote(VoteState::Staged);
         self.retract_announcement();
+        self.skip_without_earlier_part();
         let rollout = self.rollout();
         if self.active_slot().is_some_and(|active| active.order.supersedes(rollout.manifest.order)) {
             return self.skip(SkipReason::Newer, "a later release runs here");
@@ -68,6 +68,10 @@ impl<O: Outbox> Installer<'_, O> {
         if let Some(at) = self.old_version_measured_at().filter(|at| self.now < *at) {
             self.state_mut().deadline = Some(at);
             return;
+        }
+        if !self.node.has_lease_for(rollout, self.now) {
+            let id = rollout.id;
+            return self.node.leasing.wanted.push(id);
         }
         let mut base = SortedMultimap::default();
         for juror in rollout.roster.jury.iter().filter(|juror| **juror != self.node.me) {
@@ -81,7 +85,7 @@ impl<O: Outbox> Installer<'_, O> {
     /// Waits until enough jurors' beacons have risen since the rank opened, none naming a stop or a document that this
     /// node lacks. A replayed beacon does not rise, so no clock or nonce is needed.
     pub(super) fn freshen(&mut self) {
-        if !self.may_activate() {
+        if !self.may_activate() || !self.node.has_lease_for(self.rollout(), self.now) {
             mark!(NewsComesTooLate);
             return self.enter(Stage::Staged, None, "may not go on now");
         }
@@ -135,6 +139,7 @@ impl<O: Outbox> Installer<'_, O> {
         self.forget_failed_rule();
         let state = self.state_mut();
         state.announced_at = Some(now);
+        (state.check, state.lease_refused) = (None, None);
         state.baseline = SortedMultimap::default();
         state.acknowledged.clear();
         state.old_version_failed = false;
@@ -253,6 +258,32 @@ impl Rollout {
 }
 
 impl Node {
+    /// The conditions for a trial that do not depend on other trials here.
+    pub(super) fn is_ready(&self, rollout: &Rollout, now: Time) -> bool {
+        let manifest = &rollout.manifest;
+        let Some(component) = self.components.get(&manifest.component) else { return false };
+        self.is_open_for_me(rollout)
+            && component
+                .installed
+                .active
+                .as_ref()
+                .is_none_or(|slot| manifest.order.is_upgrade_from(slot.order))
+            && rollout.wave_admits_me()
+            && self.may_switch(rollout, now)
+            && self.requirements_confirmed(manifest)
+            && self.missing_part(rollout, now).is_none()
+            && self.done_order(&manifest.component).is_none_or(|done| !done.supersedes(manifest.order))
+    }
+
+    /// Checked until the last moment before the switch.
+    fn may_switch(&self, rollout: &Rollout, now: Time) -> bool {
+        (self.may_sign() || self.guest_labels().is_some())
+            && !rollout.stop_blocks_switch()
+            && !rollout.pause_blocks_switch()
+            && !self.is_outside_own_window(rollout, now)
+            && self.own_pin(rollout, now).is_none()
+    }
+
     /// Requirements on components that are not configured here are ignored.
     fn requirements_confirmed(&self, manifest: &Manifest) -> bool {
         manifest.requires.iter().all(|requirement| match self.components.get(&requirement.component) {

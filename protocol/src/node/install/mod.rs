@@ -7,9 +7,11 @@
 //! | `trial` | `Activating → Trial → Healthy → Confirmed` |
 //! | `revert` | `Reverting → Reprobing → Failed`, or `Reverted` or `Stuck` |
 //!
-//! `resume` restores the stage after a restart, `readings` applies rules and reports numbers, and `sharing` decides which trials may run at once.
+//! `resume` restores the stage after a restart, `readings` applies rules and reports numbers, `check` runs a ring's
+//! check, and `sharing` decides which trials may run at once.
 
 mod announce;
+mod check;
 mod readings;
 mod recipes;
 mod resume;
@@ -18,6 +20,7 @@ mod sharing;
 mod staging;
 mod trial;
 
+use self::check::CheckRun;
 use self::readings::Reported;
 use super::Node;
 use super::event::{Event, Stage};
@@ -108,6 +111,9 @@ pub(super) struct Install {
     healthy_since: Option<Time>,
     revert_to: Option<SlotRecord>,
     reported: Option<Box<Reported>>,
+    check: Option<Box<CheckRun>>,
+    /// Set while it waits for a lease: whether the last request was refused, rather than unanswered.
+    pub(super) lease_refused: Option<bool>,
 }
 
 impl Default for Install {
@@ -138,6 +144,8 @@ impl Default for Install {
             healthy_since: None,
             revert_to: None,
             reported: None,
+            check: None,
+            lease_refused: None,
         }
     }
 }
@@ -151,7 +159,7 @@ impl Install {
         )
     }
 
-    fn cannot_revert(&self) -> bool {
+    pub(super) fn cannot_revert(&self) -> bool {
         self.stage == Stage::Reverting && self.old_version_failed
     }
 
@@ -263,9 +271,9 @@ impl<O: Outbox> Installer<'_, O> {
             Stage::Reverting => self.retry_revert(),
             Stage::Reprobing => self.watch_reprobe(),
             Stage::Failed => self.consider_another_trial(),
-            // A policy can void a stop that a removed key had signed.
+            // It made way for a critical release, or a policy voided a stop that a removed key had signed.
             Stage::Reverted if !rollout.is_stopped() => {
-                self.enter(Stage::Known, None, "its stop counts no more");
+                self.enter(Stage::Known, None, "it is not stopped");
             }
             Stage::Staging | Stage::Activating | Stage::Reverted | Stage::Stuck => {}
         }
@@ -337,10 +345,11 @@ impl<O: Outbox> Installer<'_, O> {
 
     fn ensure_vote_with(&mut self, state: VoteState, beat: u32) -> bool {
         let rollout = self.rollout();
-        // A drawn jury treats `Staged` like no vote, so only a control's is worth a signature.
-        let is_control = rollout.panel.is_some() && rollout.is_in_sample();
-        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.has_drawn_jury() && !is_control
-        {
+        // A drawn jury treats `Staged` like no vote, so only a control's is worth a signature, and that of a machine
+        // that must not be replaced while it waits for a lease.
+        let is_needed =
+            rollout.panel.is_some() && rollout.is_in_sample() || rollout.install.lease_refused.is_some();
+        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.has_drawn_jury() && !is_needed {
             return true;
         }
         let Install { attempt, voted, numbers, .. } = rollout.install;
@@ -365,6 +374,7 @@ impl<O: Outbox> Installer<'_, O> {
                 numbers,
                 note,
                 readings,
+                check: self.check_result().filter(|_| state == VoteState::Healthy),
             };
             self.node.sign_if_new(Statement::Vote(vote), self.out);
         }
@@ -397,6 +407,18 @@ impl Node {
 
     fn is_agent(&self, name: &ComponentName) -> bool {
         self.components.get(name).is_some_and(|component| component.is_agent)
+    }
+
+    pub(super) fn is_for_me(&self, rollout: &Rollout) -> bool {
+        self.participation(rollout) != Participation::None
+    }
+
+    pub(super) fn is_open_for_me(&self, rollout: &Rollout) -> bool {
+        match self.participation(rollout) {
+            Participation::Member(rank) => rank < rollout.derived.open && !rollout.is_limited_at(rank),
+            Participation::Late => rollout.admits_late_joiners(),
+            Participation::None => false,
+        }
     }
 
     fn participation(&self, rollout: &Rollout) -> Participation {

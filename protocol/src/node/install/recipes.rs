@@ -107,6 +107,8 @@ mod tests {
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
+            uses: Vec::new(),
+            bundle: None,
         }
     }
 

@@ -35,13 +35,15 @@ impl<O: Outbox> Installer<'_, O> {
         self.revert(false, "the rollout was stopped");
     }
 
-    /// Healthy nodes revert in rank order, so that a stop causes no outage.
+    /// Healthy nodes revert in rank order, so that a stop causes no outage. In a bundle the last part goes first.
     pub(super) fn revert_in_turn(&mut self) {
         let (now, rollout) = (self.now, self.rollout());
         let spread = Span::seconds(u64::from(rollout.manifest.plan.revert_spread_s));
         let (rank, count) = (rollout.my_rank.unwrap_or(0), rollout.roster.count().max(1));
         let delay = Span(spread.0 / u64::from(count) * u64::from(rank));
-        let turn = *self.state_mut().stopped_at.get_or_insert(now) + delay;
+        let later_parts = self.node.later_parts_time(rollout);
+        let stopped_at = *self.state_mut().stopped_at.get_or_insert(now);
+        let Some(turn) = later_parts.map(|time| stopped_at + time + delay) else { return };
         if now < turn {
             mark!(RevertWaitsItsTurn);
             self.state_mut().deadline = Some(turn);
@@ -64,7 +66,7 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     /// The first of the active, previous and anchor slots that is neither this release nor stopped.
-    fn revert_target(&self) -> Option<SlotRecord> {
+    pub(super) fn revert_target(&self) -> Option<SlotRecord> {
         swappable!(revert_target(&self.component()?.installed));
         let mut others = self.component()?.slots().filter(|slot| slot.rollout != self.rollout().id);
         others.find(|slot| !self.node.was_stopped(slot.rollout)).cloned()

@@ -1,11 +1,14 @@
-//! Decides which trials may run on one machine at the same time.
+//! Decides which trials may run on one machine at the same time, and which goes first.
 
 use super::Node;
 use crate::facts::RolloutId;
 use crate::node::event::Stage;
 use crate::node::rollout::Rollout;
 use crate::node::status::{TrialWait, WaitReason};
+use crate::time::Time;
+use crate::trust::lane::Lane;
 use crate::trust::manifest::{ComponentKind, Manifest};
+use crate::trust::names::ComponentName;
 
 impl Node {
     pub(super) fn blocking_trials(&self, rollout: &Rollout) -> Option<TrialWait> {
@@ -22,7 +25,7 @@ impl Node {
             }
             rollouts.push(other.id);
         }
-        (rollouts.len() >= usize::from(self.trials_at_once))
+        (rollouts.len() >= usize::from(self.trials_at_once) && manifest.plan.lane != Lane::Critical)
             .then_some(TrialWait { reason: WaitReason::Limit, rollouts })
     }
 
@@ -31,6 +34,31 @@ impl Node {
         let is_open = rollout.is_done() || rollout.my_rank.is_some_and(|rank| rank < rollout.derived.open);
         let waits = is_open && rollout.install.stage == Stage::Staged && !rollout.is_stopped();
         waits.then(|| self.blocking_trials(rollout)).flatten()
+    }
+
+    /// Releases of higher lanes that would begin here if no other trial were in the way.
+    fn ready_above<'a>(&'a self, rollout: &'a Rollout, now: Time) -> impl Iterator<Item = &'a Rollout> {
+        self.rollouts.iter().filter(move |other| {
+            other.manifest.plan.lane > rollout.manifest.plan.lane
+                && matches!(other.install.stage, Stage::Staged | Stage::Freshening)
+                && other.install.lease_refused.is_none()
+                && self.is_ready(other, now)
+        })
+    }
+
+    pub(in crate::node) fn higher_lane(&self, rollout: &Rollout, now: Time) -> Option<RolloutId> {
+        self.ready_above(rollout, now).map(|other| other.id).next()
+    }
+
+    /// Whether this trial keeps a critical release waiting, and is cheap to undo.
+    pub(super) fn must_make_way(&self, rollout: &Rollout, now: Time) -> bool {
+        let manifest = &rollout.manifest;
+        manifest.kind != ComponentKind::Kernel
+            && !self.is_agent(&manifest.component)
+            && self.ready_above(rollout, now).any(|other| {
+                other.manifest.plan.lane == Lane::Critical
+                    && self.conflict(manifest, &other.manifest).is_some()
+            })
     }
 
     /// Two trials conflict if one's failure could be blamed on the other.
@@ -42,23 +70,29 @@ impl Node {
         } else if self.is_agent(&one.component) || self.is_agent(&other.component) {
             Some(WaitReason::Agent)
         } else {
-            (self.depends_on(one, other) || self.depends_on(other, one)).then_some(WaitReason::Dependency)
+            let is_bundled = one.bundle.is_some() && one.bundle == other.bundle;
+            (is_bundled || self.depends_on(one, other) || self.depends_on(other, one))
+                .then_some(WaitReason::Dependency)
         }
     }
 
     /// Transitive, through the known releases of other components.
     fn depends_on(&self, one: &Manifest, other: &Manifest) -> bool {
-        let mut required: Vec<_> = one.requires.iter().map(|required| &required.component).collect();
+        let mut required: Vec<_> = needed(one).collect();
         let mut index = 0;
         while let Some(&component) = required.get(index) {
             let releases = self.rollouts.of_component(component);
-            for next in releases.flat_map(|rollout| &rollout.manifest.requires) {
-                if !required.contains(&&next.component) {
-                    required.push(&next.component);
+            for next in releases.flat_map(|rollout| needed(&rollout.manifest)) {
+                if !required.contains(&next) {
+                    required.push(next);
                 }
             }
             index += 1;
         }
         required.contains(&&other.component)
     }
+}
+
+fn needed(manifest: &Manifest) -> impl Iterator<Item = &ComponentName> {
+    manifest.requires.iter().map(|required| &required.component).chain(&manifest.uses)
 }

@@ -77,6 +77,11 @@ impl<O: Outbox> Installer<'_, O> {
         if self.fail_by_rule() {
             return;
         }
+        let is_failing = self.health_report().is_some_and(|report| report.health == Health::Unhealthy);
+        if !is_failing && self.revert_target().is_some() && self.node.must_make_way(self.rollout(), self.now)
+        {
+            return self.revert(false, "makes way for a critical release");
+        }
         match self.health_report() {
             Some(report) if report.health == Health::Unhealthy => self.fail(Some(report), ""),
             _ if !self.trial_is_over() => {}
@@ -137,6 +142,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         if !self.fail_by_rule() {
             self.vote_when_baked();
+            self.check_if_asked();
         }
     }
 

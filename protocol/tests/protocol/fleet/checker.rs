@@ -48,7 +48,12 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
             beacon.into_iter().chain(yours).collect()
         }
         Frame::ForAgents { frame, .. } => facts_of(Frame::decode(&frame).expect("a frame in a frame")),
-        Frame::Want { .. } | Frame::Seen { .. } | Frame::Missed { .. } => Vec::new(),
+        Frame::Want { .. }
+        | Frame::Seen { .. }
+        | Frame::Missed { .. }
+        | Frame::LeaseRequest { .. }
+        | Frame::LeaseAnswer { .. }
+        | Frame::CheckRequest { .. } => Vec::new(),
     }
 }
 

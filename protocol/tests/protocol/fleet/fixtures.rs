@@ -156,6 +156,8 @@ impl Fixtures {
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
+            uses: Vec::new(),
+            bundle: None,
         }
     }
 

@@ -362,6 +362,7 @@ fn stops(lanes: &mut Lanes<'_>, history: &RolloutHistory) {
                 StopReason::Evidence => "enough nodes failed",
                 StopReason::Comparison => "machines with it measure worse than those without",
                 StopReason::Expired => "it stalled for too long",
+                StopReason::Bundle => "another part of its bundle was stopped",
             };
             let title = format!("{} s: juror {} says stop: {why}", ballot.at, ballot.node);
             let text = if ballot.at == label_at { text.clone() } else { String::new() };

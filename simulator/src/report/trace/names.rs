@@ -44,6 +44,7 @@ impl Names {
 
     pub(super) fn statement(&self, statement: &Statement) -> String {
         match statement {
+            Statement::Pin(pin) => format!("pin {}", pin.register),
             Statement::Policy(policy) => format!("policy {}", policy.version),
             Statement::Census(census) => format!("census {}", census.version),
             Statement::Manifest(manifest) => clipped(&format!("manifest of {}", manifest.version)),
@@ -79,6 +80,10 @@ impl Names {
     /// Describes an event; `None` if it does not belong in a causal chain.
     pub(super) fn event(&self, event: &Event) -> Option<String> {
         let text = match event {
+            Event::Pinned { .. }
+            | Event::Clock { .. }
+            | Event::Checked { .. }
+            | Event::Maintenance { .. } => return None,
             Event::Rollout { version, .. } => format!("accepts the manifest of {version}"),
             Event::Vote { rollout, node, state: VoteState::Failed(failure), note, .. } => format!(
                 "counts {} as failed with {} ({}): {note}",
@@ -168,6 +173,7 @@ fn describe_stop(reason: StopReason) -> &'static str {
         StopReason::Evidence => "enough nodes failed",
         StopReason::Comparison => "machines with it measure worse than those without",
         StopReason::Expired => "it stalled for too long",
+        StopReason::Bundle => "another part of its bundle was stopped",
     }
 }
 
@@ -176,6 +182,7 @@ pub(super) fn describe_instruction(instruction: Instruction) -> String {
         Instruction::Flow { pause: true, .. } => "pause".to_owned(),
         Instruction::Flow { pause: false, .. } => "resume".to_owned(),
         Instruction::Promote(open) => format!("promote to {open}"),
+        Instruction::Approve(ring) => format!("approval of ring {}", u64::from(ring) + 1),
         Instruction::Stop => "stop".to_owned(),
     }
 }

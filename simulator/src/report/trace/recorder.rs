@@ -47,7 +47,7 @@ fn fact_hash(body: &[u8]) -> u64 {
 fn weight(statement: &Statement) -> u8 {
     match statement {
         Statement::Ballot(ballot) if matches!(ballot.say, BallotValue::Stop(_)) => 5,
-        Statement::Command(_) => 5,
+        Statement::Command(_) | Statement::Pin(_) => 5,
         Statement::Vote(vote) if matches!(vote.state, VoteState::Failed(_)) => 4,
         Statement::Propose(_) | Statement::Ballot(_) => 3,
         Statement::Vote(_) => 2,
@@ -308,6 +308,7 @@ impl Recording {
             Err(error) => format!("{what}: {}", error.words()),
         };
         match input {
+            Input::Checked { .. } => "the result of a check".to_owned(),
             Input::Wake => "its timer fires".to_owned(),
             Input::WallClock(_) => "a wall clock reading".to_owned(),
             Input::Received { .. } => "a frame".to_owned(),

@@ -43,6 +43,7 @@ fn vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &st
         numbers,
         readings: None,
         note: note.to_owned(),
+        check: None,
     })
 }
 

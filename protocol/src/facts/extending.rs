@@ -1,0 +1,130 @@
+//! Writes the fields that statements have gained as [extensions](super::extension), and reads them back.
+
+use std::sync::Arc;
+
+use super::extension::{
+    BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, Extension, LANE, LEAST_AGENT, LEFT_OUT, LIMITS,
+    READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, min_agent_extension,
+    min_agent_of,
+};
+use super::fact::{BadFact, Statement};
+use crate::trust::manifest::Manifest;
+use crate::version::AgentVersion;
+use crate::wire::codec::{self, Malformed};
+
+/// Each number with its value, if the statement has one.
+type Values = Vec<(u16, Option<Vec<u8>>)>;
+
+fn manifest_values(manifest: &Manifest) -> Values {
+    let plan = &manifest.plan;
+    let traffic = || codec::encode(&(plan.traffic.clone(), plan.traffic_by, plan.keep_old_s));
+    let rules = || codec::encode(&(plan.rules.clone(), plan.without.clone(), plan.objective));
+    vec![
+        (LEFT_OUT, (!manifest.left_out.is_empty()).then(|| codec::encode(&manifest.left_out))),
+        (DEFINITION, manifest.definition.as_ref().map(codec::encode)),
+        (TRAFFIC, (!plan.traffic.is_empty()).then(traffic)),
+        (ROLLS_BACK, manifest.rolls_back.then(Vec::new)),
+        (RULES, plan.is_measured().then(rules)),
+        (SCHEDULE, (!plan.schedule.is_empty()).then(|| codec::encode(&plan.schedule))),
+        (RINGS, (!plan.rings.is_empty()).then(|| codec::encode(&plan.rings))),
+        (UNAVAILABLE, (!plan.unavailable.is_empty()).then(|| codec::encode(&plan.unavailable))),
+        (LANE, (!plan.lane.is_normal()).then(|| codec::encode(&plan.lane))),
+        (USES, (!manifest.uses.is_empty()).then(|| codec::encode(&manifest.uses))),
+        (BUNDLE, manifest.bundle.as_ref().map(codec::encode)),
+    ]
+}
+
+/// Returns whether it knows the number.
+fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result<bool, Malformed> {
+    let plan = &mut manifest.plan;
+    match number {
+        LEFT_OUT => manifest.left_out = codec::decode(value)?,
+        DEFINITION => manifest.definition = Some(codec::decode(value)?),
+        TRAFFIC => (plan.traffic, plan.traffic_by, plan.keep_old_s) = codec::decode(value)?,
+        ROLLS_BACK if value.is_empty() => manifest.rolls_back = true,
+        RULES => (plan.rules, plan.without, plan.objective) = codec::decode(value)?,
+        SCHEDULE => plan.schedule = codec::decode(value)?,
+        RINGS => plan.rings = codec::decode(value)?,
+        UNAVAILABLE => plan.unavailable = codec::decode(value)?,
+        LANE => plan.lane = codec::decode(value)?,
+        USES => manifest.uses = codec::decode(value)?,
+        BUNDLE => manifest.bundle = Some(codec::decode(value)?),
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
+impl Statement {
+    pub(super) fn extensions(&self) -> Vec<Extension> {
+        let (needs, values) = match self {
+            Self::Policy(x) => {
+                let (ended, limits) =
+                    (x.ended.as_ref().map(codec::encode), x.limits.as_ref().map(codec::encode));
+                (
+                    x.needs_agent,
+                    vec![(ENDED, ended), (LIMITS, limits), (EMERGENCY, x.emergency().map(codec::encode))],
+                )
+            }
+            Self::Census(x) => (x.needs_agent, Vec::new()),
+            Self::Manifest(x) => (x.needs_agent, manifest_values(x)),
+            Self::Beacon(x) => {
+                (x.needs_agent, x.clock.iter().map(|at| (CLOCK, Some(codec::encode(at)))).collect())
+            }
+            Self::Vote(x) => {
+                let readings = (READINGS, x.readings.as_deref().map(codec::encode));
+                (AgentVersion::FIRST, vec![readings, (CHECK, x.check.as_deref().map(codec::encode))])
+            }
+            Self::Pin(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
+            Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => (AgentVersion::FIRST, Vec::new()),
+        };
+        let extension = |(number, value): (u16, Option<Vec<u8>>)| {
+            Some(Extension { number, needs: Some(AgentVersion::EXTENSIBLE), value: value? })
+        };
+        min_agent_extension(needs).into_iter().chain(values.into_iter().filter_map(extension)).collect()
+    }
+
+    /// Minimum agent version.
+    pub fn needs(&self) -> AgentVersion {
+        let extensions = self.extensions();
+        if extensions.is_empty() { AgentVersion::FIRST } else { min_agent_of(&extensions) }
+    }
+
+    pub(super) fn extend(&mut self, extensions: &[Extension]) -> Result<(), BadFact> {
+        for Extension { number, needs, value } in extensions {
+            let Some(needs) = *needs else { continue };
+            if *number == LEAST_AGENT && value.is_empty() {
+                self.set_min_agent(needs);
+            } else if !self.set_field(*number, value).map_err(|_| BadFact::Malformed)? {
+                return Err(BadFact::NeedsAgent(needs));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether it knows the number.
+    fn set_field(&mut self, number: u16, value: &[u8]) -> Result<bool, Malformed> {
+        match (number, self) {
+            (_, Self::Manifest(manifest)) => return extend_manifest(Arc::make_mut(manifest), number, value),
+            (READINGS, Self::Vote(vote)) => vote.readings = Some(Box::new(codec::decode(value)?)),
+            (CHECK, Self::Vote(vote)) => vote.check = Some(Box::new(codec::decode(value)?)),
+            (CLOCK, Self::Beacon(beacon)) => beacon.clock = Some(codec::decode(value)?),
+            (ENDED, Self::Policy(policy)) => Arc::make_mut(policy).ended = Some(codec::decode(value)?),
+            (LIMITS, Self::Policy(policy)) => Arc::make_mut(policy).limits = Some(codec::decode(value)?),
+            (EMERGENCY, Self::Policy(policy)) => {
+                Arc::make_mut(policy).limits.get_or_insert_default().emergency = Some(codec::decode(value)?);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn set_min_agent(&mut self, needs: AgentVersion) {
+        match self {
+            Self::Policy(x) => Arc::make_mut(x).needs_agent = needs,
+            Self::Census(x) => Arc::make_mut(x).needs_agent = needs,
+            Self::Manifest(x) => Arc::make_mut(x).needs_agent = needs,
+            Self::Beacon(x) => x.needs_agent = needs,
+            Self::Vote(_) | Self::Ballot(_) | Self::Propose(_) | Self::Command(_) | Self::Pin(_) => {}
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The leases that one grantor has given.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Answer, Claim, Place};
+use crate::bounds::{LEASE_REMIND_EVERY, LEASE_ROUND_KEPT};
+use crate::identity::NodeId;
+use crate::mutations::swappable;
+use crate::time::{Span, Time};
+use crate::trust::census::Census;
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    /// The machine's latest request. Earlier ones are ignored.
+    pub(crate) round: u64,
+    /// `None` after a release or refusal.
+    pub(crate) claim: Option<Claim>,
+    /// An index into the newest census' zones.
+    pub(crate) zone: u16,
+    pub(crate) asked_at: Time,
+    pub(crate) reminded_at: Time,
+    pub(crate) is_being_written: bool,
+}
+
+/// A member that uses up a place without a lease.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Absent {
+    pub(crate) node: NodeId,
+    pub(crate) zone: u16,
+    /// Otherwise it is on trial in a rollout without a budget.
+    pub(crate) is_silent: bool,
+}
+
+/// At most one entry for each member.
+#[derive(Debug, Default)]
+pub(crate) struct Book {
+    pub(crate) entries: BTreeMap<NodeId, Entry>,
+}
+
+impl Entry {
+    fn has_ended(&self, now: Time) -> bool {
+        let lasts = self.claim.map_or(LEASE_ROUND_KEPT, |claim| Span::seconds(claim.lasts_s.into()));
+        now >= self.asked_at + lasts && !self.is_being_written
+    }
+}
+
+impl Book {
+    pub(crate) fn holders(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
+        self.entries.iter().filter(|(_, entry)| entry.claim.is_some())
+    }
+
+    pub(crate) fn holds(&self, node: &NodeId) -> bool {
+        self.entries.get(node).is_some_and(|entry| entry.claim.is_some())
+    }
+
+    /// Whether `node` may have the places that it claims.
+    pub(crate) fn judge(&self, node: NodeId, zone: u16, claim: Claim, absent: &[Absent]) -> Answer {
+        swappable!(judge());
+        let free = |place: Option<Place>, zone: Option<u16>, of: fn(Claim) -> Option<Place>| {
+            let Some(place) = place else { return Some(0) };
+            let counts =
+                |other: &NodeId, its_zone| *other != node && zone.is_none_or(|zone| zone == its_zone);
+            let others = || self.holders().filter(|(other, entry)| counts(other, entry.zone));
+            let down = absent.iter().filter(|one| counts(&one.node, one.zone) && !self.holds(&one.node));
+            let usable = place.of.checked_sub(u32::try_from(down.count()).ok()?)?;
+            if others().count() as u64 >= u64::from(usable) {
+                return None;
+            }
+            let taken: BTreeSet<u32> =
+                others().filter_map(|(_, entry)| Some(of(entry.claim?)?.number)).collect();
+            let first = place.number.min(usable);
+            (first..usable).chain(0..first).find(|number| !taken.contains(number))
+        };
+        let number = |place: Option<Place>| place.map_or(0, |place| place.number);
+        match (free(claim.zone, Some(zone), |claim| claim.zone), free(claim.fleet, None, |claim| claim.fleet))
+        {
+            (Some(zone), Some(fleet)) if (zone, fleet) == (number(claim.zone), number(claim.fleet)) => {
+                Answer::Granted
+            }
+            (Some(zone), Some(fleet)) => Answer::Taken { zone, fleet },
+            _ => Answer::Full,
+        }
+    }
+
+    /// A few holders that have not been asked lately whether they still need their lease, with their rounds.
+    pub(crate) fn take_reminders(&mut self, now: Time) -> Vec<(NodeId, u64)> {
+        let is_due = |entry: &Entry| {
+            entry.claim.is_some() && !entry.is_being_written && now >= entry.reminded_at + LEASE_REMIND_EVERY
+        };
+        let mut due: Vec<_> = self.entries.iter_mut().filter(|(_, entry)| is_due(entry)).collect();
+        due.sort_by_key(|(_, entry)| entry.reminded_at);
+        let remind = |(node, entry): (&NodeId, &mut Entry)| {
+            entry.reminded_at = now;
+            (*node, entry.round)
+        };
+        due.into_iter().take(4).map(remind).collect()
+    }
+
+    /// Returns the machines whose leases ran out.
+    pub(crate) fn expire(&mut self, now: Time) -> Vec<NodeId> {
+        self.remove_if(|_, entry| entry.has_ended(now))
+    }
+
+    /// Returns the machines that lose their leases because they are members no more.
+    pub(crate) fn follow(&mut self, census: &Census) -> Vec<NodeId> {
+        self.remove_if(|node, entry| census.member(node).map(|member| entry.zone = member.zone).is_none())
+    }
+
+    fn remove_if(&mut self, mut goes: impl FnMut(&NodeId, &mut Entry) -> bool) -> Vec<NodeId> {
+        let gone = self.entries.extract_if(.., |node, entry| goes(node, entry));
+        gone.filter(|(_, entry)| entry.claim.is_some()).map(|(node, _)| node).collect()
+    }
+}

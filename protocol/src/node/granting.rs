@@ -1,0 +1,134 @@
+//! A grantor's side of [leases](crate::lease): answers requests, and keeps each grant on disk before it says so.
+
+use std::collections::BTreeSet;
+
+use super::Node;
+use super::outbox::Outbox;
+use super::record::Record;
+use super::writes::AfterWrite;
+use crate::bounds::{BEACON_IDLE, DOWN_AFTER_MIN, FRESH_PERIODS, JURY_MAX, PENDING_MAX};
+use crate::identity::NodeId;
+use crate::lease::book::{Absent, Entry};
+use crate::lease::{Answer, Claim};
+use crate::mutations::swappable;
+use crate::time::Time;
+use crate::wire::frame::Frame;
+
+impl Node {
+    pub(super) fn grantors(&self) -> &[NodeId] {
+        &self.members.electors[..self.members.electors.len().min(JURY_MAX)]
+    }
+
+    pub(super) fn is_grantor(&self, node: &NodeId) -> bool {
+        self.grantors().binary_search(node).is_ok()
+    }
+
+    /// Without a claim it is a release.
+    pub(super) fn handle_lease_request(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        round: u64,
+        claim: Option<Claim>,
+        out: &mut impl Outbox,
+    ) {
+        let member = self.trust.newest_census().and_then(|(_, census)| census.member(&from));
+        let Some(zone) = member.map(|member| member.zone) else { return };
+        let ended = self.book.expire(now);
+        Self::forget_leases(&ended, out);
+        let (held, is_being_written) = match self.book.entries.get(&from) {
+            Some(entry) if entry.round > round => return,
+            Some(entry) => (entry.claim, entry.is_being_written),
+            None => (None, false),
+        };
+        let mut entry = Entry { round, claim, zone, asked_at: now, reminded_at: now, is_being_written };
+        let mut answer = None;
+        if claim == held {
+            answer = claim.filter(|_| !is_being_written).map(|_| Answer::Granted);
+        } else if let Some(claim) = claim {
+            match self.book.judge(from, zone, claim, &self.absent_members(now)) {
+                // One write for each member, so that none can fill the queue.
+                Answer::Granted if is_being_written || !self.write_lease(from, round, claim, out) => {
+                    entry.claim = None;
+                }
+                Answer::Granted => entry.is_being_written = true,
+                refusal => (entry.claim, answer) = (None, Some(refusal)),
+            }
+        }
+        if held.is_some() && entry.claim.is_none() {
+            Self::forget_leases(&[from], out);
+        }
+        self.book.entries.insert(from, entry);
+        let Some(answer) = answer else { return };
+        self.send_answer(now, from, round, answer, out);
+        if answer != Answer::Granted {
+            // A release may have been lost. A machine that is told of a lease that it does not need gives it back.
+            for (holder, round) in self.book.take_reminders(now) {
+                self.send_answer(now, holder, round, Answer::Granted, out);
+            }
+        }
+    }
+
+    fn write_lease(&mut self, node: NodeId, round: u64, claim: Claim, out: &mut impl Outbox) -> bool {
+        self.is_grantor(&self.me)
+            && self.writes.len() < PENDING_MAX / 2
+            && self.writes.write(Record::Lease { node, round, claim }, AfterWrite::Grant(node), out)
+    }
+
+    pub(super) fn grant_when_durable(&mut self, now: Time, node: NodeId, out: &mut impl Outbox) {
+        let Some(entry) = self.book.entries.get_mut(&node) else { return };
+        entry.is_being_written = false;
+        if let Some(round) = entry.claim.map(|_| entry.round) {
+            self.send_answer(now, node, round, Answer::Granted, out);
+        }
+    }
+
+    fn send_answer(&mut self, now: Time, to: NodeId, round: u64, answer: Answer, out: &mut impl Outbox) {
+        if to == self.me {
+            self.handle_lease_answer(now, to, round, answer, out);
+        } else {
+            out.send(to, Frame::LeaseAnswer { round, answer }.encode());
+        }
+    }
+
+    fn forget_leases(nodes: &[NodeId], out: &mut impl Outbox) {
+        nodes.iter().for_each(|node| out.forget(Record::lease_key(node)));
+    }
+
+    pub(super) fn restore_lease(&mut self, node: NodeId, round: u64, claim: Claim) {
+        swappable!(restore_lease());
+        let (asked_at, reminded_at) = (Time(0), Time(0));
+        let entry =
+            Entry { round, claim: Some(claim), zone: 0, asked_at, reminded_at, is_being_written: false };
+        self.book.entries.insert(node, entry);
+    }
+
+    pub(super) fn update_leases_for_census(&mut self, out: &mut impl Outbox) {
+        if let Some((_, census)) = self.trust.newest_census() {
+            Self::forget_leases(&self.book.follow(census), out);
+        }
+    }
+
+    /// Empty in a large fleet, where a grantor hears only from some.
+    pub(super) fn absent_members(&self, now: Time) -> Vec<Absent> {
+        let Some((_, census)) = self.trust.newest_census().filter(|_| !self.is_large()) else {
+            return Vec::new();
+        };
+        let for_all = self.rollouts.unfinished().filter(|rollout| rollout.manifest.left_out.is_empty());
+        let period =
+            for_all.map(|rollout| rollout.manifest.plan.beacon_period()).min().unwrap_or(BEACON_IDLE);
+        let silence = period.times(FRESH_PERIODS).max(DOWN_AFTER_MIN);
+        let unlimited =
+            self.rollouts.unfinished().filter(|rollout| rollout.manifest.plan.unavailable.is_empty());
+        let on_trial: BTreeSet<&NodeId> = unlimited
+            .flat_map(|rollout| rollout.view.trying().filter_map(|rank| rollout.roster.members.get(rank)))
+            .collect();
+        let absent = census.members.iter().filter_map(|member| {
+            let is_silent = member.node != self.me
+                && self.freshness.last(&member.node).is_none_or(|at| now >= at + silence);
+            let absent = Absent { node: member.node, zone: member.zone, is_silent };
+            (is_silent || on_trial.contains(&member.node)).then_some(absent)
+        });
+        absent.collect()
+    }
+}

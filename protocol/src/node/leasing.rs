@@ -1,0 +1,254 @@
+//! A machine's side of [leases](crate::lease): gets one before a trial, renews it, and gives it back.
+//!
+//! It asks one grantor first, and all only if that one agrees. So waiting costs little, and machines that ask at the
+//! same moment do not split the grantors between them.
+
+use super::Node;
+use super::event::Stage;
+use super::outbox::Outbox;
+use super::rollout::Rollout;
+use crate::bounds::{
+    LEASE_ANSWER_TIMEOUT, LEASE_BEGIN_WITHIN, LEASE_RENEW_EVERY, LEASE_RETRY, LEASE_RETRY_LARGE,
+    TRIAL_BOOTS_MAX, TRIAL_EXTRA,
+};
+use crate::facts::RolloutId;
+use crate::identity::NodeId;
+use crate::lease::{Answer, Claim, Place};
+use crate::mutations::swappable;
+use crate::small_map::SmallSet;
+use crate::time::{Span, Time};
+use crate::trust::lane::Lane;
+use crate::trust::plan::{Plan, Rung};
+use crate::trust::unavailable::{Unavailable, machines};
+use crate::version::AgentVersion;
+use crate::wire::frame::Frame;
+
+#[derive(Debug, Default)]
+pub(super) struct Leasing {
+    /// The rollouts that lacked only a lease in this pass.
+    pub(super) wanted: Vec<RolloutId>,
+    request: Option<Box<Request>>,
+    /// Requests in this boot.
+    count: u32,
+    /// Picks the grantor to ask first: a quarter of it, so that all who wait mostly ask the same.
+    turn: usize,
+    /// Free places of zone and fleet, as a grantor named them.
+    hint: Option<(u32, u32)>,
+    /// The next step: to ask again, give up, or renew.
+    pub(super) deadline: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Request {
+    /// Even. The next number releases it.
+    round: u64,
+    rollout: RolloutId,
+    budget: Unavailable,
+    claim: Claim,
+    asked_at: Time,
+    /// `None` once all are asked.
+    only: Option<NodeId>,
+    granted: SmallSet<NodeId>,
+    refused: SmallSet<NodeId>,
+    is_held: bool,
+}
+
+/// The longest that a trial can take, restarts included.
+fn lease_seconds(plan: &Plan) -> u32 {
+    let longest =
+        plan.trial_time().times(u64::from(TRIAL_BOOTS_MAX) + 2).0 + TRIAL_EXTRA.0 + LEASE_BEGIN_WITHIN.0;
+    u32::try_from(longest / 1000).unwrap_or(u32::MAX)
+}
+
+impl Node {
+    /// Whether a trial may begin as far as budgets go. A lease serves new trials only briefly, so others get their turn.
+    pub(super) fn has_lease_for(&self, rollout: &Rollout, now: Time) -> bool {
+        swappable!(has_lease_for());
+        let plan = &rollout.manifest.plan;
+        !self.needs_lease(rollout)
+            || self.leasing.request.as_ref().is_some_and(|request| {
+                request.is_held
+                    && request.budget == plan.unavailable
+                    && request.claim.lasts_s >= lease_seconds(plan)
+                    && now < request.asked_at + LEASE_BEGIN_WITHIN
+            })
+    }
+
+    fn needs_lease(&self, rollout: &Rollout) -> bool {
+        !rollout.manifest.plan.unavailable.is_empty() && self.enrolled && !self.is_first_install(rollout)
+    }
+
+    /// Also true after a restart inside a trial, when only the grantors know of the lease.
+    fn uses_lease(&self) -> bool {
+        self.rollouts.iter().any(|rollout| {
+            let install = &rollout.install;
+            let is_busy =
+                install.stage == Stage::Freshening || install.is_in_progress() && !install.cannot_revert();
+            is_busy && !rollout.manifest.plan.unavailable.is_empty()
+        })
+    }
+
+    /// Call after the installs have advanced.
+    pub(super) fn lease_if_due(&mut self, now: Time, out: &mut impl Outbox) {
+        let wanted = std::mem::take(&mut self.leasing.wanted);
+        let is_due = self.leasing.deadline.take_if(|at| *at <= now).is_some();
+        let Some(request) = &self.leasing.request else {
+            if !wanted.is_empty() && self.leasing.deadline.is_none() && !self.uses_lease() {
+                self.ask_for_lease(wanted[self.leasing.count as usize % wanted.len()], now, out);
+            }
+            return;
+        };
+        let quorum = self.electors();
+        let refusals_max = if request.only.is_some() { 0 } else { quorum.jurors - quorum.quorum };
+        if request.is_held && self.uses_lease() {
+            if is_due {
+                self.leasing.deadline = Some(now + LEASE_RENEW_EVERY);
+                self.send_claim(now, out);
+            }
+        } else if request.is_held || !wanted.contains(&request.rollout) {
+            self.release_lease(now, Span(1), out);
+        } else if is_due || request.refused.len() > refusals_max as usize {
+            self.ask_again_later(now, out);
+        } else if request.only.is_some() && !request.granted.is_empty() {
+            self.leasing.request.iter_mut().for_each(|request| request.only = None);
+            self.leasing.deadline = Some(now + LEASE_ANSWER_TIMEOUT);
+            self.send_claim(now, out);
+        }
+    }
+
+    fn ask_for_lease(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
+        let Some(plan) = self.rollouts.get(id).map(|rollout| &rollout.manifest.plan) else { return };
+        let (budget, lasts_s) = (plan.unavailable, lease_seconds(plan));
+        let Some((_, census)) = self.trust.newest_census() else { return };
+        let Some(zone) = census.member(&self.me).map(|me| me.zone) else { return };
+        let of_zone =
+            |size: Rung| machines(size, census.members.iter().filter(|one| one.zone == zone).count());
+        let sizes = (budget.zone.map(of_zone), budget.fleet.map(|size| machines(size, census.members.len())));
+        let spread = if self.is_large() { self.draw(1 << 20) } else { 0 };
+        let first = u32::try_from(spread).unwrap_or(0);
+        let numbers = self.leasing.hint.take().unwrap_or((first, first));
+        let place =
+            |of: Option<u32>, number: u32| of.map(|of| Place { number: number % of.max(1), of: of.max(1) });
+        let claim = Claim { zone: place(sizes.0, numbers.0), fleet: place(sizes.1, numbers.1), lasts_s };
+
+        let offset = if self.is_large() { usize::from(zone) } else { 0 };
+        let (Some(only), Some(boot)) = (self.first_grantor(offset, now), self.signer.boot()) else { return };
+        self.leasing.count = self.leasing.count.saturating_add(1);
+        self.leasing.request = Some(Box::new(Request {
+            round: u64::from(boot) << 33 | u64::from(self.leasing.count) << 1,
+            rollout: id,
+            budget,
+            claim,
+            asked_at: now,
+            only: Some(only),
+            granted: SmallSet::default(),
+            refused: SmallSet::default(),
+            is_held: false,
+        }));
+        self.leasing.deadline = Some(now + LEASE_ANSWER_TIMEOUT);
+        self.send_claim(now, out);
+    }
+
+    /// Passes over those that are silent, if it hears from any.
+    fn first_grantor(&self, offset: usize, now: Time) -> Option<NodeId> {
+        let all = self.grantors();
+        let first = (offset + self.leasing.turn / 4).checked_rem(all.len())?;
+        let is_heard = |node: &&NodeId| {
+            self.is_large() || **node == self.me || self.freshness.is_fresh(node, now, LEASE_RETRY_LARGE)
+        };
+        all[first..].iter().chain(&all[..first]).find(is_heard).or(all.get(first)).copied()
+    }
+
+    fn ask_again_later(&mut self, now: Time, out: &mut impl Outbox) {
+        let Some(request) = &self.leasing.request else { return };
+        let (id, is_refused, is_first) =
+            (request.rollout, !request.refused.is_empty(), request.only.is_some());
+        self.leasing.turn = self.leasing.turn.wrapping_add(if is_first && !is_refused { 4 } else { 1 });
+        let has_hint = self.leasing.hint.is_some() && is_first;
+        let Some(rollout) = self.rollouts.get_mut(id) else { return };
+        rollout.install.lease_refused = Some(is_refused && !has_hint);
+        // Whoever asks more often gets the next free place.
+        let quarters = match rollout.manifest.plan.lane {
+            _ if has_hint => 0,
+            Lane::Critical => 1,
+            Lane::High => 2,
+            Lane::Normal => 4,
+            Lane::Low => 8,
+        };
+        let pause = if self.is_large() { LEASE_RETRY_LARGE } else { LEASE_RETRY }.0 * quarters / 4;
+        let pause = Span(20 + pause / 2 + self.generator.below(pause + 20));
+        self.release_lease(now, pause, out);
+    }
+
+    fn release_lease(&mut self, now: Time, pause: Span, out: &mut impl Outbox) {
+        let Some(request) = self.leasing.request.take() else { return };
+        self.leasing.deadline = Some(now + pause);
+        for grantor in self.asked(&request).into_iter().filter(|one| !request.refused.contains(one)) {
+            self.send_lease_request(now, grantor, request.round + 1, None, out);
+        }
+    }
+
+    fn asked(&self, request: &Request) -> Vec<NodeId> {
+        request.only.map_or_else(|| self.grantors().to_vec(), |only| vec![only])
+    }
+
+    fn send_claim(&mut self, now: Time, out: &mut impl Outbox) {
+        let Some(request) = &mut self.leasing.request else { return };
+        request.refused.clear();
+        let (round, claim) = (request.round, request.claim);
+        for grantor in self.leasing.request.as_ref().map(|request| self.asked(request)).unwrap_or_default() {
+            self.send_lease_request(now, grantor, round, Some(claim), out);
+        }
+    }
+
+    fn send_lease_request(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        round: u64,
+        claim: Option<Claim>,
+        out: &mut impl Outbox,
+    ) {
+        if to == self.me {
+            self.handle_lease_request(now, to, round, claim, out);
+        } else if self.versions.of(&to) != Some(AgentVersion::FIRST) {
+            out.send(to, Frame::LeaseRequest { round, claim }.encode());
+        }
+    }
+
+    pub(super) fn handle_lease_answer(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        round: u64,
+        answer: Answer,
+        out: &mut impl Outbox,
+    ) {
+        let (needed, is_grantor) = (self.electors().quorum as usize, self.is_grantor(&from));
+        let Some(request) = self.leasing.request.as_mut().filter(|request| request.round == round) else {
+            let is_replaced = self.leasing.request.as_ref().is_some_and(|request| request.is_held);
+            if answer == Answer::Granted && (is_replaced || !self.uses_lease()) {
+                self.send_lease_request(now, from, round.saturating_add(1), None, out);
+            }
+            return;
+        };
+        if request.is_held || !is_grantor {
+            return;
+        }
+        self.schedule.mark_changed();
+        if answer != Answer::Granted {
+            request.refused.insert(from);
+            self.leasing.hint =
+                if let Answer::Taken { zone, fleet } = answer { Some((zone, fleet)) } else { None };
+            return;
+        }
+        request.granted.insert(from);
+        if request.granted.len() >= needed {
+            (request.is_held, request.only) = (true, None);
+            self.leasing.deadline = Some(now + LEASE_RENEW_EVERY);
+            if let Some(rollout) = self.rollouts.get_mut(request.rollout) {
+                rollout.install.lease_refused = None;
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! What stands between a rollout and its next ring: soak, check, approval, and the other parts of its bundle.
+
+use std::collections::BTreeMap;
+
+use super::Node;
+use super::bundles::{Awaited, BundleProgress};
+use super::outbox::Outbox;
+use super::rollout::Rollout;
+use crate::bounds::CHECK_EXTRA;
+use crate::mutations::swappable;
+use crate::rollout::gate::{Ceiling, Hold, ring_is_complete};
+use crate::time::{Span, Time};
+use crate::wire::frame::Frame;
+
+/// A juror's knowledge. Times are on its clock; a restart begins a soak anew.
+#[derive(Debug, Default)]
+pub(super) struct RingProgress {
+    /// How many of the plan's rings are complete, and how many have also soaked and passed their check.
+    pub(super) complete: usize,
+    pub(super) cleared: usize,
+    /// The ring that soaks, and since when.
+    soaking: Option<(usize, Span)>,
+    /// The rank that is asked to run the check, and since when.
+    pub(super) checker: Option<(u32, Span)>,
+    asked_at: Option<Time>,
+    pub(super) awaited: Option<Awaited>,
+    /// By rank, whether its check passed.
+    pub(super) results: BTreeMap<u32, bool>,
+}
+
+impl Rollout {
+    /// Call after each tally. Returns what keeps the next ring shut, or the rollout from being done.
+    pub(super) fn review_rings(&mut self, bundle: Option<&BundleProgress>) -> Option<Ceiling> {
+        let (roster, open) = (&self.roster, self.derived.open.min(self.roster.count()));
+        let (current, next) = (roster.current_ring(open), roster.ring_at(open));
+        let is_complete = ring_is_complete(roster, &self.derived, &self.tally);
+        self.rings.complete = if is_complete { next } else { current };
+        (self.rings.cleared, self.rings.awaited) = (current, None);
+        let until = |hold, is_stall| Some(Ceiling { open, hold, is_stall });
+        if self.tally.good == self.tally.earlier_good
+            || self.tally.bad + self.tally.doubt >= self.tally.hold_at
+        {
+            self.rings.soaking = None;
+        }
+        if open > 0 && !is_complete {
+            self.rings.checker = None;
+            return None;
+        }
+        let is_last = open == roster.count();
+        if open > 0 {
+            self.rings.awaited = bundle.and_then(|bundle| bundle.awaits_complete(current + 1));
+            if let Some(awaited) = self.rings.awaited {
+                return until(Hold::Bundle, !awaited.is_live);
+            }
+            if current + 1 < self.manifest.plan.rings.len()
+                && let Some((hold, is_stall)) = self.soak_and_check(current)
+            {
+                return until(hold, is_stall);
+            }
+        }
+        self.rings.cleared = next;
+        self.rings.awaited = bundle
+            .and_then(|bundle| if is_last { bundle.awaits_complete(next) } else { bundle.awaits_turn(next) });
+        match self.rings.awaited {
+            Some(Awaited { is_live: false, .. }) => until(Hold::Bundle, true),
+            _ if self.lacks_approval(next) => until(Hold::Approval, false),
+            awaited => awaited.and(until(Hold::Bundle, false)),
+        }
+    }
+
+    fn lacks_approval(&self, ring: usize) -> bool {
+        swappable!(lacks_approval());
+        self.manifest.plan.rings.get(ring).is_some_and(|ring| ring.approve) && !self.is_approved(ring)
+    }
+
+    pub(super) fn is_approved(&self, ring: usize) -> bool {
+        self.ballots.approved().is_some_and(|approved| ring <= approved as usize)
+    }
+
+    /// The hold, and whether it counts as a stall.
+    fn soak_and_check(&mut self, ring: usize) -> Option<(Hold, bool)> {
+        swappable!(soak_and_check());
+        let clock = self.view.clock();
+        if self.rings.soaking.is_none_or(|(soaking, _)| soaking != ring) {
+            self.rings.soaking = Some((ring, clock));
+        }
+        let timeout_s = self.manifest.plan.rings.get(ring)?.check.as_ref().map(|check| check.timeout_s);
+        let checker = self.view.first_good(self.roster.ring_ranks(ring));
+        let before = self.rings.checker.take();
+        if let Some((timeout_s, rank)) = timeout_s.zip(checker) {
+            match self.check_result(ring) {
+                Some((_, true)) => {}
+                Some((_, false)) => return Some((Hold::CheckFailed, true)),
+                None => {
+                    let since = before.filter(|(asked, _)| *asked == rank).map_or(clock, |(_, since)| since);
+                    self.rings.checker = Some((rank, since));
+                    let limit = Span::seconds(timeout_s.into()).0 + CHECK_EXTRA.0;
+                    return Some((Hold::Check, clock.0 - since.0 >= limit));
+                }
+            }
+        }
+        self.soak_left(ring).map(|_| (Hold::Soak, false))
+    }
+
+    /// The rank that ran it, and whether it passed. A machine that nobody would have asked cannot answer for its ring.
+    pub(super) fn check_result(&self, ring: usize) -> Option<(u32, bool)> {
+        let ranks = self.roster.ring_ranks(ring);
+        let end = self.view.first_good(ranks.clone()).map_or(ranks.end, |rank| rank + 1);
+        self.rings.results.range(ranks.start..end).next().map(|(rank, passed)| (*rank, *passed))
+    }
+
+    pub(super) fn soak_left(&self, ring: usize) -> Option<Span> {
+        let (_, since) = self.rings.soaking.filter(|(soaking, _)| *soaking == ring)?;
+        let ends = since.0 + Span::seconds(self.manifest.plan.rings.get(ring)?.soak_s.into()).0;
+        ends.checked_sub(self.view.clock().0).filter(|left| *left > 0).map(Span)
+    }
+}
+
+impl Node {
+    /// Repeated until the result arrives, since frames may be lost and the machine may restart.
+    pub(super) fn ask_for_check(&mut self, rollout: &mut Rollout, now: Time, out: &mut impl Outbox) {
+        let Some((rank, _)) = rollout.rings.checker.filter(|_| rollout.allowed.hold == Hold::Check) else {
+            return;
+        };
+        let period = rollout.roster.juror_period(&rollout.manifest.plan);
+        if rollout.rings.asked_at.is_some_and(|at| now < at + period) {
+            return;
+        }
+        rollout.rings.asked_at = Some(now);
+        match rollout.roster.members.get(rank as usize) {
+            Some(node) if *node == self.me => rollout.install.note_check_request(self.me),
+            Some(node) => out.send(*node, Frame::CheckRequest { rollout: rollout.id }.encode()),
+            None => {}
+        }
+    }
+}
