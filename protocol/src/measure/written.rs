@@ -80,13 +80,36 @@ pub(super) struct WrittenObjective {
 pub fn read_amount(text: &str) -> Option<(Value, Option<Unit>)> {
     let text = text.trim().to_lowercase();
     let (sign, text) = text.strip_prefix('-').map_or((1, text.as_str()), |rest| (-1, rest));
+    let mut unit = None;
+    let scaled = read_scaled(text, |name| {
+        let (factor, of) = unit_factor(name)?;
+        unit = of;
+        Some(factor)
+    })?;
+    // An amount too small to hold must not become 0.
+    let is_zero = !text.contains(|letter| ('1'..='9').contains(&letter));
+    let value = Value::try_from(sign * scaled).ok().filter(|value| *value != 0 || is_zero)?;
+    Some((value, unit))
+}
+
+/// A decimal number times the factor of its unit, rounded down. The unit is looked up in lower case.
+pub fn read_scaled(text: &str, factor: impl FnOnce(&str) -> Option<i128>) -> Option<i128> {
+    let text = text.to_lowercase();
     let name = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
     let number = text.strip_suffix(name)?;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: i128 = format!("{whole}{fraction}").parse().ok()?;
+    Some(
+        digits.checked_mul(factor(name.trim())?)?
+            / 10_i128.checked_pow(u32::try_from(fraction.len()).ok()?)?,
+    )
+}
+
+/// How many millionths of a second, a byte or the whole a unit stands for.
+pub fn unit_factor(name: &str) -> Option<(i128, Option<Unit>)> {
     let one = i128::from(ONE);
     let seconds = |factor: i128| (factor, Some(Unit::Seconds));
-    let (factor, unit) = match name.trim() {
+    Some(match name {
         "" => (one, None),
         "%" => (one / 100, Some(Unit::Share)),
         "us" | "µs" | "μs" => seconds(1),
@@ -98,11 +121,7 @@ pub fn read_amount(text: &str) -> Option<(Value, Option<Unit>)> {
         "w" | "week" | "weeks" => seconds(one * 604_800),
         "b" | "bytes" => (one, Some(Unit::Bytes)),
         size => (one * byte_factor(size)?, Some(Unit::Bytes)),
-    };
-    let scaled = digits.checked_mul(factor)? / 10_i128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    // An amount too small to hold must not become 0.
-    let value = Value::try_from(sign * scaled).ok().filter(|value| *value != 0 || digits == 0)?;
-    Some((value, unit))
+    })
 }
 
 /// `G` is a power of two, as for systemd; `GB` is a power of ten.

@@ -1,13 +1,17 @@
 //! A manifest's plan: wave sizes, timing and failure thresholds.
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+mod item;
+pub mod preset;
+pub mod written;
+
+use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::lane::Lane;
 use super::probe::{Probe, ProbeFault, check_probes};
 use super::rings::{self, Ring};
 use super::schedule::Schedule;
-use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares, read_shares};
+use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares};
 use super::unavailable::Unavailable;
 use crate::bounds::{
     BLACKOUTS_MAX, JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, PLAN_SECONDS_MAX, REPORT_EVERY, RINGS_MAX,
@@ -27,9 +31,8 @@ pub enum Rung {
     Permille(u16),
 }
 
-/// How a release goes live. Times in seconds unless the name says otherwise.
-#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
-#[serde(remote = "Self", deny_unknown_fields, default)]
+/// How a release goes live. Times in seconds unless the name says otherwise. [`written`] reads it.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize)]
 pub struct Plan {
     /// The sizes of the waves, rising; the whole fleet is added at the end if it is missing.
     pub ladder: Vec<Rung>,
@@ -56,7 +59,7 @@ pub struct Plan {
     pub judge: u8,
     /// The new version's percentage of new connections on a machine, in equal steps over its trial. Empty: all at once.
     #[wincode(skip)]
-    #[serde(deserialize_with = "read_shares", skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub traffic: Vec<u8>,
     #[wincode(skip)]
     #[serde(skip_serializing_if = "TrafficBy::is_random")]
@@ -89,24 +92,6 @@ pub struct Plan {
     #[wincode(skip)]
     #[serde(skip_serializing_if = "Lane::is_normal")]
     pub lane: Lane,
-}
-
-impl Serialize for Plan {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        Self::serialize(self, to)
-    }
-}
-
-/// Whoever writes rules means `judge = 2`, even below the `judge = 1` of an older template.
-impl<'de> Deserialize<'de> for Plan {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut plan = Self::deserialize(from)?;
-        plan.without.iter_mut().for_each(|name| *name = name.trim().to_lowercase());
-        if plan.judge == 1 && plan.has_measured_fields() {
-            plan.judge = 2;
-        }
-        Ok(plan)
-    }
 }
 
 impl Default for Plan {

@@ -2,6 +2,8 @@
 //!
 //! Time zones are signed as tables of offsets, so all machines agree whatever zone files they have.
 
+pub mod written;
+
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 

@@ -1,0 +1,311 @@
+//! Plans as people write them. Every reader of plans uses this, so all agree on what a file means.
+//!
+//! A plan is serialised with the fields of [`Plan`], which are read here too.
+
+mod gates;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use serde::{Deserialize, Deserializer};
+
+use super::item::Item;
+use super::preset::Preset;
+use super::{Plan, Rung};
+use crate::bounds::{LADDER_MAX, PLAN_SECONDS_MAX};
+use crate::measure::{Objective, Rule, Unit, read_amount, read_seconds};
+use crate::trust::lane::Lane;
+use crate::trust::probe::Probe;
+use crate::trust::rings::Ring;
+use crate::trust::schedule::{Schedule, TimeZone};
+use crate::trust::traffic::{TrafficBy, read_shares};
+
+/// Finds a time zone by its name, or says what to write instead. The core has no database of them.
+pub type FindTimeZone<'a> = &'a dyn Fn(&str) -> Result<TimeZone, String>;
+
+/// What is wrong in a plan, and where.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{}`: {why}", path.join("."))]
+pub struct Mistake {
+    /// A field, then the keys below it.
+    pub path: Vec<String>,
+    /// Which of the field's entries, if it is a list.
+    pub entry: Option<usize>,
+    pub why: String,
+}
+
+/// Places an error at a field.
+fn at<'a>(path: &'a [&'a str]) -> impl Fn(String) -> Mistake + 'a {
+    |why| Mistake { path: path.iter().map(|key| (*key).to_owned()).collect(), entry: None, why }
+}
+
+/// Reads each entry of a field that may be a list.
+fn each<T>(
+    field: &str,
+    entries: &[Item],
+    most: usize,
+    read: impl FnMut(&Item) -> Result<T, String>,
+) -> Result<Vec<T>, Mistake> {
+    if entries.len() > most {
+        return Err(at(&[field])(format!("it has {} entries, and {most} is the maximum", entries.len())));
+    }
+    let locate = |(index, read): (usize, Result<T, String>)| {
+        read.map_err(|why| Mistake { entry: Some(index), ..at(&[field])(why) })
+    };
+    entries.iter().map(read).enumerate().map(locate).collect()
+}
+
+/// A plan file's fields, before its preset is applied and its time zones are looked up.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct WrittenPlan {
+    preset: Option<Item>,
+    waves: Option<Item>,
+    trial: Option<Item>,
+    bake: Option<Item>,
+    stage: Option<Item>,
+    hold: Option<Item>,
+    revert_spread: Option<Item>,
+    keep_old: Option<Item>,
+    window: Option<Item>,
+    start: Option<Item>,
+    blackout: Option<Item>,
+    time_zone: Option<Item>,
+    zone_times: Option<Item>,
+    rings: Option<Rings>,
+    approve: Option<Item>,
+    soak: Option<Item>,
+    ring: Option<Item>,
+    unavailable: Option<Item>,
+    lane: Option<Item>,
+    ladder: Option<Vec<Rung>>,
+    trial_s: Option<u32>,
+    bake_s: Option<u32>,
+    stage_s: Option<u32>,
+    hold_s: Option<u32>,
+    revert_spread_s: Option<u32>,
+    keep_old_s: Option<u32>,
+    hold_permille: Option<u16>,
+    stop_permille: Option<u16>,
+    beacon_ms: Option<u32>,
+    probes: Vec<Probe>,
+    order: Option<u8>,
+    judge: Option<u8>,
+    traffic: Option<Shares>,
+    traffic_by: TrafficBy,
+    without: Vec<String>,
+    objective: Option<Objective>,
+    rules: Vec<Rule>,
+    schedule: Option<Schedule>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Shares(#[serde(deserialize_with = "read_shares")] Vec<u8>);
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Rings {
+    Serialised(Vec<Ring>),
+    Names(Item),
+}
+
+impl<'de> Deserialize<'de> for Plan {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let unknown = |name: &str| {
+            Err(format!("the time zone {name:?} is not known here: write UTC, or an offset like UTC+01:00"))
+        };
+        WrittenPlan::deserialize(from)?.into_plan(&unknown).map_err(serde::de::Error::custom)
+    }
+}
+
+impl WrittenPlan {
+    /// The preset, or else the default plan, with the written fields over it. [`Plan::check`] is left to the caller.
+    pub fn into_plan(self, find: FindTimeZone<'_>) -> Result<Plan, Mistake> {
+        let preset = self.preset.as_ref().map(|name| name.text("\"canary\"")?.parse::<Preset>());
+        let preset = preset.transpose().map_err(at(&["preset"]))?;
+        let mut plan = preset.map_or_else(Plan::default, Preset::plan);
+        plan.schedule = self.read_schedule(find)?;
+        plan.rings = self.read_rings()?;
+        if let Some(budgets) = &self.unavailable {
+            plan.unavailable = gates::read_unavailable(budgets)?;
+        }
+        if let Some(lane) = &self.lane {
+            plan.lane = read_lane(lane).map_err(at(&["lane"]))?;
+        }
+        self.set_pace(&mut plan)?;
+        let mut plan = Plan {
+            hold_permille: self.hold_permille.unwrap_or(plan.hold_permille),
+            stop_permille: self.stop_permille.unwrap_or(plan.stop_permille),
+            beacon_ms: self.beacon_ms.unwrap_or(plan.beacon_ms),
+            order: self.order.unwrap_or(plan.order),
+            judge: self.judge.unwrap_or(plan.judge),
+            traffic: self.traffic.map_or(plan.traffic, |shares| shares.0),
+            traffic_by: self.traffic_by,
+            probes: self.probes,
+            without: self.without.iter().map(|name| name.trim().to_lowercase()).collect(),
+            objective: self.objective,
+            rules: self.rules,
+            ..plan
+        };
+        // Whoever writes rules means `judge = 2`, even below the `judge = 1` of an older template.
+        if plan.judge == 1 && plan.has_measured_fields() {
+            plan.judge = 2;
+        }
+        Ok(plan)
+    }
+
+    fn set_pace(&self, plan: &mut Plan) -> Result<(), Mistake> {
+        match (&self.waves, &self.ladder) {
+            (Some(_), Some(_)) => return Err(written_twice("waves", "ladder")),
+            (Some(waves), None) => plan.ladder = read_waves(waves)?,
+            (None, Some(ladder)) => plan.ladder.clone_from(ladder),
+            (None, None) => {}
+        }
+        let time = |field: &str, new: &Option<Item>, old: Option<u32>, least| match (new, old) {
+            (Some(_), Some(_)) => Err(written_twice(field, &format!("{field}_s"))),
+            (Some(time), None) => read_time(time, least).map(Some).map_err(at(&[field])),
+            (None, old) => Ok(old),
+        };
+        plan.trial_s = time("trial", &self.trial, self.trial_s, 1)?.unwrap_or(plan.trial_s);
+        plan.bake_s = time("bake", &self.bake, self.bake_s, 0)?.unwrap_or(plan.bake_s);
+        plan.stage_s = time("stage", &self.stage, self.stage_s, 1)?.unwrap_or(plan.stage_s);
+        plan.revert_spread_s = time("revert_spread", &self.revert_spread, self.revert_spread_s, 0)?
+            .unwrap_or(plan.revert_spread_s);
+        plan.keep_old_s = time("keep_old", &self.keep_old, self.keep_old_s, 0)?;
+        let has_new_words = [&self.preset, &self.waves, &self.trial, &self.bake, &self.stage]
+            .iter()
+            .any(|field| field.is_some())
+            || !plan.rings.is_empty();
+        match time("hold", &self.hold, self.hold_s, 1)? {
+            Some(hold_s) => plan.hold_s = hold_s,
+            None if has_new_words => plan.fit_hold(),
+            None => {}
+        }
+        if !has_new_words && self.hold.is_none() {
+            return Ok(());
+        }
+        let wave_s = plan.trial_s.saturating_add(plan.bake_s);
+        let wave = write_time(wave_s);
+        if wave_s > PLAN_SECONDS_MAX {
+            let why = format!("trial and bake take {wave} together, and 30 days is the maximum");
+            return Err(at(&[if self.bake_s.is_some() { "bake_s" } else { "bake" }])(why));
+        }
+        if plan.hold_s < wave_s {
+            let why = format!(
+                "it is shorter than trial and bake together ({wave}), so every wave would expire: leave it out, and it \
+                 grows to fit"
+            );
+            return Err(at(&[if self.hold.is_some() { "hold" } else { "hold_s" }])(why));
+        }
+        Ok(())
+    }
+}
+
+impl Plan {
+    /// Sets `hold_s` to its default, or longer if a late wave needs that.
+    pub fn fit_hold(&mut self) {
+        let wave_s = self.trial_s.saturating_add(self.bake_s).saturating_mul(2).saturating_add(self.stage_s);
+        self.hold_s = wave_s.clamp(Self::default().hold_s, PLAN_SECONDS_MAX);
+    }
+}
+
+fn written_twice(one: &str, other: &str) -> Mistake {
+    at(&[other])(format!("it sets the same as `{one}`: keep one of the two"))
+}
+
+fn read_time(item: &Item, least: u32) -> Result<u32, String> {
+    let text = item.text("\"5 min\"")?;
+    match read_seconds(text) {
+        Some(seconds) if (least..=PLAN_SECONDS_MAX).contains(&seconds) => Ok(seconds),
+        Some(_) => Err(format!("{text:?} is out of range: write from {least} s to 30 days")),
+        None if text.parse::<u32>().is_ok() => {
+            Err(format!("{text} needs a unit: write \"{text} s\" or \"{text} min\""))
+        }
+        None => Err(format!("{text:?} is no time: write it like \"30 s\", \"5 min\" or \"1h30m\"")),
+    }
+}
+
+/// Reads back as the same time: `90 s`, `5 min`, `2 h 15 min`.
+pub fn write_time(seconds: u32) -> String {
+    if seconds < 120 && seconds != 60 {
+        return format!("{seconds} s");
+    }
+    let parts = [
+        (seconds / 86_400, "d"),
+        (seconds / 3600 % 24, "h"),
+        (seconds / 60 % 60, "min"),
+        (seconds % 60, "s"),
+    ];
+    let parts = parts.iter().filter(|(number, _)| *number > 0);
+    parts.map(|(number, unit)| format!("{number} {unit}")).collect::<Vec<_>>().join(" ")
+}
+
+/// `4`, `4 machines`, `25%`, `all`, or as it is serialised.
+fn read_size(item: &Item) -> Result<Rung, String> {
+    let example = "a number of machines like \"4\", or a share like \"25%\"";
+    if let Item::Table(fields) = item
+        && let [(kind, Item::Text(number))] = fields.as_slice()
+    {
+        let size = match kind.as_str() {
+            "nodes" => number.parse().ok().map(Rung::Nodes),
+            "permille" => number.parse().ok().map(Rung::Permille),
+            _ => None,
+        };
+        return size.ok_or_else(|| format!("write {example}"));
+    }
+    let written = item.text(example)?;
+    let text = written.to_lowercase();
+    let number = ["machines", "machine", "nodes", "node"].iter().find_map(|unit| text.strip_suffix(unit));
+    match (number.unwrap_or(&text).trim().parse(), read_amount(&text)) {
+        _ if text == "all" => Ok(Rung::Permille(1000)),
+        (Ok(0), _) | (_, Some((0, _))) => Err(format!("{written:?} is no machine at all: write 1 or more")),
+        (Ok(nodes), _) => Ok(Rung::Nodes(nodes)),
+        (_, Some((millionths, Some(Unit::Share)))) => u16::try_from(millionths / 1000)
+            .ok()
+            .filter(|permille| (1..=1000).contains(permille) && millionths % 1000 == 0)
+            .map(Rung::Permille)
+            .ok_or_else(|| format!("{written:?} is no share from 0.1% to 100% in steps of 0.1%")),
+        _ => Err(format!("{written:?} is no size: write {example}")),
+    }
+}
+
+impl fmt::Display for Rung {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Nodes(nodes) => write!(out, "{nodes}"),
+            Self::Permille(permille) if permille % 10 == 0 => write!(out, "{}%", permille / 10),
+            Self::Permille(permille) => write!(out, "{}.{}%", permille / 10, permille % 10),
+        }
+    }
+}
+
+fn read_waves(item: &Item) -> Result<Vec<Rung>, Mistake> {
+    let (mut nodes, mut permille) = (0, 0);
+    let waves = each("waves", &item.entries(&[',', ';']), LADDER_MAX, |entry| {
+        let size = read_size(entry)?;
+        let is_larger = permille < 1000
+            && match size {
+                Rung::Nodes(new) => std::mem::replace(&mut nodes, new) < new,
+                Rung::Permille(new) => std::mem::replace(&mut permille, new) < new,
+            };
+        is_larger.then_some(size).ok_or_else(|| {
+            format!(
+                "{size} is not larger than a wave before it: each includes the earlier ones, like [\"25%\", \"50%\", \
+                 \"100%\"]"
+            )
+        })
+    })?;
+    if waves.is_empty() {
+        return Err(at(&["waves"])("it is empty: for all machines at once write [\"100%\"]".to_owned()));
+    }
+    Ok(waves)
+}
+
+fn read_lane(item: &Item) -> Result<Lane, String> {
+    let text = item.text("\"high\"")?;
+    let lane = Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text));
+    lane.ok_or_else(|| {
+        format!("{text:?} is no lane: write one of {}", Lane::ALL.map(Lane::as_str).join(", "))
+    })
+}

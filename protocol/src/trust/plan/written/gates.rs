@@ -1,0 +1,275 @@
+//! The written fields that say when, where first and how many at a time: schedule, rings and budgets.
+
+use super::{FindTimeZone, Item, Mistake, Rings, WrittenPlan, at, each, read_size, read_time, written_twice};
+use crate::bounds::{BLACKOUTS_MAX, CHECK_BYTES_MAX, RINGS_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX};
+use crate::trust::names::is_label;
+use crate::trust::rings::{Check, Ring};
+use crate::trust::schedule::written::{Start, read_days, read_fixed_zone, read_windows};
+use crate::trust::schedule::{Days, Schedule, TimeZone};
+use crate::trust::unavailable::Unavailable;
+
+const CHECK_TIMEOUT_S: u32 = 600;
+const ZONE_EXAMPLE: &str = "\"Europe/Paris\" or \"UTC\"";
+
+/// The tables of the time zones that were named so far.
+struct Tables<'a> {
+    find: FindTimeZone<'a>,
+    known: Vec<TimeZone>,
+}
+
+impl Tables<'_> {
+    fn look_up(&self, written: &str) -> Result<TimeZone, String> {
+        read_fixed_zone(written).map_or_else(|| (self.find)(written), Ok)
+    }
+
+    /// Returns the name as the database spells it.
+    fn add(&mut self, written: &str) -> Result<String, String> {
+        let zone = self.look_up(written)?;
+        let name = zone.name.clone();
+        if !self.known.contains(&zone) {
+            self.known.push(zone);
+        }
+        if self.known.len() > TIME_ZONES_MAX {
+            return Err(format!("a plan may name {TIME_ZONES_MAX} time zones, and {name} is one more"));
+        }
+        Ok(name)
+    }
+}
+
+fn no_time_zone(what: &str, other_way: &str) -> String {
+    format!("{what} has no time zone: {other_way}write time_zone = {ZONE_EXAMPLE} at the top of the plan")
+}
+
+fn entries(field: Option<&Item>, separators: &[char]) -> Vec<Item> {
+    field.map(|item| item.entries(separators)).unwrap_or_default()
+}
+
+impl WrittenPlan {
+    pub(super) fn read_schedule(&self, find: FindTimeZone<'_>) -> Result<Schedule, Mistake> {
+        if let Some(schedule) = &self.schedule {
+            let fields = [
+                ("window", &self.window),
+                ("start", &self.start),
+                ("blackout", &self.blackout),
+                ("time_zone", &self.time_zone),
+                ("zone_times", &self.zone_times),
+            ];
+            let other = fields.iter().find(|(_, field)| field.is_some());
+            return other
+                .map_or_else(|| Ok(schedule.clone()), |(name, _)| Err(written_twice(name, "schedule")));
+        }
+        let mut tables = Tables { find, known: Vec::new() };
+        let mut schedule = Schedule::default();
+        if let Some(name) = &self.time_zone {
+            let name = name.text(ZONE_EXAMPLE).and_then(|name| tables.add(name));
+            schedule.time_zone = Some(name.map_err(at(&["time_zone"]))?);
+        }
+        if let Some(zones) = &self.zone_times {
+            schedule.zone_times = read_zone_times(zones, &mut tables)?;
+        }
+        let has_local_time = schedule.time_zone.is_some() || !schedule.zone_times.is_empty();
+        let windows = each("window", &entries(self.window.as_ref(), &[';', '\n']), WINDOWS_MAX, |entry| {
+            let text = entry.text("\"Mon-Fri 09:00-16:00 Europe/Paris\"")?;
+            let mut windows = read_windows(text)?;
+            for window in &mut windows {
+                window.time_zone = window.time_zone.as_deref().map(|name| tables.add(name)).transpose()?;
+                if window.time_zone.is_none() && !has_local_time {
+                    return Err(no_time_zone(&format!("{text:?}"), "add one after its hours, or "));
+                }
+            }
+            Ok(windows)
+        })?;
+        schedule.windows = windows.concat();
+        if schedule.windows.len() > WINDOWS_MAX {
+            return Err(at(&["window"])(format!("it has more than {WINDOWS_MAX} ranges of hours")));
+        }
+        // Dates are in the plan's time zone, or else in the one that all windows name.
+        let of_windows = schedule
+            .windows
+            .first()
+            .and_then(|first| first.time_zone.as_ref())
+            .filter(|name| schedule.windows.iter().all(|window| window.time_zone.as_ref() == Some(name)));
+        let usual = schedule.time_zone.as_ref().or(of_windows).cloned();
+        let blackout = entries(self.blackout.as_ref(), &[',', ';', '\n']);
+        schedule.blackout = each("blackout", &blackout, BLACKOUTS_MAX, read_blackout)?;
+        if !schedule.blackout.is_empty() && !has_local_time {
+            let name = usual.clone().ok_or_else(|| at(&["blackout"])(no_time_zone("it", "")))?;
+            schedule.time_zone = Some(name);
+        }
+        if let Some(start) = &self.start {
+            schedule.start = Some(read_start(start, usual.as_deref(), &tables).map_err(at(&["start"]))?);
+        }
+        if schedule.windows.is_empty() && schedule.blackout.is_empty() {
+            // Nothing needs local time, and a time zone alone is no reason to leave out old agents.
+            return Ok(Schedule { start: schedule.start, ..Schedule::default() });
+        }
+        Ok(Schedule { time_zones: tables.known, ..schedule })
+    }
+
+    pub(super) fn read_rings(&self) -> Result<Vec<Ring>, Mistake> {
+        let mut rings = match &self.rings {
+            Some(Rings::Serialised(rings)) => rings.clone(),
+            Some(Rings::Names(names)) => read_ring_names(names)?,
+            None => Vec::new(),
+        };
+        each("approve", &entries(self.approve.as_ref(), &[',', ' ']), RINGS_MAX, |entry| {
+            let index = position(&rings, entry.text("\"production\"")?)?;
+            rings[index].approve = true;
+            Ok(())
+        })?;
+        if let Some(soak) = &self.soak {
+            let soak_s = read_time(soak, 0).map_err(at(&["soak"]))?;
+            if rings.len() < 2 && soak_s > 0 {
+                let why =
+                    "it is the time between two rings: list at least two in `rings`, or write `bake` instead";
+                return Err(at(&["soak"])(why.to_owned()));
+            }
+            rings.iter_mut().rev().skip(1).for_each(|ring| ring.soak_s = soak_s);
+        }
+        let blocks = self.ring.as_ref().map(|blocks| blocks.fields("[ring.staging]"));
+        for (name, block) in blocks.transpose().map_err(at(&["ring"]))?.unwrap_or_default() {
+            let index = position(&rings, name).map_err(at(&["ring", name]))?;
+            let is_last = index + 1 == rings.len();
+            read_ring(block, &mut rings[index], is_last)?;
+        }
+        Ok(rings)
+    }
+}
+
+fn read_zone_times(item: &Item, tables: &mut Tables<'_>) -> Result<Vec<(String, String)>, Mistake> {
+    let fields = item.fields("{ tokyo = \"Asia/Tokyo\" }").map_err(at(&["zone_times"]))?;
+    if fields.len() > ZONE_TIMES_MAX {
+        let why = format!("it has {} zones, and {ZONE_TIMES_MAX} is the maximum", fields.len());
+        return Err(at(&["zone_times"])(why));
+    }
+    let read = |(zone, name): &(String, Item)| {
+        let name = label(zone).and_then(|_| tables.add(name.text(ZONE_EXAMPLE)?));
+        Ok((zone.clone(), name.map_err(at(&["zone_times", zone]))?))
+    };
+    fields.iter().map(read).collect()
+}
+
+fn read_blackout(entry: &Item) -> Result<Days, String> {
+    if let Item::Table(fields) = entry
+        && let [(from, Item::Text(first)), (to, Item::Text(last))] = fields.as_slice()
+    {
+        match (from.as_str(), to.as_str()) {
+            ("from", "to") => return read_days(&format!("{first}..{last}")),
+            ("to", "from") => return read_days(&format!("{last}..{first}")),
+            _ => {}
+        }
+    }
+    read_days(entry.text("\"2027-05-01\" or \"2027-12-20..2028-01-03\"")?)
+}
+
+fn read_start(item: &Item, usual: Option<&str>, tables: &Tables<'_>) -> Result<u64, String> {
+    let text = item.text("\"2027-01-04 09:00 Europe/Paris\"")?;
+    let start = Start::read(text)?;
+    let zone = start.time_zone.as_deref().or(usual);
+    let zone = zone.ok_or_else(|| no_time_zone(&format!("{text:?}"), "add one at its end, or "))?;
+    start.in_zone(&tables.look_up(zone)?)
+}
+
+fn label(name: &str) -> Result<&str, String> {
+    let why = || format!("{name:?} is no name of a ring or zone: those are 1 to 64 bytes without spaces");
+    is_label(name).then_some(name).ok_or_else(why)
+}
+
+fn read_ring_names(names: &Item) -> Result<Vec<Ring>, Mistake> {
+    let mut seen = Vec::new();
+    each("rings", &names.entries(&[',', ' ']), RINGS_MAX, |entry| {
+        let Item::Text(name) = entry else {
+            let why =
+                "write names, like [\"staging\", \"production\"], and a ring's settings under [ring.staging]";
+            return Err(why.to_owned());
+        };
+        let name = label(name.trim())?.to_owned();
+        if seen.contains(&name) {
+            return Err(format!("it lists {name:?} twice: a release passes each ring once"));
+        }
+        seen.push(name.clone());
+        Ok(Ring { name, ..Ring::default() })
+    })
+}
+
+fn position(rings: &[Ring], name: &str) -> Result<usize, String> {
+    rings.iter().position(|ring| ring.name == name).ok_or_else(|| {
+        let names: Vec<&str> = rings.iter().map(|ring| ring.name.as_str()).collect();
+        match names.as_slice() {
+            [] => "the plan has no rings: list them in order, like rings = [\"staging\", \"production\"]"
+                .to_owned(),
+            _ => format!("{name:?} is not in `rings`: add it there, or write one of {}", names.join(", ")),
+        }
+    })
+}
+
+fn read_ring(block: &Item, ring: &mut Ring, is_last: bool) -> Result<(), Mistake> {
+    let name = ring.name.clone();
+    let mut timeout_s = None;
+    for (key, value) in block.fields("{ soak = \"1h\" }").map_err(at(&["ring", &name]))? {
+        let read = match key.as_str() {
+            "approve" => read_flag(value).map(|approve| ring.approve = approve),
+            "soak" => read_time(value, 0).map(|soak_s| ring.soak_s = soak_s),
+            "check" => read_check(value).map(|check| ring.check = Some(check)),
+            "check_timeout" => read_time(value, 1).map(|seconds| timeout_s = Some(seconds)),
+            _ => Err("a ring has only `soak`, `check`, `check_timeout` and `approve`".to_owned()),
+        };
+        read.map_err(at(&["ring", &name, key]))?;
+        if is_last && (ring.soak_s > 0 || ring.check.is_some()) {
+            let why = format!(
+                "a {key} decides when the next ring opens, and {name} is the last: move it to the ring before, or take \
+                 it out"
+            );
+            return Err(at(&["ring", &name, key])(why));
+        }
+    }
+    match (&mut ring.check, timeout_s) {
+        (Some(check), Some(seconds)) => check.timeout_s = seconds,
+        (None, Some(_)) => {
+            let why = "the ring has no check: add one, like check = [\"./bin/smoke\"]";
+            return Err(at(&["ring", &name, "check_timeout"])(why.to_owned()));
+        }
+        (_, None) => {}
+    }
+    Ok(())
+}
+
+fn read_flag(item: &Item) -> Result<bool, String> {
+    item.text("true")?.to_lowercase().parse().map_err(|_| "write true or false".to_owned())
+}
+
+fn read_check(item: &Item) -> Result<Check, String> {
+    let usage = || "write a program and its arguments, like [\"./bin/smoke\", \"--quick\"]".to_owned();
+    let word = |word: &Item| if let Item::Text(word) = word { Ok(word.clone()) } else { Err(usage()) };
+    let command: Vec<String> = match item {
+        Item::List(words) => words.iter().map(word).collect::<Result<_, _>>()?,
+        Item::Text(line) if line.trim().contains(char::is_whitespace) => {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            return Err(format!("no shell runs it, so write its words as a list: {words:?}"));
+        }
+        other => vec![word(other)?.trim().to_owned()],
+    };
+    if command.iter().map(|word| word.len() + 1).sum::<usize>() > CHECK_BYTES_MAX {
+        return Err(format!("it is longer than {CHECK_BYTES_MAX} bytes: put it in a script of the release"));
+    }
+    if command.first().is_none_or(String::is_empty) {
+        return Err(usage());
+    }
+    Ok(Check { command, timeout_s: CHECK_TIMEOUT_S })
+}
+
+pub(super) fn read_unavailable(item: &Item) -> Result<Unavailable, Mistake> {
+    let mut budgets = Unavailable::default();
+    for (key, size) in item.fields("{ zone = \"1\", fleet = \"10%\" }").map_err(at(&["unavailable"]))? {
+        let path = ["unavailable", key];
+        let budget = match key.as_str() {
+            "zone" => &mut budgets.zone,
+            "fleet" => &mut budgets.fleet,
+            _ => return Err(at(&path)("the budgets are `zone` (for each zone) and `fleet`".to_owned())),
+        };
+        if !matches!(size, Item::Nothing) {
+            *budget = Some(read_size(size).map_err(at(&path))?);
+        }
+    }
+    Ok(budgets)
+}

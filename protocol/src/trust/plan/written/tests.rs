@@ -1,0 +1,146 @@
+use super::*;
+use crate::trust::rings::Check;
+use crate::trust::schedule::written::format_time;
+
+fn read(text: &str) -> Result<Plan, Mistake> {
+    let find = |name: &str| match name {
+        "Europe/Paris" => Ok(TimeZone { name: name.to_owned(), offsets: vec![(0, 3600)] }),
+        _ => Err("unknown".to_owned()),
+    };
+    toml::from_str::<WrittenPlan>(text).expect(text).into_plan(&find)
+}
+
+fn plan(text: &str) -> Plan {
+    let plan = read(text).expect(text);
+    plan.check().expect(text);
+    plan
+}
+
+const FULL: &str = r#"
+preset = "canary"
+waves = ["1", "5%", "25%", "100%"]
+trial = "5 min"
+bake = "10 min"
+window = "Mon-Fri 09:00-16:00 Europe/Paris"
+unavailable = { zone = "1", fleet = "10%" }
+rings = ["dev", "staging", "production"]
+approve = ["production"]
+soak = "10m"
+start = 2027-01-04T09:00:00
+blackout = [2027-05-01, "2027-12-20..2028-01-03", { from = 2028-05-01, to = 2028-05-02 }]
+lane = "High"
+
+[ring.staging]
+check_timeout = "2h"
+soak = "1h"
+check = ["./bin/smoke", " a b "]
+"#;
+
+#[test]
+fn every_new_field_reaches_the_plan() {
+    let plan = plan(FULL);
+    assert_eq!(plan.ladder, [Rung::Nodes(1), Rung::Permille(50), Rung::Permille(250), Rung::Permille(1000)]);
+    assert_eq!((plan.trial_s, plan.bake_s, plan.judge, plan.lane), (300, 600, 2, Lane::High));
+    assert_eq!(
+        (plan.unavailable.zone, plan.unavailable.fleet),
+        (Some(Rung::Nodes(1)), Some(Rung::Permille(100)))
+    );
+    let gates: Vec<_> = plan.rings.iter().map(|ring| (ring.approve, ring.soak_s)).collect();
+    assert_eq!(gates, [(false, 600), (false, 3600), (true, 0)]);
+    let command = vec!["./bin/smoke".to_owned(), " a b ".to_owned()];
+    assert_eq!(plan.rings[1].check, Some(Check { command, timeout_s: 7200 }));
+    let schedule = &plan.schedule;
+    assert_eq!(format_time(schedule.start.unwrap(), None), "2027-01-04 08:00 UTC");
+    assert_eq!(schedule.windows[0].to_string(), "Mon-Fri 09:00-16:00 Europe/Paris");
+    let days: Vec<String> = schedule.blackout.iter().map(ToString::to_string).collect();
+    assert_eq!(days, ["2027-05-01", "2027-12-20..2028-01-03", "2028-05-01..2028-05-02"]);
+    assert_eq!(schedule.time_zone.as_deref(), Some("Europe/Paris"), "blackout days are the window's");
+}
+
+#[test]
+fn a_serialised_plan_reads_back() {
+    let zones = "window = 'Sat'\nzone_times = { a = 'UTC+9' }\nunavailable.zone = 2\ntraffic = [5, 100]\nkeep_old = '1m'";
+    let plans = [plan(FULL), plan(zones), Plan::default()].into_iter().chain(Preset::ALL.map(Preset::plan));
+    for plan in plans {
+        plan.check().unwrap();
+        assert_eq!(toml::from_str::<Plan>(&toml::to_string(&plan).unwrap()).as_ref(), Ok(&plan));
+    }
+}
+
+#[test]
+fn old_fields_mean_what_they_meant() {
+    assert_eq!(plan(""), Plan::default());
+    assert_eq!(plan("time_zone = 'UTC'\nrings = []\napprove = []\nwindow = []"), Plan::default());
+    assert_eq!(
+        plan("trial_s = 2\nhold_permille = 9"),
+        Plan { trial_s: 2, hold_permille: 9, ..Plan::default() }
+    );
+    assert_eq!(read("bake_s = 7200").unwrap().hold_s, 3600, "too short, as before");
+    assert_eq!(plan("waves = '1, 25 %, all'\ntrial = '2s'"), {
+        plan("ladder = [{ nodes = 1 }, { permille = 250 }, { permille = 1000 }]\ntrial_s = 2")
+    });
+}
+
+#[test]
+fn written_fields_override_the_preset_and_hold_follows() {
+    let slow = plan("preset = 'SLOW'\nbake = '1 day'\njudge = 1");
+    assert_eq!((slow.trial_s, slow.bake_s, slow.judge), (900, 86_400, 1));
+    assert!(slow.hold_s > 86_400 + 900 + 600);
+    assert_eq!(plan("preset = 'slow'\nbake_s = 0").hold_s, 3600);
+    assert_eq!(plan("preset = 'blue green'").traffic, [0, 100]);
+    assert_eq!(plan("preset = 'emergency'\nlane = 'high'").lane, Lane::High);
+}
+
+#[test]
+fn an_emergency_asks_for_the_same_evidence() {
+    let (quick, usual) = (Preset::Emergency.plan(), Preset::Canary.plan());
+    assert_eq!((quick.lane, quick.all_rules()), (Lane::Critical, usual.all_rules()));
+    assert_eq!((quick.hold_permille, quick.stop_permille), (usual.hold_permille, usual.stop_permille));
+}
+
+#[test]
+fn mistakes_name_their_field_and_the_way_out() {
+    let rings = "rings = ['a', 'b']\n";
+    for (text, expected) in [
+        ("preset = 'fast'", "`preset`: \"fast\" is no preset: write one of immediate"),
+        ("trial = '1m'\ntrial_s = 60", "`trial_s`: it sets the same as `trial`"),
+        ("waves = [1]\nladder = []", "`ladder`: it sets the same as `waves`"),
+        ("trial = 300", "300 needs a unit"),
+        ("trial = '0s'", "out of range"),
+        ("bake = '2h'\nhold = '1h'", "`hold`: it is shorter than trial and bake together (2 h 5 min)"),
+        ("bake = '30d'", "30 days is the maximum"),
+        ("waves = ['25%', '25%']", "not larger"),
+        ("waves = ['100%', 5]", "not larger"),
+        ("waves = [1.0]", "\"1.0\" is no size"),
+        ("waves = ['0.05%']", "steps of 0.1%"),
+        ("waves = []", "empty"),
+        ("window = 'Mon 09:00-16:00'", "has no time zone: add one"),
+        ("window = 'Mon Mars/Olympus'", "`window`: unknown"),
+        ("blackout = 2027-01-01", "no time zone"),
+        ("window = ['Mon UTC', 'Tue Europe/Paris']\nblackout = 2027-01-01", "no time zone"),
+        ("start = '2027-01-01 09:00'", "no time zone"),
+        ("approve = ['production']", "the plan has no rings"),
+        ("rings = ['a', 'a']", "twice"),
+        ("soak = '1h'", "at least two"),
+        ("[[rings]]\nname = 'a'", "[ring.staging]"),
+        (&format!("{rings}approve = 'c'"), "write one of a, b"),
+        (&format!("{rings}ring.b.soak = '1h'"), "`ring.b.soak`: a soak decides when the next ring opens"),
+        (&format!("{rings}ring.b.check = 'x'"), "is the last"),
+        (&format!("{rings}ring.a.check = 'x -y'"), "[\"x\", \"-y\"]"),
+        (&format!("{rings}ring.a.check_timeout = '1m'"), "has no check"),
+        ("unavailable = 1", "write a table"),
+        ("unavailable = { zone = 0 }", "`unavailable.zone`: \"0\" is no machine at all"),
+        ("unavailable = { rack = 1 }", "`zone` (for each zone)"),
+        ("lane = 'urgent'", "critical, high, normal, low"),
+    ] {
+        let why = read(text).expect_err(text).to_string();
+        assert!(why.contains(expected), "{text:?} gave {why:?}");
+    }
+}
+
+#[test]
+fn written_times_read_back() {
+    for seconds in [0, 1, 60, 90, 150, 3600, 8100, 90_061] {
+        assert_eq!(read_seconds(&write_time(seconds)), Some(seconds));
+    }
+}
