@@ -5,7 +5,7 @@
 //! 3. [`review::Review`] shows signers the release, and [`sign::sign`] adds their signatures.
 //! 4. [`publish::publish`] uploads it to a [`publish::Recipient`].
 //!
-//! The crate is offline and blocking, prints nothing and reads no environment variables. It starts threads for deltas
+//! The crate is offline and blocking, prints nothing and reads no environment variable but `TZDIR`. It starts threads for deltas
 //! and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
 
 pub mod build;

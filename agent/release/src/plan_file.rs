@@ -1,10 +1,20 @@
-//! Parses rollout plans from TOML. Omitted fields take the protocol's defaults.
+//! Reads plan files, and names the line of each mistake. What their fields mean is defined in the protocol.
 
+mod checks;
+pub mod estimate;
+mod fleet;
+#[cfg(test)]
+mod fleet_tests;
+pub mod gates;
 pub mod rules;
+pub mod template;
+pub mod time_zones;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::written::WrittenPlan;
+use groundswell_protocol::trust::schedule::written::read_fixed_zone;
 use toml::de::DeTable;
 use toml::{Table, Value};
 
@@ -13,28 +23,55 @@ use crate::nearest::nearest;
 use crate::problem::Problem;
 use crate::text;
 
+pub use estimate::{estimate, fitting_expiry};
+pub use fleet::{Fleet, default_plan};
+
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
-const PLAN_FIELDS: [&str; 18] = [
-    "ladder",
-    "bake_s",
-    "stage_s",
-    "trial_s",
-    "hold_s",
+const PLAN_FIELDS: [&str; 29] = [
+    "preset",
+    "waves",
+    "trial",
+    "bake",
+    "stage",
+    "hold",
+    "revert_spread",
+    "window",
+    "start",
+    "blackout",
+    "time_zone",
+    "zone_times",
+    "rings",
+    "approve",
+    "soak",
+    "ring",
+    "unavailable",
+    "lane",
     "hold_permille",
     "stop_permille",
-    "revert_spread_s",
     "beacon_ms",
     "probes",
-    "order",
     "judge",
     "traffic",
     "traffic_by",
-    "keep_old_s",
+    "keep_old",
     "rules",
     "without",
     "objective",
 ];
+/// As a plan is serialised. They are read too, and only suggested for a near miss.
+const SERIALISED_FIELDS: [&str; 9] = [
+    "ladder",
+    "trial_s",
+    "bake_s",
+    "stage_s",
+    "hold_s",
+    "revert_spread_s",
+    "keep_old_s",
+    "order",
+    "schedule",
+];
+const RING_FIELDS: [&str; 4] = ["soak", "check", "check_timeout", "approve"];
 const RUNG_FIELDS: [&str; 2] = ["nodes", "permille"];
 const ACTION_FIELDS: [&str; 4] = ["http", "tcp", "exec", "process"];
 const PROBE_FIELDS: [&str; 9] = [
@@ -49,146 +86,84 @@ const PROBE_FIELDS: [&str; 9] = [
     "failure_threshold",
 ];
 
-/// A commented template with the default values, and the usual rules.
-pub const DEFAULT_PLAN: &str = r#"# How a release goes live. What is left out has the value shown here, except `judge`.
+/// Fields, and what other tools call them.
+const FIELD_SYNONYMS: [(&str, &[&str]); 7] = [
+    ("preset", &["strategy"]),
+    ("waves", &["steps", "batches"]),
+    ("time_zone", &["tz"]),
+    ("blackout", &["freeze", "holidays"]),
+    ("approve", &["approvals", "manual"]),
+    ("unavailable", &["max_unavailable", "maxUnavailable", "budget"]),
+    ("lane", &["priority"]),
+];
 
-# The waves: how many nodes run the release before the next ones may. `nodes` counts them, `permille`
-# is thousandths of the rollout's members, rounded up. The whole fleet is added at the end.
-ladder = [
-    { nodes = 1 },
-    { nodes = 4 },
-    { nodes = 16 },
-    { permille = 50 },
-    { permille = 250 },
-    { permille = 500 },
-    { permille = 1000 },
-]
-
-trial_s = 300          # how long a node's probes must pass before it calls itself healthy
-bake_s = 600           # how long a healthy node must stay healthy before it counts
-stage_s = 600          # how long an open node may take to begin before another is opened in its place
-hold_s = 3600          # how long a rollout may stall before it is stopped
-
-hold_permille = 50     # failed or doubtful thousandths of the open nodes that hold the rollout
-stop_permille = 150    # failed thousandths that stop it and send every node back
-revert_spread_s = 30   # after a stop, healthy nodes spread their reverts over this time
-
-beacon_ms = 2000       # beacon interval while the rollout is live; a node that misses three counts as silent
-
-order = 1              # the rule that draws the rank order; there is no other yet
-
-# 2 judges by probes and measurements, and needs agent 0.2. 1 judges by probes alone; it applies if this
-# line is left out and the plan has no `rules`, `without` or `objective`.
-judge = 2
-
-# The usual rules of judge 2. Each applies on the machines that have its metric.
-#   stop: error_ratio above 1 % for 2 min, latency_p95 above 5 s for 1 min,
-#         failed_probes above 3, memory above 95 % for 1 min
-#   warn: cpu above 80 %, memory above 85 %, disk above 85 %, each for 5 min
-# A limit of your own replaces the usual one of its metric. To leave some out:
-# without = ["cpu", "disk"]   # or ["all"]
-
-# Shares of new connections for the new version on each machine, over its trial. Without them it gets all at once.
-# traffic = [5, 25, 100]   # or "blue-green"
-# traffic_by = "random"    # or "client": by address
-# keep_old_s = 0           # how long the old version runs on after the trial; 300 with blue-green
-
-# What healthy means. Without a probe a node is healthy as long as its process was not restarted.
-# One block per probe, with one of http, tcp, exec, process; port 0 or none is the component's own first
-# listening socket.
-#
-# [[probes]]
-# http = { path = "/health" }
-# initial_delay_ms = 0
-# period_ms = 10000
-# timeout_ms = 1000
-# success_threshold = 1
-# failure_threshold = 3
-#
-# [[probes]]
-# exec = { command = ["./bin/check", "--quick"] }
-#
-# [[probes]]
-# tcp = { port = 5432 }
-#
-# [[probes]]
-# process = {}
-
-# What must not get worse. One block per rule, with one of above, below, compare. The built-in metrics are
-# error_ratio, latency_p95 (or another percentile), latency_mean, requests, memory, memory_bytes, cpu, disk,
-# restarts, connections, probe_latency and failed_probes. Any other name is one of the component's own.
-#
-# [[rules]]
-# metric = "error_ratio"
-# above = "0.5%"
-# for = "1m"
-# then = "stop"            # the machine fails; "hold" opens no more machines, "warn" only shows it
-#
-# [[rules]]
-# metric = "latency_p95"
-# compare = true           # with machines that do not have the release yet; "lower" if less is worse
-# tolerance = "10%"
-#
-# [[rules]]
-# metric = 'orders_total{state="paid"}'   # of a counter, the rate per second
-# below = 2
-# then = "hold"
-# optional = true          # a machine that never had the metric does not hold the rollout
-#
-# [[rules]]
-# metric = "db_query_duration_seconds"    # a histogram
-# quantile = "p99"
-# above = "250ms"
-#
-# [[rules]]
-# metric = "backlog"       # with a command or a query, any name
-# command = ["./bin/backlog", "--count"]
-# above = 1000
-# then = "warn"
-#
-# [[rules]]
-# metric = "checkouts"
-# query = 'sum(rate(checkouts_total[5m]))'   # PromQL, for the server that agent.toml names
-# below = 1
-
-# The share of requests that must succeed. While its error budget is used up, the release does not begin.
-#
-# [objective]
-# target = "99.9%"
-# over = "30d"
-# wait = true              # false for a release that fixes the errors
-"#;
-
-/// The plan that [`DEFAULT_PLAN`] spells out.
+/// The default plan of a large fleet, with the usual rules.
 pub fn measured_plan() -> Plan {
     Plan { judge: 2, ..Plan::default() }
 }
 
-/// Reads and validates a plan file. Unknown fields are errors.
-pub fn read(path: &Path) -> Result<Plan, Problem> {
-    let what = || format!("cannot use the plan {}", path.display());
-    let todo = "see every field and its default with `swell release plan`";
-    let bytes = read_bounded(path, PLAN_FILE_BYTES_MAX)?;
-    let text = text::decode(bytes).map_err(|why| Problem::bad_input(what(), why.to_string(), todo))?;
-    parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))
+/// A valid plan, and the text that later checks name lines of.
+#[derive(Clone, Debug)]
+pub struct PlanFile {
+    pub plan: Plan,
+    pub path: PathBuf,
+    text: String,
 }
 
-/// Parses and validates a plan.
+impl PlanFile {
+    /// Unknown fields are errors.
+    pub fn read(path: &Path) -> Result<Self, Problem> {
+        let what = || format!("cannot use the plan {}", path.display());
+        let todo = "see every field and its default with `swell release plan`";
+        let bytes = read_bounded(path, PLAN_FILE_BYTES_MAX)?;
+        let text = text::decode(bytes).map_err(|why| Problem::bad_input(what(), why.to_string(), todo))?;
+        let plan = parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))?;
+        Ok(Self { plan, path: path.to_owned(), text })
+    }
+}
+
+/// Parses and validates a plan, and looks up its time zones.
 pub fn parse(text: &str) -> Result<Plan, String> {
-    let table: Table = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+    let table: Table = toml::from_str(text).map_err(|error| describe_syntax_error(&error, text))?;
     check_names(&table).map_err(|mistake| mistake.located_in(text))?;
     rules::check(&table).map_err(|mistake| mistake.located_in(text))?;
-    let plan: Plan = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+    let written: WrittenPlan = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+    let mut plan = written.into_plan(&time_zones::find).map_err(|mistake| {
+        let key = |index| mistake.path.get(index).map(String::as_str);
+        let place =
+            Place { field: key(0).unwrap_or_default(), entry: mistake.entry, key: key(1), inner: key(2) };
+        Mistake(place, mistake.to_string()).located_in(text)
+    })?;
+    if table.contains_key("schedule") {
+        // Signers see only the names of time zones, so a serialised plan's own tables do not count.
+        for zone in &mut plan.schedule.time_zones {
+            *zone = read_fixed_zone(&zone.name).map_or_else(|| time_zones::find(&zone.name), Ok)?;
+        }
+    }
     plan.check().map_err(|bad| bad.to_string())?;
     Ok(plan)
 }
 
-/// Where something is written: a field of the plan, an entry of its list, a key in that.
+fn describe_syntax_error(error: &toml::de::Error, text: &str) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default().trim_start();
+    let is_unquoted = line.split_once('=').is_some_and(|(_, value)| !value.contains(['"', '\'']));
+    let hint = match line {
+        _ if line.starts_with("[rings.") => "; a ring's heading is [ring.NAME], without the s",
+        _ if line.contains(['“', '”', '„', '‘', '’']) => "; write straight quotes (\")",
+        _ if is_unquoted => "; times, shares and names stand in quotes, like trial = \"5 min\"",
+        _ => "",
+    };
+    format!("{}{hint}", one_line(&error.to_string()))
+}
+
+/// Where something is written: a field of the plan, an entry of its list, a key in that, and a key below that.
 #[derive(Clone, Copy, Default)]
 struct Place<'a> {
     field: &'a str,
     entry: Option<usize>,
     key: Option<&'a str>,
+    inner: Option<&'a str>,
 }
 
 struct Mistake<'a>(Place<'a>, String);
@@ -212,9 +187,9 @@ impl<'a> Place<'a> {
         let root = DeTable::parse(text).ok()?;
         let (name, value) = root.get_ref().get_key_value(self.field)?;
         let entry = self.entry.and_then(|index| value.get_ref().as_array()?.get(index));
-        let inner = entry.unwrap_or(value).get_ref().as_table();
-        let key = self.key.and_then(|key| inner?.get_key_value(key));
-        let span = key.map(|(key, _)| key.span()).or(entry.map(toml::Spanned::span));
+        let key = self.key.and_then(|key| entry.unwrap_or(value).get_ref().as_table()?.get_key_value(key));
+        let inner = self.inner.and_then(|inner| key?.1.get_ref().as_table()?.get_key_value(inner));
+        let span = inner.or(key).map(|(key, _)| key.span()).or(entry.map(toml::Spanned::span));
         Some(span.unwrap_or_else(|| name.span()).start)
     }
 
@@ -234,8 +209,19 @@ pub(super) fn one_line(text: &str) -> String {
 
 /// Checks field names at every level, because serde accepts unknown fields inside probes.
 fn check_names(table: &Table) -> Result<(), Mistake<'_>> {
-    let unknown = Place::of(unknown_field(table, &PLAN_FIELDS).unwrap_or_default());
-    check_fields(table, "a plan", &PLAN_FIELDS).map_err(|why| Mistake(unknown, why))?;
+    if let Some(name) = table.keys().find(|name| !is_plan_field(name)) {
+        return Err(Mistake(Place::of(name), format!("a plan has no field {name:?}; {}", field_hint(name))));
+    }
+    for (name, ring) in table.get("ring").and_then(Value::as_table).into_iter().flatten() {
+        let Some(ring) = ring.as_table() else { continue };
+        let place = Place { key: Some(name), inner: unknown_field(ring, &RING_FIELDS), ..Place::of("ring") };
+        check_not_misplaced(place, ring, &RING_FIELDS).map_err(|mistake| Mistake(place, mistake.1))?;
+        check_fields(ring, "a ring", &RING_FIELDS).map_err(|why| Mistake(place, why))?;
+    }
+    if let Some(budgets) = table.get("unavailable").and_then(Value::as_table) {
+        check_not_misplaced(Place::of("unavailable"), budgets, &["zone", "fleet"])?;
+        Place::of("unavailable").check_fields(budgets, "`unavailable`", &["zone", "fleet"])?;
+    }
     check_ladder_fields(table).map_err(|why| Mistake(Place::of("ladder"), why))?;
     for (place, probe) in tables(table, "probes") {
         check_not_misplaced(place, probe, &PROBE_FIELDS)?;
@@ -252,9 +238,27 @@ fn check_names(table: &Table) -> Result<(), Mistake<'_>> {
     Ok(())
 }
 
+fn is_plan_field(name: &str) -> bool {
+    PLAN_FIELDS.contains(&name) || SERIALISED_FIELDS.contains(&name)
+}
+
+fn field_hint(name: &str) -> String {
+    let synonym = FIELD_SYNONYMS.iter().find(|(_, others)| others.contains(&name)).map(|(field, _)| *field);
+    match synonym.or_else(|| nearest(name, &[&PLAN_FIELDS[..], &SERIALISED_FIELDS].concat())) {
+        _ if RING_FIELDS.contains(&name) => {
+            "it belongs under a ring's heading, like [ring.staging]".to_owned()
+        }
+        _ if matches!(name, "scaling" | "metrics" | "instances") => {
+            "it belongs at the top level of component.toml".to_owned()
+        }
+        Some(near) => format!("did you mean `{near}`?"),
+        None => format!("its fields are {}", PLAN_FIELDS.join(", ")),
+    }
+}
+
 /// In TOML, a line that is appended to a file belongs to its last block.
 fn check_not_misplaced<'a>(place: Place<'a>, block: &'a Table, own: &[&str]) -> Result<(), Mistake<'a>> {
-    match unknown_field(block, own).filter(|name| PLAN_FIELDS.contains(name)) {
+    match unknown_field(block, own).filter(|name| is_plan_field(name)) {
         None => Ok(()),
         Some(name) => Err(Mistake(
             Place { key: Some(name), ..place },
@@ -312,31 +316,40 @@ pub(super) fn check_fields(table: &Table, of: &str, known: &[&str]) -> Result<()
 mod tests {
     use super::*;
     use groundswell_protocol::trust::plan::Rung;
+    use groundswell_protocol::trust::plan::preset::Preset;
     use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-    use groundswell_protocol::trust::traffic::TrafficBy;
     use proptest::prelude::*;
 
-    #[test]
-    fn the_template_is_the_default_plan_with_the_usual_rules() {
-        assert_eq!(parse(DEFAULT_PLAN).expect("parses"), measured_plan());
-        assert_eq!(parse("").expect("parses"), Plan::default());
+    pub(super) fn default_template() -> String {
+        template::of_default(&measured_plan(), "")
     }
 
     #[test]
-    fn field_lists_match_the_plan_struct() {
-        let value = Table::try_from(Plan {
-            traffic: vec![100],
-            traffic_by: TrafficBy::Client,
-            keep_old_s: Some(1),
-            probes: Vec::new(),
-            ..parse(&examples()).expect("parses")
-        })
-        .expect("a table");
-        let mut names: Vec<&str> = value.keys().map(String::as_str).collect();
-        let mut known = PLAN_FIELDS.to_vec();
+    fn templates_mean_their_plans() {
+        assert_eq!(parse(&default_template()), Ok(measured_plan()));
+        assert_eq!(parse(""), Ok(Plan::default()));
+        let small = default_plan(&Fleet::of_size(5), true);
+        assert_eq!(parse(&template::of_default(&small, "")), Ok(small));
+        for preset in Preset::ALL {
+            assert_eq!(parse(&template::of_preset(preset)), Ok(preset.plan()));
+        }
+    }
+
+    #[test]
+    fn field_lists_match_the_written_plan() {
+        let why = toml::from_str::<WrittenPlan>("x = 1").unwrap_err().message().to_owned();
+        let mut names: Vec<&str> = why.split('`').skip(3).step_by(2).collect();
+        let mut known = [&PLAN_FIELDS[..], &SERIALISED_FIELDS].concat();
         names.sort_unstable();
         known.sort_unstable();
         assert_eq!(names, known);
+        let shown = default_template();
+        for field in PLAN_FIELDS {
+            assert!(
+                shown.contains(&format!("{field} = ")) || shown.contains(&format!("[{field}")),
+                "{field}"
+            );
+        }
         let probe = Probe {
             action: ProbeAction::Process,
             initial_delay_ms: 0,
@@ -355,7 +368,8 @@ mod tests {
         let is_toml = |line: &&str| {
             line.starts_with('[') || line.split_once(" = ").is_some_and(|(key, _)| !key.contains(' '))
         };
-        let lines = DEFAULT_PLAN.lines().filter_map(|line| line.strip_prefix("# ")).filter(is_toml);
+        let template = default_template();
+        let lines = template.lines().filter_map(|line| line.strip_prefix("# ")).filter(is_toml);
         lines.collect::<Vec<_>>().join("\n")
     }
 
@@ -386,8 +400,18 @@ mod tests {
     #[test]
     fn errors_name_the_mistake_and_suggest_the_nearest_field() {
         for (text, expected) in [
-            ("bakes = 3", "did you mean `bake_s`?"),
-            ("colour = 3", "its fields are ladder"),
+            ("bakes = 3", "did you mean `bake`?"),
+            ("priority = 'high'", "did you mean `lane`?"),
+            ("check = ['x']", "like [ring.staging]"),
+            ("trial = 5 min", "stand in quotes"),
+            ("rings = ['a', 'b']\n[rings.a]", "without the s"),
+            (
+                "rings = ['a', 'b']\n[ring.a]\nsaok = '1h'",
+                "line 3: a ring has no field \"saok\"; did you mean `soak`?",
+            ),
+            ("rings = ['a', 'b']\n[ring.a]\n\nlane = 'low'", "line 4: `lane` is a field of the plan"),
+            ("trial = '1m'\ntrial_s = 60", "line 2: `trial_s`: it sets the same as `trial`"),
+            ("colour = 3", "its fields are preset"),
             ("ladder = [{ node = 1 }]", "did you mean `nodes`?"),
             ("[[probes]]\nhttp = { path = \"/\" }\nperiod = 3", "did you mean `period_ms`?"),
             ("[[probes]]\nhttp = { path = \"/\", prot = 3 }", "did you mean `port`?"),

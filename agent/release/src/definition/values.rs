@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use groundswell_protocol::measure::{Unit, read_scaled, unit_factor};
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
@@ -69,39 +70,28 @@ pub(super) fn text_of(value: &Value) -> String {
 
 /// A decimal number times the factor of its unit, which is looked up in lower case.
 pub(super) fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> Option<u64> {
-    let text = text_of(value).to_lowercase();
-    let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-    let number = &text[..text.len() - unit.len()];
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u64 = format!("{whole}{fraction}").parse().ok()?;
-    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    u64::try_from(u128::from(digits) * u128::from(factor(unit.trim())?) / divisor).ok()
+    u64::try_from(read_scaled(&text_of(value), |unit| factor(unit).map(i128::from))?).ok()
+}
+
+/// The factor of a unit of `kind`, in `millionths` of a second or byte. Agents read definitions too, so spellings that
+/// only plans have stay out.
+fn factor(unit: &str, kind: Unit, millionths: i128) -> Option<u64> {
+    let (factor, of) = unit_factor(unit).filter(|_| !["secs", "mins", "bytes"].contains(&unit))?;
+    u64::try_from(factor / millionths).ok().filter(|factor| of == Some(kind) && *factor > 0)
 }
 
 fn time(value: &Value) -> Result<Duration, String> {
-    let milliseconds = quantity(value, |unit| match unit {
-        "ms" => Some(1),
-        "s" | "sec" | "second" | "seconds" => Some(1_000),
-        "m" | "min" | "minute" | "minutes" => Some(60_000),
-        "h" | "hour" | "hours" => Some(3_600_000),
-        "d" | "day" | "days" => Some(86_400_000),
-        "w" | "week" | "weeks" => Some(604_800_000),
-        _ => None,
-    });
+    let milliseconds = quantity(value, |unit| factor(unit, Unit::Seconds, 1_000));
     milliseconds.map(Duration::from_millis).ok_or_else(|| format!("{value} is not a time: write a number and one unit in quotes, like \"200ms\", \"30s\" or \"5 min\""))
 }
 
 /// `M` is a power of two, as for systemd and Docker; `MB` is a power of ten.
 fn size(value: &Value) -> Result<u64, String> {
-    let bytes = quantity(value, |unit| {
-        let Some((_, power)) = "kmgt".chars().zip(1..).find(|(prefix, _)| unit.starts_with(*prefix)) else {
-            return matches!(unit, "" | "b").then_some(1);
-        };
-        match &unit[1..] {
-            "" | "i" | "ib" => Some(1_024_u64.pow(power)),
-            "b" => Some(1_000_u64.pow(power)),
-            _ => None,
-        }
+    let bytes = quantity(value, |unit| match unit {
+        "" => Some(1),
+        // Here it cannot mean minutes.
+        "m" => Some(1 << 20),
+        _ => factor(unit, Unit::Bytes, 1_000_000),
     });
     bytes.ok_or_else(|| format!("{value} is not a size: write it like \"256 MiB\" or \"1.5 GB\""))
 }
@@ -199,5 +189,26 @@ pub fn name_or_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Strin
         }
         NameOrNumber::Name(name) => Ok(Some(name.trim().to_owned())),
         NameOrNumber::Number(number) => Ok(Some(number.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_and_sizes_take_one_number_and_one_unit() {
+        assert_eq!(time(&"1.5 Min".into()), Ok(Duration::from_secs(90)));
+        assert_eq!(time(&"0.5ms".into()), Ok(Duration::ZERO));
+        assert_eq!(
+            [size(&"16 TiB".into()), size(&"1.5kB".into()), size(&"7M".into())],
+            [Ok(16 << 40), Ok(1500), Ok(7 << 20)]
+        );
+        for text in ["5", "0", "-5s", "5us", "5 mins", "1m30s", "5%", "5 MiB"] {
+            assert!(time(&text.into()).is_err(), "{text}");
+        }
+        for text in ["-1", "5 bytes", "5%", "5 s", "5 PB"] {
+            assert!(size(&text.into()).is_err(), "{text}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use groundswell_protocol::measure::rule::usual_rules;
-use groundswell_protocol::measure::{Metric, Objective, Rule, Test};
+use groundswell_protocol::measure::{Metric, Objective, Rule, Test, read_seconds};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::probe::ProbeAction;
 use toml::{Table, Value};
@@ -80,7 +80,10 @@ pub(super) fn check(table: &Table) -> Result<(), Mistake<'_>> {
 }
 
 fn check_block<'a>(place: Place<'a>, block: &'a Table, of: &str, known: &[&str]) -> Result<(), Mistake<'a>> {
-    check_not_misplaced(place, block, known)?;
+    // A plan has a `window` too, but that is no length of time.
+    if block.get("window").and_then(Value::as_str).and_then(read_seconds).is_none() {
+        check_not_misplaced(place, block, known)?;
+    }
     if let Some(name) = unknown_field(block, known)
         && let Some((meant, _)) =
             FIELD_SYNONYMS.iter().find(|(field, others)| known.contains(field) && others.contains(&name))
@@ -257,8 +260,8 @@ fn visible(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::examples;
-    use super::super::{DEFAULT_PLAN, parse};
+    use super::super::parse;
+    use super::super::tests::{default_template, examples};
     use super::*;
 
     const RULE: &str = "[[rules]]\nmetric = 'cpu'\nabove = '50%'\n";
@@ -293,7 +296,7 @@ mod tests {
         }
         assert_eq!(warnings(&parse(&examples()).unwrap()), [""; 0]);
         for (metric, _) in METRIC_SYNONYMS {
-            assert!(DEFAULT_PLAN.contains(&metric.to_string()), "{metric}");
+            assert!(default_template().contains(&metric.to_string()), "{metric}");
         }
     }
 

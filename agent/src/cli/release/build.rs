@@ -195,7 +195,7 @@ struct DeltaReport {
 }
 
 pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let written = args.plan.as_deref().map(super::plan::read_checked).transpose()?;
+    let written = args.plan.as_deref().map(super::plan::read_file).transpose()?.map(|file| file.plan);
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
     let definition = read_definition(args, written.as_ref(), &mut warnings)?;

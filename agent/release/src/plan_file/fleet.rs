@@ -1,0 +1,145 @@
+//! What plans need to know of a fleet, and the plan that fits it when none is given.
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::trust::manifest::{ComponentKind, Select};
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::schedule::Schedule;
+
+use super::estimate::LIKELY;
+
+/// Up to so many machines, the default plan is done within 10 minutes.
+pub(super) const SMALL_FLEET: u32 = 20;
+/// From so many on it has its full times. In between they grow evenly.
+const LARGE_FLEET: u32 = 64;
+/// What a small fleet's steps may take together.
+const SMALL_ROLLOUT_S: u32 = 510;
+/// The shortest step is a trial in which a usual probe can fail three times.
+const SMALL_STEP_S: std::ops::RangeInclusive<u32> = 30..=180;
+const SMALL_TRIAL_S: u32 = 60;
+
+/// The machines that a release is for, counted by their labels.
+#[derive(Clone, Debug)]
+pub struct Fleet {
+    /// By ring and zone.
+    pub(super) chosen: BTreeMap<(String, String), u32>,
+    /// The whole census by zone, which is what budgets count.
+    pub(super) zones: BTreeMap<String, u32>,
+    /// All rings of the census; `None` if only the fleet's size is known.
+    pub(super) rings: Option<Vec<String>>,
+    /// Those that take part.
+    pub(super) electors: u32,
+    pub(super) old_electors: u32,
+    pub(super) limits: ReleaseLimits,
+}
+
+impl Fleet {
+    /// `left_out` are the members whose agents are too old.
+    pub fn of(census: &Census, select: &Select, left_out: &LeftOut, limits: Option<&ReleaseLimits>) -> Self {
+        let mut counts: BTreeMap<(u16, u16, bool), u32> = BTreeMap::new();
+        let (mut electors, mut old_electors) = (0, 0);
+        for (index, member) in census.members.iter().enumerate() {
+            let is_old = left_out.contains(index);
+            *if is_old { &mut old_electors } else { &mut electors } += u32::from(member.elector);
+            *counts
+                .entry((member.ring, member.zone, !is_old && select.includes(census, member)))
+                .or_default() += 1;
+        }
+        let (mut chosen, mut zones) = (BTreeMap::new(), BTreeMap::new());
+        for ((ring, zone, is_chosen), machines) in counts {
+            let zone = &census.zones[usize::from(zone)];
+            *zones.entry(zone.clone()).or_default() += machines;
+            if is_chosen {
+                chosen.insert((census.rings[usize::from(ring)].clone(), zone.clone()), machines);
+            }
+        }
+        let (rings, limits) = (Some(census.rings.clone()), limits.cloned().unwrap_or_default());
+        Self { chosen, zones, rings, electors, old_electors, limits }
+    }
+
+    /// So many electors in one zone and one ring.
+    pub fn of_size(machines: u32) -> Self {
+        Self {
+            chosen: BTreeMap::from([(Default::default(), machines)]),
+            zones: BTreeMap::from([(String::new(), machines)]),
+            rings: None,
+            electors: machines,
+            old_electors: 0,
+            limits: ReleaseLimits::default(),
+        }
+    }
+
+    pub fn machines(&self) -> u32 {
+        self.chosen.values().sum()
+    }
+
+    pub(super) fn census_size(&self) -> u32 {
+        self.zones.values().sum()
+    }
+
+    /// Of the chosen machines; may repeat.
+    pub(super) fn chosen_zones(&self) -> impl Iterator<Item = &String> {
+        self.chosen.keys().map(|(_, zone)| zone)
+    }
+
+    pub(super) fn quorum(&self) -> Quorum {
+        Quorum::of(self.electors.min(u32::try_from(JURY_MAX).unwrap_or(u32::MAX)))
+    }
+
+    /// While all electors are jurors, no more machines are on trial or baking than the quorum can spare.
+    pub(super) fn spare(&self) -> u32 {
+        let Quorum { jurors, quorum, .. } = self.quorum();
+        if self.electors > jurors { u32::MAX } else { jurors.saturating_sub(quorum).max(1) }
+    }
+
+    /// How many of a ring's `machines` are open after each step, if all prove healthy.
+    pub(super) fn steps(&self, plan: &Plan, machines: u32) -> Vec<u32> {
+        let (mut steps, mut open) = (Vec::new(), 0_u32);
+        for target in plan.targets(machines) {
+            while open < target {
+                open = target.min(open.saturating_add(self.spare()));
+                steps.push(open);
+            }
+        }
+        steps
+    }
+
+    /// The plan's schedule, without what the policy lets its lane ignore.
+    pub fn schedule(&self, plan: &Plan) -> Schedule {
+        let may_ignore = self.limits.emergency.as_ref().is_some_and(|role| role.outside_windows);
+        match plan.lane {
+            Lane::Critical if may_ignore => Schedule { start: plan.schedule.start, ..Schedule::default() },
+            _ => plan.schedule.clone(),
+        }
+    }
+}
+
+/// The plan of a release that has none, within the policy's limits. `measured` adds the usual rules.
+pub fn default_plan(fleet: &Fleet, measured: bool) -> Plan {
+    let (machines, limits) = (fleet.machines(), &fleet.limits);
+    let mut plan = Plan { judge: if measured { 2 } else { 1 }, ..Plan::default() };
+    let waves = ReleaseLimits { ladder: limits.ladder.clone(), ..ReleaseLimits::default() };
+    if waves.check(ComponentKind::Service, &plan, machines).is_err() {
+        plan.ladder = waves.ladder;
+    }
+    if machines < LARGE_FLEET {
+        let steps = u32::try_from(fleet.steps(&plan, machines).len()).unwrap_or(u32::MAX).max(1);
+        let step_s = (SMALL_ROLLOUT_S / steps).saturating_sub(LIKELY.switch_s);
+        let step_s = step_s.clamp(*SMALL_STEP_S.start(), *SMALL_STEP_S.end());
+        let trial_s = step_s.min(SMALL_TRIAL_S).max(limits.trial_s.min(step_s));
+        let grown = |small: u32, large: u32| {
+            let more = large.saturating_sub(small) * machines.saturating_sub(SMALL_FLEET);
+            (small + more / (LARGE_FLEET - SMALL_FLEET)) / 10 * 10
+        };
+        (plan.trial_s, plan.bake_s) = (grown(trial_s, plan.trial_s), grown(step_s - trial_s, plan.bake_s));
+    }
+    (plan.trial_s, plan.bake_s) = (plan.trial_s.max(limits.trial_s), plan.bake_s.max(limits.bake_s));
+    plan.fit_hold();
+    plan
+}

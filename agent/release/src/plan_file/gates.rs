@@ -1,0 +1,111 @@
+//! A plan's lane, schedule, rings and budgets in words, and what can hold its rollout.
+
+use groundswell_protocol::measure::Action;
+use groundswell_protocol::trust::plan::written::write_time;
+use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::schedule::Schedule;
+use groundswell_protocol::trust::schedule::written::format_time;
+use groundswell_protocol::trust::unavailable::machines;
+
+use super::fleet::Fleet;
+
+fn joined<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
+}
+
+/// For signers; empty for a plan that uses none of this. Commands are never shortened.
+pub fn describe(plan: &Plan) -> Vec<String> {
+    let mut lines = Vec::new();
+    if !plan.lane.is_normal() {
+        lines.push(format!("lane: {}", plan.lane.as_str()));
+    }
+    lines.extend(describe_schedule(&plan.schedule));
+    if !plan.rings.is_empty() {
+        lines.push(format!("rings: {}", joined(plan.rings.iter().map(|ring| &ring.name), ", then ")));
+    }
+    lines.extend(describe_rings(plan));
+    lines.extend(describe_budgets(plan, None));
+    lines
+}
+
+/// What a good release may have to wait for, and what stops it.
+pub fn holds(plan: &Plan, fleet: Option<&Fleet>) -> Vec<String> {
+    let mut lines =
+        describe_schedule(&fleet.map_or_else(|| plan.schedule.clone(), |fleet| fleet.schedule(plan)));
+    lines.extend(describe_rings(plan));
+    lines.extend(describe_budgets(plan, fleet));
+    lines.push(format!(
+        "failures: {} of the open machines hold it and {} stop it; with four or more jurors, two machines at least",
+        Rung::Permille(plan.hold_permille),
+        Rung::Permille(plan.stop_permille)
+    ));
+    if plan.all_rules().iter().any(|rule| rule.then != Action::Warn) {
+        lines.push("rules: one that fires, or has too little data".to_owned());
+    }
+    if let Some(quorum) = fleet.map(Fleet::quorum) {
+        lines.push(format!("jurors: {} of {} must reach each other", quorum.quorum, quorum.jurors));
+    }
+    lines.push("operators: a pause, or a pin on a ring or on the component".to_owned());
+    lines.push(format!("a stall: {} without progress stops it", write_time(plan.hold_s)));
+    lines
+}
+
+fn describe_schedule(schedule: &Schedule) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(start) = schedule.start {
+        let zone = schedule.local_time("").or(schedule.time_zones.first());
+        lines.push(format!("start: no trial begins before {}", format_time(start, zone)));
+    }
+    if !schedule.windows.is_empty() {
+        lines.push(format!("window: trials begin only {}", joined(&schedule.windows, " or ")));
+    }
+    if !schedule.blackout.is_empty() {
+        lines.push(format!("blackout: no trial begins on {}", joined(&schedule.blackout, ", ")));
+    }
+    if !schedule.blackout.is_empty() || schedule.windows.iter().any(|window| window.time_zone.is_none()) {
+        let own = schedule.zone_times.iter().map(|(zone, time)| format!("{time} in {zone}"));
+        let elsewhere = if schedule.zone_times.is_empty() { "" } else { " elsewhere" };
+        let usual = schedule.time_zone.as_deref().or(elsewhere.is_empty().then_some("UTC"));
+        lines.push(format!(
+            "local time: {}",
+            joined(own.chain(usual.map(|name| format!("{name}{elsewhere}"))), ", ")
+        ));
+    }
+    lines
+}
+
+fn describe_rings(plan: &Plan) -> Vec<String> {
+    let mut lines = Vec::new();
+    for ring in &plan.rings {
+        let name = &ring.name;
+        if ring.approve {
+            lines.push(format!("approval: {name} opens only after `swell rollout approve`"));
+        }
+        if ring.soak_s > 0 {
+            lines.push(format!(
+                "soak: {name} must stay healthy for {} before the next ring",
+                write_time(ring.soak_s)
+            ));
+        }
+        if let Some(check) = &ring.check {
+            let (command, timeout) = (&check.command, write_time(check.timeout_s));
+            lines.push(format!(
+                "check: a machine of {name} runs {command:?}, which must succeed within {timeout}"
+            ));
+        }
+    }
+    lines
+}
+
+fn describe_budgets(plan: &Plan, fleet: Option<&Fleet>) -> Option<String> {
+    let of_fleet = plan.unavailable.fleet.map(|budget| match (budget, fleet) {
+        (Rung::Permille(_), Some(fleet)) => {
+            format!("{budget} of the fleet ({})", machines(budget, fleet.census_size() as usize))
+        }
+        _ => format!("{budget} of the fleet"),
+    });
+    let budgets =
+        plan.unavailable.zone.map(|budget| format!("{budget} of each zone")).into_iter().chain(of_fleet);
+    let budgets = Some(joined(budgets, " and ")).filter(|text| !text.is_empty())?;
+    Some(format!("budget: at most {budgets} down or on trial, over all rollouts"))
+}

@@ -1,0 +1,51 @@
+//! The fleet that a plan is checked for: the census of the fleet directory, or a number of machines.
+
+use std::path::Path;
+
+use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::manifest::{ComponentKind, Select};
+
+use super::PlanArgs;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::limits;
+use groundswell_release::plan_file::{Fleet, PlanFile, rules};
+use groundswell_release::problem::Problem;
+
+pub(super) struct KnownFleet {
+    pub(super) fleet: Fleet,
+    /// `None` if only the size is known.
+    pub(super) bundle: Option<Bundle>,
+}
+
+impl KnownFleet {
+    /// `None` without a fleet directory, or if nobody is enrolled yet.
+    pub(super) fn find(args: &PlanArgs) -> Result<Option<Self>, Problem> {
+        if let Some(members) = args.members {
+            return Ok(Some(Self { fleet: Fleet::of_size(members), bundle: None }));
+        }
+        let directory = FleetDirectory::at(args.dir.as_deref().unwrap_or(Path::new("fleet")));
+        if args.dir.is_none() && !directory.bundle_path().exists() {
+            return Ok(None);
+        }
+        let bundle = directory.read_bundle()?;
+        let limits = bundle.newest_policy().limits.as_ref();
+        let fleet =
+            bundle.census().map(|census| Fleet::of(census, &Select::default(), &LeftOut::default(), limits));
+        Ok(fleet.map(|fleet| Self { fleet, bundle: Some(bundle) }))
+    }
+
+    /// What `release build` checks of a plan. Returns warnings.
+    pub(super) fn check(&self, file: &PlanFile, now: u64, expires: u64) -> Result<Vec<String>, Problem> {
+        let (what, machines) =
+            (format!("cannot use the plan {}", file.path.display()), self.fleet.machines());
+        let warnings = file.check(&self.fleet, now, expires)?;
+        rules::check_controls(&file.plan, machines, &what)?;
+        if let Some(policy) = self.bundle.as_ref().map(Bundle::newest_policy) {
+            // A plan has no kind, so any that is allowed will do.
+            let kind = policy.limits.as_ref().and_then(|limits| limits.kinds.first().copied());
+            limits::check_plan(policy, kind.unwrap_or(ComponentKind::Service), &file.plan, machines, &what)?;
+        }
+        Ok(warnings)
+    }
+}
