@@ -3,8 +3,12 @@
 //! The order is fixed: progress, this node's part, what it waits for, ballots, measurements and votes, what would stop
 //! it, and what an operator can do.
 
+mod approval;
 mod causes;
+pub(super) mod gates;
 mod measured;
+pub(super) mod rings;
+mod wording;
 
 use std::collections::BTreeMap;
 
@@ -14,35 +18,60 @@ use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, VoteStatus, WaitReason};
 
+pub(crate) use approval::approval_question;
+pub(super) use approval::{evidence, remaining};
+use gates::{Gates, Reason};
 pub(super) use measured::lacks_comparison;
+pub(super) use wording::{NamesArgs, Wording};
 
 use super::formatting::{bytes, count, seconds, span, truncated_list};
 use groundswell_agent::control::api::{MissingView, TransferView};
-use groundswell_agent::telemetry::describe::{describe_stage, describe_stop_reason, describe_vote};
+use groundswell_agent::telemetry::describe::gates::current_ring;
+use groundswell_agent::telemetry::describe::{
+    self, describe_stage, describe_stop_reason, describe_vote, is_planned_wait,
+};
 
 /// Nodes named in one sentence.
 const NODES_SHOWN: usize = 6;
 
 /// Explains `rollout` as this node sees it, one topic per line.
 pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
+    explain_with(status, rollout, &Wording::of(status))
+}
+
+pub(super) fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    let gates = Gates { status, rollout, wording };
+    let reason = gates.reason().filter(|_| rollout.ending.is_none());
     let mut lines =
         vec![if rollout.ending.is_some() { describe_ending(rollout) } else { describe_progress(rollout) }];
     lines.push(describe_this_node(status, rollout));
+    lines.extend(gates.own_wait());
     lines.extend(rollout.local_error.iter().map(|error| format!("It {}", describe_error(error))));
-    if rollout.ending.is_none() {
-        lines.push(format!("{} {}", describe_hold(status, rollout), describe_ballots(rollout)));
+    match &reason {
+        Some(reason) if rollout.ballots.iter().all(|ballot| ballot.stop.is_none()) => {
+            lines.push(reason.sentence.clone())
+        }
+        Some(reason) => lines.push(format!("{} {}", reason.sentence, describe_ballots(rollout))),
+        None if rollout.ending.is_some() => {}
+        None => lines.push(format!("{} {}", describe_hold(status, rollout), describe_ballots(rollout))),
     }
+    lines.extend(gates.background(reason.as_ref()));
     lines.extend(causes::requirements(status, rollout));
     lines.extend(measured::findings(rollout));
     lines.extend(describe_votes(rollout));
     if rollout.ending.is_some() {
         lines.push(advice_after_ending(rollout));
     } else {
-        lines.extend(causes::not_begun(status, rollout));
+        lines.extend(causes::not_begun(status, rollout).filter(|_| reason.is_none()));
         lines.extend(causes::doubt(rollout));
-        lines.extend([describe_stop_conditions(rollout), operator_advice(rollout)]);
+        lines.extend([describe_stop_conditions(rollout), operator_advice(rollout, reason.as_ref())]);
     }
     lines.join("\n")
+}
+
+/// A sentence about wrong clocks, if there are any.
+pub(crate) fn clock_warning(status: &Status) -> Option<String> {
+    gates::wrong_clocks(status, &Wording::of(status)).map(|clocks| format!("Wrong clocks: {clocks}."))
 }
 
 /// Describes a local error and its retry. The caller prepends the subject.
@@ -128,7 +157,8 @@ fn describe_progress(rollout: &RolloutStatus) -> String {
     match open_count(rollout).checked_sub(1) {
         None => format!("{name} has not begun: none of its {members} is open, and there will be {waves}."),
         Some(last) => format!(
-            "{name} is in wave {} of {}: {} of {members} open.",
+            "{name} is in {}wave {} of {}: {} of {members} open.",
+            current_ring(rollout).map(|ring| format!("ring {}, ", ring.plan.name)).unwrap_or_default(),
             wave_of(rollout, last),
             rollout.targets.len(),
             open_count(rollout)
@@ -183,12 +213,16 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
 /// Good nodes that this juror requires before it opens more.
 fn good_needed(status: &Status, rollout: &RolloutStatus) -> u32 {
     let (open, lost) = (open_count(rollout), rollout.tally.lost);
-    if open >= rollout.members {
-        return rollout.members.saturating_sub(lost).max(1);
+    let end = current_ring(rollout).map_or(rollout.members, |ring| ring.end);
+    if open >= end {
+        return end.saturating_sub(lost).max(rollout.tally.earlier_good + 1);
     }
-    let next = rollout.targets.iter().position(|target| target.saturating_add(lost) > open);
+    // Those lost in earlier rings are not replaced.
+    let skipped = rollout.tally.earlier_lost;
+    let next =
+        rollout.targets.iter().position(|target| target.saturating_sub(skipped).saturating_add(lost) > open);
     let by_target = match next {
-        Some(index) if index > 0 => rollout.targets[index - 1],
+        Some(index) if index > 0 => rollout.targets[index - 1].saturating_sub(skipped),
         _ => 0,
     };
     // While members are jurors, a step never puts more of them on trial than the quorum can spare.
@@ -271,9 +305,12 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
         Hold::Comparison => measured::held_by_comparison(rollout),
         Hold::NotKnown => measured::held_by_missing_values(rollout),
         Hold::BudgetUsedUp => measured::held_by_budget(rollout),
-Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::CheckFailed | Hold::NoGoodMachine | Hold::Bundle => format!("It {}.", groundswell_agent::telemetry::describe::describe_hold(rollout.hold)),
         Hold::WaitingForLeader => describe_leader_wait(status, rollout),
         Hold::Ended => "It has ended.".to_owned(),
+        // `Gates::reason` explains these, unless what held it has only just ended.
+        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::CheckFailed | Hold::NoGoodMachine | Hold::Bundle => {
+            format!("At the last review: {}.", describe::describe_hold(rollout.hold))
+        }
     }
 }
 
@@ -409,7 +446,7 @@ fn voter(rollout: &RolloutStatus, vote: &VoteStatus) -> String {
 fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
     let tally = &rollout.tally;
     let hold_text = match rollout.hold_left_ms {
-        Some(ms) if !rollout.paused && rollout.hold != Hold::BudgetUsedUp => {
+        Some(ms) if !rollout.paused && rollout.hold != Hold::BudgetUsedUp && !is_planned_wait(rollout) => {
             format!("no progress for {} more", span(ms))
         }
         _ => format!("no progress for {} (this timer is paused)", seconds(rollout.plan.hold_s)),
@@ -423,8 +460,19 @@ fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
     )
 }
 
-fn operator_advice(rollout: &RolloutStatus) -> String {
+fn operator_advice(rollout: &RolloutStatus, reason: Option<&Reason>) -> String {
+    if let Some(reason) = reason {
+        return format!("An operator can {}.", reason.advice);
+    }
     let advice = match rollout.hold {
+        Hold::Window
+        | Hold::Pinned
+        | Hold::Approval
+        | Hold::Soak
+        | Hold::Check
+        | Hold::CheckFailed
+        | Hold::NoGoodMachine
+        | Hold::Bundle => "ask again in a moment",
         Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader => {
             "wait, pause it, abort it, or promote it past the jury"
         }
@@ -442,9 +490,6 @@ fn operator_advice(rollout: &RolloutStatus) -> String {
         Hold::Failures => {
             "promote it past the failures if they are not its fault, or abort it and release a fix"
         }
-        Hold::Window | Hold::Pinned | Hold::Soak | Hold::Check | Hold::Bundle => "wait, or abort it",
-        Hold::Approval => "approve the ring, or abort it",
-        Hold::CheckFailed | Hold::NoGoodMachine => "promote it into the next ring, or abort it",
         Hold::Paused => "resume it, or abort it",
         Hold::Superseded => "wait for the later release, or abort this one",
         Hold::Bound | Hold::Conflict => "release again with a higher sequence, and find out who signed twice",
@@ -467,6 +512,8 @@ fn advice_after_ending(rollout: &RolloutStatus) -> String {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
         }
         Some(Ending::Superseded) => "Nodes go on to the later release.",
+        _ if rollout.gates.my_wait.is_some() => "It is done in the fleet, and this node takes it when its wait ends.",
+        _ if !rollout.gates.pins.is_empty() => "Pinned machines take it when their pins end.",
         _ if rollout.local_error.is_some() => {
             "This node does not run it yet: remove the cause of the error, and the next try installs it."
         }
@@ -478,5 +525,7 @@ fn advice_after_ending(rollout: &RolloutStatus) -> String {
     .to_owned()
 }
 
+#[cfg(test)]
+pub(crate) mod gate_tests;
 #[cfg(test)]
 mod tests;

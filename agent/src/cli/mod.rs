@@ -26,6 +26,7 @@ mod members;
 mod operator;
 mod own_bundle;
 mod picture;
+mod pin;
 mod progress;
 mod prompt;
 mod release;
@@ -104,6 +105,9 @@ enum Verb {
     #[command(subcommand)]
     Rollout(rollout::RolloutVerb),
     Rollback(rollback::RollbackArgs),
+    Pin(pin::PinArgs),
+    Unpin(pin::UnpinArgs),
+    Pins(pin::list::PinsArgs),
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
     #[command(subcommand)]
@@ -163,6 +167,9 @@ fn dispatch(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Status(args) => status::run(&args, screen)?,
         Verb::Rollout(verb) => rollout::run(verb, screen)?,
         Verb::Rollback(args) => rollback::run(&args, screen)?,
+        Verb::Pin(args) => pin::pin(&args, screen)?,
+        Verb::Unpin(args) => pin::unpin(&args, screen)?,
+        Verb::Pins(args) => pin::list::run(&args, screen)?,
         Verb::Snapshot(verb) => snapshot::run(verb, screen)?,
         Verb::Delta(verb) => delta::run(verb, screen)?,
         Verb::Completions(args) => manual::completions(&args, &Cli::command()),

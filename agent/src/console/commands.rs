@@ -1,17 +1,18 @@
 //! Runs the console's operator commands in the background: verify the rollout, sign locally, submit to the agent.
 
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, try_join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::FleetId;
 
 use super::model::OperatorCommand;
 use groundswell_agent::control::Client;
 use groundswell_agent::control::api::SubmitOutcome;
+use groundswell_agent::control::approval;
 use groundswell_agent::control::command::{self, CommandTarget};
 use groundswell_release::bundle::Bundle;
 use groundswell_release::keys::AnySigner;
@@ -38,7 +39,8 @@ pub(super) enum CommandStep {
 
 pub(super) struct UnsignedCommand {
     order: OperatorCommand,
-    subject: CommandTarget,
+    /// For an approval all parts of the bundle, otherwise one rollout.
+    subjects: Vec<CommandTarget>,
     keys: Vec<AnySigner>,
 }
 
@@ -64,15 +66,21 @@ impl CommandQueue {
         &mut self,
         order: OperatorCommand,
         claimed: &RolloutStatus,
-        fleet: FleetId,
+        status: &Status,
     ) -> Result<(), Problem> {
         let keys = self.operator.keys()?;
         let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
-        let own = self.operator.bundle(&public, fleet)?;
-        let (client, claimed) = (self.client.clone(), claimed.clone());
+        let own = self.operator.bundle(&public, status.fleet)?;
+        let claimed = match order {
+            OperatorCommand::Approve(_) => approval::parts(status, claimed)?,
+            _ => vec![claimed],
+        };
+        let (client, claimed) = (self.client.clone(), Vec::from_iter(claimed.into_iter().cloned()));
         let look_up = async move {
-            match CommandTarget::look_up(&client, &claimed, own.as_ref()).await {
-                Ok(subject) => CommandStep::Sign(Box::new(UnsignedCommand { order, subject, keys })),
+            match try_join_all(claimed.iter().map(|one| CommandTarget::look_up(&client, one, own.as_ref())))
+                .await
+            {
+                Ok(subjects) => CommandStep::Sign(Box::new(UnsignedCommand { order, subjects, keys })),
                 Err(error) => CommandStep::Finished(Err(format!("{}; {}.", error.why, error.todo))),
             }
         };
@@ -83,12 +91,14 @@ impl CommandQueue {
     /// Signs the command and starts submitting it.
     pub(super) fn sign(&mut self, unsigned: &UnsignedCommand) -> Result<(), Problem> {
         let name = unsigned.name();
-        let fact = unsigned.sign()?;
+        let facts = unsigned.sign()?;
         let client = self.client.clone();
         let submit = async move {
-            CommandStep::Finished(match client.submit(&fact).await {
-                Ok(SubmitOutcome::Accepted) => Ok(format!("{name}: signed and on its way.")),
-                Ok(SubmitOutcome::Known) => Ok(format!("{name}: the fleet knows that already.")),
+            CommandStep::Finished(match try_join_all(facts.iter().map(|fact| client.submit(fact))).await {
+                Ok(outcomes) if outcomes.contains(&SubmitOutcome::Accepted) => {
+                    Ok(format!("{name}: signed and on its way."))
+                }
+                Ok(_) => Ok(format!("{name}: the fleet knows that already.")),
                 Err(error) => Err(format!("{name}: {}.", error.why)),
             })
         };
@@ -104,22 +114,25 @@ impl UnsignedCommand {
             OperatorCommand::Pause => "Pause",
             OperatorCommand::Resume => "Resume",
             OperatorCommand::Abort => "Abort",
+            OperatorCommand::Approve(_) => "Approve",
         };
-        let rollout = &self.subject.rollout;
-        let vouched = match &self.subject.vouched {
+        let rollout = &self.subjects[0].rollout;
+        let vouched = match &self.subjects[0].vouched {
             Some(vouched) => vouched.to_string(),
             None => "(by the agent's word alone)".to_owned(),
         };
         format!("{order} {} {} {vouched}", rollout.component, rollout.version)
     }
 
-    fn sign(&self) -> Result<SignedFact, Problem> {
+    fn sign(&self) -> Result<Vec<SignedFact>, Problem> {
+        let subject = &self.subjects[0];
         let instruction = match self.order {
-            OperatorCommand::Pause => command::pause(&self.subject.rollout),
-            OperatorCommand::Resume => command::resume(&self.subject.rollout),
+            OperatorCommand::Pause => command::pause(&subject.rollout),
+            OperatorCommand::Resume => command::resume(&subject.rollout),
             OperatorCommand::Abort => Instruction::Stop,
+            OperatorCommand::Approve(ring) => return approval::sign(&self.subjects, ring, NOTE, &self.keys),
         };
-        let (policy, signers) = self.subject.signers(&self.keys)?;
-        self.subject.sign(instruction, NOTE, policy, &signers)
+        let (policy, signers) = subject.signers(&self.keys)?;
+        Ok(vec![subject.sign(instruction, NOTE, policy, &signers)?])
     }
 }

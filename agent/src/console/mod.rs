@@ -26,7 +26,7 @@ use terminal::{TerminalGuard, TerminalInput};
 
 pub struct ConsoleOptions {
     pub client: Client,
-    /// Signs pause, resume and abort commands.
+    /// Signs commands.
     pub operator: Box<dyn Operator>,
     /// Use only bold, dim and symbols.
     pub no_color: bool,
@@ -87,12 +87,12 @@ fn handle_update(model: &mut Model, update: FeedUpdate) {
 fn begin_command(model: &mut Model, queue: &mut CommandQueue, rollout: RolloutId, order: OperatorCommand) {
     let known = model.status.as_ref().and_then(|status| {
         let rollout = status.node.rollouts.iter().find(|it| it.rollout == rollout)?;
-        Some((status.node.fleet, rollout))
+        Some((&status.node, rollout))
     });
-    let Some((fleet, rollout)) = known else {
+    let Some((status, rollout)) = known else {
         return model.notify("That rollout is no longer known here.", true);
     };
-    if let Err(problem) = queue.begin(order, rollout, fleet) {
+    if let Err(problem) = queue.begin(order, rollout, status) {
         model.notify(&format!("{}: {}", problem.what, problem.why), true);
     }
 }

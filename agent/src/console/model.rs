@@ -1,5 +1,6 @@
 //! The console's state, updated from statuses, events and key presses. It does no I/O and reads no clock.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use groundswell_protocol::facts::RolloutId;
@@ -8,6 +9,8 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
 
 use groundswell_agent::control::api::{AgentStatus, EventLine, StreamLine};
+use groundswell_agent::control::approval;
+use groundswell_agent::telemetry::describe::needs_operator;
 
 /// Explains a rollout's state in sentences.
 pub type Explain = fn(&Status, &RolloutStatus) -> String;
@@ -39,6 +42,11 @@ pub enum Overlay {
     ConfirmAbort {
         /// Fixed when the prompt opens, because the selection can change.
         rollout: RolloutId,
+    },
+    ConfirmApproval {
+        rollout: RolloutId,
+        /// Its position in the plan.
+        ring: usize,
     },
 }
 
@@ -81,6 +89,8 @@ pub enum OperatorCommand {
     Pause,
     Resume,
     Abort,
+    /// The ring at this position, in all parts of a bundle.
+    Approve(usize),
 }
 
 /// What the event loop must do after a key press.
@@ -151,11 +161,18 @@ impl Model {
         self.link = AgentLink::Gone { why, todo };
     }
 
-    /// Rollouts in display order: live ones first, then by descending sequence.
+    /// Rollouts in display order: those that need an operator, other live ones by lane, then by descending sequence.
     pub fn rollouts(&self) -> Vec<&RolloutStatus> {
         let mut rollouts: Vec<_> = self.status.iter().flat_map(|status| &status.node.rollouts).collect();
         rollouts.sort_by(|a, b| {
-            (a.ending.is_some(), b.order, &a.component).cmp(&(b.ending.is_some(), a.order, &b.component))
+            let group = |one: &RolloutStatus| {
+                (
+                    one.ending.is_some(),
+                    !needs_operator(one),
+                    one.ending.is_none().then_some(Reverse(one.gates.lane)),
+                )
+            };
+            (group(a), b.order, &a.component).cmp(&(group(b), a.order, &b.component))
         });
         rollouts
     }
@@ -195,6 +212,7 @@ impl Model {
         }
         match self.overlay {
             Overlay::ConfirmAbort { rollout } => self.handle_confirm_key(rollout, key),
+            Overlay::ConfirmApproval { rollout, ring } => self.handle_approval_key(rollout, ring, key),
             Overlay::Explain { scroll } => self.handle_explain_key(scroll, key),
             Overlay::Help => {
                 self.overlay = Overlay::None;
@@ -211,6 +229,31 @@ impl Model {
         }
         self.notify("Nothing was aborted.", false);
         Action::None
+    }
+
+    fn handle_approval_key(&mut self, rollout: RolloutId, ring: usize, key: Key) -> Action {
+        self.overlay = Overlay::None;
+        if matches!(key, Key::Letter('y' | 'Y')) {
+            return Action::Command { rollout, order: OperatorCommand::Approve(ring) };
+        }
+        self.notify("Nothing was approved.", false);
+        Action::None
+    }
+
+    fn ask_for_approval(&mut self) {
+        let (Some(status), Some(rollout), AgentLink::Live) = (&self.status, self.selected(), &self.link)
+        else {
+            return self.notify("There is no rollout to approve, or no agent.", true);
+        };
+        if rollout.ending.is_some() {
+            return self.notify("That rollout has ended and accepts no commands.", true);
+        }
+        match approval::parts(&status.node, rollout)
+            .and_then(|parts| approval::choose_ring(rollout, &parts, None))
+        {
+            Ok(ring) => self.overlay = Overlay::ConfirmApproval { rollout: rollout.rollout, ring },
+            Err(problem) => self.notify(&format!("Not approved: {}.", problem.why), true),
+        }
     }
 
     fn handle_explain_key(&mut self, scroll: u16, key: Key) -> Action {
@@ -235,6 +278,7 @@ impl Model {
             Key::Letter('p') => return self.order(OperatorCommand::Pause),
             Key::Letter('r') => return self.order(OperatorCommand::Resume),
             Key::Letter('a') => return self.order(OperatorCommand::Abort),
+            Key::Letter('g') => self.ask_for_approval(),
             Key::Escape => self.chosen = None,
             Key::Letter(_) | Key::Interrupt => {}
         }
@@ -268,7 +312,7 @@ impl Model {
             OperatorCommand::Pause if paused => self.notify(&format!("{name} is paused already."), false),
             OperatorCommand::Resume if !paused => self.notify(&format!("{name} is not paused."), false),
             OperatorCommand::Abort => self.overlay = Overlay::ConfirmAbort { rollout },
-            OperatorCommand::Pause | OperatorCommand::Resume => return Action::Command { rollout, order },
+            _ => return Action::Command { rollout, order },
         }
         Action::None
     }

@@ -316,3 +316,26 @@ fn measured_health_has_a_panel() {
     let smallest = render(&console.model, 72, 20);
     assert!(smallest.contains("the worst 1 of 40") && smallest.contains("q quit"), "{smallest}");
 }
+
+#[test]
+fn a_ring_is_approved_after_its_evidence_was_shown() {
+    use crate::cli::explain::gate_tests::{pin, ringed};
+    use groundswell_protocol::node::event::Hold;
+    use groundswell_protocol::trust::{lane::Lane, pin::Machines};
+
+    let mut web = RolloutStatus { hold: Hold::Approval, ..ringed() };
+    (web.gates.lane, web.gates.pins, web.gates.rings[0].soak_left_ms) = (Lane::Critical, vec![1], None);
+    let rollout = web.rollout;
+    let mut status = groundswell_release::sample::status(vec![web]);
+    status.pins = vec![pin(1, Machines::One(status.node))];
+    let mut model = Model::new(false, explain);
+    model.set_status(agent_status(&status, START_UNIX_MS));
+    assert_snapshot("rings-80x24", &render(&model, 80, 24));
+    for (key, action) in
+        [('n', Action::None), ('y', Action::Command { rollout, order: OperatorCommand::Approve(1) })]
+    {
+        assert_eq!(model.handle_key(Key::Letter('g')), Action::None);
+        assert!(render(&model, 80, 24).contains("3 of 3 machines healthy"));
+        assert_eq!(model.handle_key(Key::Letter(key)), action);
+    }
+}

@@ -374,6 +374,7 @@ mod tests {
     use groundswell_protocol::node::event::{Hold, Refusal, Stage};
     use groundswell_protocol::trust::command::Instruction;
     use groundswell_protocol::trust::manifest::ReleaseOrder;
+    use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 
     use super::*;
 
@@ -421,6 +422,21 @@ mod tests {
             commanded(Instruction::Flow { counter: 1, pause: true }),
             commanded(Instruction::Promote(3)),
             commanded(Instruction::Stop),
+            commanded(Instruction::Approve(1)),
+            Event::Clock { ahead_s: -7_200 },
+            Event::Checked { rollout, node, passed: false, note: "n".into() },
+            Event::Pinned {
+                pin: Pin {
+                    register: 1,
+                    policy: 1,
+                    counter: 1,
+                    machines: Machines::One(node),
+                    component: None,
+                    keeps: Keeps::Skip { order, version: "1".into() },
+                    reason: "n".into(),
+                    until: u64::MAX,
+                },
+            },
             Event::Holding { rollout, hold: Hold::Bound },
             Event::Stage { rollout, from: Stage::Trial, to: Stage::Stuck, note: "n".into() },
             Event::Switched { component, tree: Digest([3; 32]), revert: true },

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use groundswell_protocol::facts::{RolloutId, SignedFact, Statement};
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::names::to_note;
@@ -39,17 +39,10 @@ impl CommandTarget {
         claimed: &RolloutStatus,
         own: Option<&Bundle>,
     ) -> Result<Self, ClientError> {
-        let theirs = Bundle::from_facts(client.trust().await?).map_err(|why| {
-            let todo = "check the agent's log and its fleet bundle";
-            bad_input("cannot use the agent's fleet documents", why, todo)
-        })?;
-        let Some(own) = own else {
-            return Ok(Self { rollout: claimed.clone(), bundle: theirs, vouched: None });
-        };
-        let bundle = own.clone().newer_of(&theirs).map_err(|why| {
-            let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
-            bad_input("your fleet bundle and the agent disagree", why, todo)
-        })?;
+        let bundle = fleet_documents(client, own).await?;
+        if own.is_none() {
+            return Ok(Self { rollout: claimed.clone(), bundle, vouched: None });
+        }
         let what = "cannot verify which release the command is for";
         let documents = match client.release(claimed.rollout).await {
             Ok(documents) => documents,
@@ -68,13 +61,16 @@ impl CommandTarget {
                 });
             }
         };
-        let vouched = VerifiedRelease::check(claimed, documents, &bundle).map_err(|why| {
-            bad_input(
-                what,
-                why,
-                "do not trust this agent: name another one's socket, and look at its machine",
-            )
-        })?;
+        let manifest = documents.first().cloned();
+        let vouched = VerifiedRelease::check(claimed, documents, &bundle)
+            .and_then(|vouched| check_gates(claimed, manifest, &bundle).map(|()| vouched))
+            .map_err(|why| {
+                bad_input(
+                    what,
+                    why,
+                    "do not trust this agent: name another one's socket, and look at its machine",
+                )
+            })?;
         let (members, targets) = (vouched.members, vouched.targets.clone());
         let rollout = RolloutStatus { members, targets, ..claimed.clone() };
         Ok(Self { rollout, bundle, vouched: Some(vouched) })
@@ -106,6 +102,34 @@ impl CommandTarget {
         let statement = statement(self.rollout.rollout, instruction, note, policy);
         Ok(keys::sign_statement(self.bundle.fleet(), statement, signers)?.signed)
     }
+}
+
+/// The agent's policies and census. With the operator's `own` bundle, the newer of the two, which must agree.
+pub async fn fleet_documents(client: &Client, own: Option<&Bundle>) -> Result<Bundle, ClientError> {
+    let theirs = Bundle::from_facts(client.trust().await?).map_err(|why| {
+        let todo = "check the agent's log and its fleet bundle";
+        bad_input("cannot use the agent's fleet documents", why, todo)
+    })?;
+    let Some(own) = own else { return Ok(theirs) };
+    own.clone().newer_of(&theirs).map_err(|why| {
+        let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
+        bad_input("your fleet bundle and the agent disagree", why, todo)
+    })
+}
+
+/// An approval names its ring by position, so an agent that renamed rings could get the wrong one approved.
+fn check_gates(claimed: &RolloutStatus, manifest: Option<SignedFact>, bundle: &Bundle) -> Result<(), String> {
+    let fact = manifest.and_then(|signed| Fact::read(bundle.fleet(), signed).ok());
+    let Some(Statement::Manifest(manifest)) = fact.as_ref().map(|fact| &fact.statement) else {
+        return Err("the document is not a manifest".to_owned());
+    };
+    let parts =
+        manifest.bundle.iter().flat_map(|bundle| &bundle.parts).map(|part| (&part.component, part.order));
+    let is_as_signed = claimed.gates.rings.iter().map(|ring| &ring.plan).eq(&manifest.plan.rings)
+        && claimed.gates.bundle.iter().map(|part| (&part.component, part.order)).eq(parts);
+    is_as_signed
+        .then_some(())
+        .ok_or_else(|| "the agent reports other rings or parts than were signed".to_owned())
 }
 
 /// Whether an agent of this version may be unable to serve the signed documents.
@@ -157,6 +181,11 @@ mod tests {
         *server.fake.release.lock().expect("a release") = vec![manifest, census];
         let subject = look_up(Some(&bundle)).await.expect("vouched for");
         assert_eq!((claimed.members, subject.rollout.members), (12, 3), "as people signed it");
+        let mut renamed = claimed.clone();
+        renamed.gates.rings = vec![crate::control::approval::tests::ring("staging", 0, 3)];
+        let refused =
+            CommandTarget::look_up(&server.client, &renamed, Some(&bundle)).await.expect_err("a lie");
+        assert!(refused.why.contains("other rings"), "{refused:?}");
         let other = Bundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
         let refused = look_up(Some(&other)).await.expect_err("another fleet");
         assert!(refused.todo.contains("--bundle"), "{refused:?}");

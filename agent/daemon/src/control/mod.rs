@@ -8,6 +8,7 @@
 //! TCP listener serves only `GET /metrics`.
 
 pub mod api;
+pub mod approval;
 pub mod backend;
 mod batch;
 pub mod client;

@@ -17,7 +17,7 @@ use crate::history::writer::HistoryWriter;
 
 /// Relative to the data directory.
 const FILE: &str = "history.jsonl";
-/// Measurements change without events.
+/// Measurements and waits change without events.
 const REFRESH_EVERY: Duration = Duration::from_secs(5);
 /// A snapshot lists every member, so a large fleet takes them less often.
 const REFRESH_PER_MEMBER: Duration = Duration::from_millis(1);
@@ -28,7 +28,7 @@ pub(super) struct History {
     writer: HistoryWriter,
     archive: Archive,
     conditions_due: Instant,
-    /// Set while a live rollout is measured.
+    /// Set while a rollout is live or waits here, or a pin is in force.
     snapshot_due: Option<Instant>,
 }
 
@@ -41,9 +41,13 @@ impl History {
 
     fn update(&mut self, status: &Status, starting: bool) {
         self.writer.write(self.tracker.update(status, unix_ms(), starting));
-        let is_measured = status.rollouts.iter().any(|one| one.ending.is_none() && one.measured.is_some());
+        let changes = status.rollouts.iter().any(|one| one.ending.is_none() || one.gates.my_wait.is_some());
         let pause = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
-        self.snapshot_due = is_measured.then(|| Instant::now() + pause.max(REFRESH_EVERY));
+        let pin_ends = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until).min();
+        let pin_left = pin_ends.map(|until| Duration::from_secs(until.saturating_sub(unix_ms() / 1000)));
+        let due_in = if changes { Some(Duration::ZERO) } else { pin_left };
+        self.snapshot_due =
+            due_in.and_then(|due_in| Instant::now().checked_add(due_in.max(pause).max(REFRESH_EVERY)));
     }
 
     pub(super) fn add(&mut self, records: Vec<RolloutRecord>) {
@@ -76,6 +80,9 @@ pub(super) fn needs_snapshot(event: &Event) -> bool {
             | Event::Switched { .. }
             | Event::Health { .. }
             | Event::Alert { .. }
+            | Event::Commanded { instruction: Instruction::Approve(_), .. }
+            | Event::Pinned { .. }
+            | Event::Clock { .. }
             | Event::Policy { .. }
             | Event::Census { .. }
             | Event::Stage {
@@ -104,10 +111,14 @@ impl Agent {
         }
     }
 
-    /// Records who or what is behind a stop, since the status may not say.
+    /// Records who or what is behind a stop or an approval, since the status may not say.
     pub(super) fn record_stop_signers(&mut self, event: &Event, signed_by: &[SignedBy]) {
         if let Event::Commanded { rollout, instruction: Instruction::Stop, .. } = event {
             self.history.tracker.stopped_by(*rollout, signed_by.iter().map(|signer| signer.key).collect());
+        }
+        if let Event::Commanded { rollout, instruction: Instruction::Approve(ring), note } = event {
+            let keys = signed_by.iter().map(|signer| signer.key).collect();
+            self.history.tracker.approved(*rollout, *ring, keys, note.clone());
         }
         if let Event::Compared { rollout, verdict: Verdict::Worse, what } = event {
             self.history.tracker.found_worse(*rollout, what.clone());

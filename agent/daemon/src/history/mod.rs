@@ -12,4 +12,4 @@ mod record;
 pub mod tracker;
 pub mod writer;
 
-pub use record::{RolloutRecord, RolloutsAnswer, Stopper};
+pub use record::{RingApproval, RolloutRecord, RolloutsAnswer, Stopper};

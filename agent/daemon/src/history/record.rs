@@ -7,13 +7,17 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
+use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
+use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
+use crate::telemetry::describe::gates::{describe_pin, describe_ring, pins_of, utc};
+
 /// Votes kept in full, failures first. The rest are only counted.
 const VOTES_MAX: usize = 32;
+const PINS_MAX: usize = 8;
 
 /// A snapshot of a rollout at its start or end, as seen by this agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,12 +52,35 @@ pub struct RolloutRecord {
     /// As far as this agent knows.
     #[serde(default)]
     pub stopped_by: Vec<Stopper>,
+    #[serde(default, skip_serializing_if = "Lane::is_normal")]
+    pub lane: Lane,
+    /// The components of its bundle, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bundle: Vec<ComponentName>,
+    /// Each ring of its plan, with its state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rings: Vec<String>,
+    /// Those that this agent saw arrive.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub approvals: Vec<RingApproval>,
+    /// The first `PINS_MAX` pins that kept it from machines at its end, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pins: Vec<String>,
     /// Number of nodes in each vote state.
     #[serde(default)]
     pub counts: BTreeMap<String, u32>,
     /// Sorted by rank; at most `VOTES_MAX`, preferring failures.
     #[serde(default)]
     pub votes: Vec<VoteStatus>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RingApproval {
+    pub ring: String,
+    pub keys: Vec<PublicKey>,
+    pub note: String,
+    /// When this agent learned of it.
+    pub unix_ms: u64,
 }
 
 /// What `GET /v1/rollouts` answers.
@@ -97,10 +124,29 @@ impl RolloutRecord {
             stopped_why: status.stopped_why.clone(),
             found_worse: found_worse(status),
             stopped_by: jurors.map(|ballot| Stopper::Juror(ballot.juror)).collect(),
+            lane: status.gates.lane,
+            bundle: status.gates.bundle.iter().map(|part| part.component.clone()).collect(),
+            rings: status
+                .gates
+                .rings
+                .iter()
+                .map(|ring| format!("{} ({})", ring.plan.name, describe_ring(ring)))
+                .collect(),
+            approvals: Vec::new(),
+            pins: Vec::new(),
             counts,
             votes: select_votes(&status.votes),
         }
     }
+}
+
+/// For [`RolloutRecord::pins`].
+pub(super) fn pins(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
+    let pins = pins_of(status, rollout).into_iter().take(PINS_MAX).map(|one| &one.pin);
+    pins.map(|pin| {
+        format!("{} until {}: {}", describe_pin(pin, PublicKey::short), utc(pin.until), pin.reason)
+    })
+    .collect()
 }
 
 fn found_worse(status: &RolloutStatus) -> Vec<String> {

@@ -9,7 +9,8 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Status;
 
-use super::{RolloutRecord, Stopper};
+use super::record::pins;
+use super::{RingApproval, RolloutRecord, Stopper};
 
 /// Tracks which rollouts are already recorded.
 #[derive(Debug)]
@@ -21,6 +22,8 @@ pub struct HistoryTracker {
     operators: BTreeMap<RolloutId, Vec<PublicKey>>,
     /// The last comparison that found a rollout worse. The status may no longer have it when the rollout ends.
     worse: BTreeMap<RolloutId, String>,
+    /// Approvals that were not recorded yet: the ring's position, the keys and the note.
+    approved: BTreeMap<RolloutId, Vec<(u32, Vec<PublicKey>, String)>>,
     next_number: u64,
 }
 
@@ -35,6 +38,7 @@ impl HistoryTracker {
             ended: ended.into_iter().map(|record| record.rollout).collect(),
             operators: BTreeMap::new(),
             worse: BTreeMap::new(),
+            approved: BTreeMap::new(),
             next_number,
         }
     }
@@ -59,6 +63,13 @@ impl HistoryTracker {
         self.operators.insert(rollout, keys);
     }
 
+    /// Notes who approved the ring at this position.
+    pub fn approved(&mut self, rollout: RolloutId, ring: u32, keys: Vec<PublicKey>, note: String) {
+        if !self.ended.contains(&rollout) {
+            self.approved.entry(rollout).or_default().push((ring, keys, note));
+        }
+    }
+
     /// Notes the sentence of a comparison that found the release worse.
     pub fn found_worse(&mut self, rollout: RolloutId, what: String) {
         if !self.ended.contains(&rollout) {
@@ -78,11 +89,23 @@ impl HistoryTracker {
             };
             let mut record = RolloutRecord { began_unix_ms: began, ..RolloutRecord::of(rollout) };
             let is_new = before.is_none();
+            record.approvals = before.map(|before| before.approvals.clone()).unwrap_or_default();
+            let known = record.approvals.len();
+            for (index, keys, note) in self.approved.remove(&rollout.rollout).unwrap_or_default() {
+                let Some(ring) = rollout.gates.rings.get(index as usize).map(|ring| ring.plan.name.clone())
+                else {
+                    continue;
+                };
+                if record.approvals.iter().all(|earlier| (&earlier.ring, &earlier.keys) != (&ring, &keys)) {
+                    record.approvals.push(RingApproval { ring, keys, note, unix_ms });
+                }
+            }
             if record.ending.is_some() {
+                record.pins = pins(status, rollout);
                 record.ended_unix_ms = (!is_new || !starting).then_some(unix_ms);
                 records.push(record);
             } else {
-                if is_new {
+                if is_new || record.approvals.len() > known {
                     records.push(record.clone());
                 }
                 self.live.insert(record.rollout, record);
@@ -147,6 +170,25 @@ mod tests {
         assert_eq!((record.counts["healthy"], record.counts["failed"]), (1, 1));
         assert_eq!(record.number, 2);
         assert!(tracker.update(&status(vec![stopped]), 4_000, false).is_empty());
+    }
+
+    #[test]
+    fn an_approval_is_recorded_once_and_outlasts_a_restart() {
+        let mut web = rollout("web", 1);
+        web.gates.rings = vec![crate::control::approval::tests::ring("production", 0, 12)];
+        let mut tracker = HistoryTracker::new(Vec::new());
+        tracker.update(&status(vec![web.clone()]), 1_000, false);
+        tracker.approved(web.rollout, 0, vec![node(77)], "change 7".to_owned());
+        let mut tracker = HistoryTracker::new(tracker.update(&status(vec![web.clone()]), 2_000, false));
+        tracker.approved(web.rollout, 0, vec![node(77)], "change 7".to_owned());
+        web.ending = Some(Ending::Done);
+        let approval = RingApproval {
+            ring: "production".into(),
+            keys: vec![node(77)],
+            note: "change 7".into(),
+            unix_ms: 2_000,
+        };
+        assert_eq!(tracker.update(&status(vec![web]), 3_000, true)[0].approvals, [approval]);
     }
 
     #[test]

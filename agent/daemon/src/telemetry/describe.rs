@@ -1,9 +1,13 @@
 //! Human-readable text for events and states, shared by logs, console and command line.
 
+pub mod gates;
+
 use std::collections::BTreeSet;
 
+use gates::{clock_direction, describe_pin, utc};
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
+use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::measure::condition::{Condition, RuleCondition};
 use groundswell_protocol::measure::panel::RuleSummary;
@@ -38,7 +42,7 @@ pub fn describe_hold(hold: Hold) -> &'static str {
         Hold::WaitingForHealth => "waits for open nodes to prove healthy",
         Hold::Window => "waits for its window",
         Hold::Pinned => "waits for pinned machines",
-        Hold::Approval => "waits for an approval",
+        Hold::Approval => "waits for approval",
         Hold::Soak => "waits while a ring soaks",
         Hold::Check => "waits for a ring's check",
         Hold::CheckFailed => "held: a ring's check failed",
@@ -84,8 +88,25 @@ pub fn describe_rollout_state(rollout: &RolloutStatus) -> &'static str {
         (Some(ending), ..) => describe_ending(ending),
         (None, true, _) => "paused",
         (None, false, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader) => "going on",
+        (None, false, _) if is_planned_wait(rollout) => "waiting",
         (None, false, _) => "held",
     }
+}
+
+/// Whether it waits as its plan or a pin says, so that nothing is wrong and no timer stops it.
+pub fn is_planned_wait(rollout: &RolloutStatus) -> bool {
+    match rollout.hold {
+        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check => true,
+        Hold::Bundle => rollout.gates.bundle.iter().all(|part| part.rollout.is_some()),
+        _ => false,
+    }
+}
+
+/// Whether it is held, or waits for an approval. A later release that supersedes it is no trouble.
+pub fn needs_operator(rollout: &RolloutStatus) -> bool {
+    let state = describe_rollout_state(rollout);
+    state == "held" && rollout.hold != Hold::Superseded
+        || state == "waiting" && rollout.hold == Hold::Approval
 }
 
 pub fn describe_stage(stage: Stage) -> &'static str {
@@ -144,7 +165,7 @@ pub fn describe_instruction(instruction: Instruction) -> String {
         Instruction::Flow { pause: true, .. } => "pause".to_owned(),
         Instruction::Flow { pause: false, .. } => "resume".to_owned(),
         Instruction::Promote(open) => format!("promote to {}", nodes(open)),
-        Instruction::Approve(ring) => format!("approval of ring {}", u64::from(ring) + 1),
+        Instruction::Approve(ring) => format!("approve the plan's ring number {}", u64::from(ring) + 1),
         Instruction::Stop => "abort".to_owned(),
     }
 }
@@ -313,17 +334,29 @@ pub fn describe_event(event: &Event) -> String {
         Event::Alert { component, rule, firing, value } => {
             format!("{component}: {}.", words::alert(rule, *firing, *value))
         }
-        Event::Pinned { pin } if pin.until == 0 => "A pin was lifted.".to_owned(),
-        Event::Pinned { pin } => format!("Pinned: {}.", pin.reason),
+        Event::Pinned { pin } if pin.until == 0 => {
+            format!("A pin was lifted: {}.", describe_pin(pin, PublicKey::short))
+        }
+        Event::Pinned { pin } => format!(
+            "Pinned: {} until {}{}.",
+            describe_pin(pin, PublicKey::short),
+            utc(pin.until),
+            note_suffix(&pin.reason)
+        ),
         Event::Clock { ahead_s: 0 } => "This machine's clock agrees with the fleet's again.".to_owned(),
         Event::Clock { ahead_s } => {
-            format!("This machine's clock is {ahead_s:+} s off most electors'; windows go by theirs.")
+            format!(
+                "This machine's clock is {} s {}: set it. Meanwhile windows go by most electors' time.",
+                ahead_s.unsigned_abs(),
+                clock_direction(*ahead_s)
+            )
         }
         Event::Checked { node, passed, note, .. } => {
             format!(
-                "The ring's check {} on {}: {note}.",
+                "The ring's check {} on {}{}.",
                 if *passed { "passed" } else { "failed" },
-                node.short()
+                node.short(),
+                note_suffix(note)
             )
         }
         Event::Maintenance { job, what, .. } => format!("maintenance {job}: {what}."),
@@ -390,7 +423,6 @@ fn note_suffix(note: &str) -> String {
 mod tests {
     use super::*;
     use groundswell_protocol::digest::Digest;
-    use groundswell_protocol::identity::PublicKey;
 
     #[test]
     fn a_vote_is_a_sentence_with_its_numbers_and_its_reason() {

@@ -8,7 +8,7 @@ use std::io::IsTerminal;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::{Event, SignedBy};
 use serde::Deserialize;
 use tracing::Level;
@@ -158,6 +158,9 @@ fn level_of(event: &Event) -> Level {
         | Event::Stopped { .. }
         | Event::Alert { firing: true, .. }
         | Event::Compared { verdict: Verdict::Worse, .. }
+        | Event::Checked { passed: false, .. }
+        | Event::Clock { ahead_s: ..=-1 | 1.. }
+        | Event::Holding { hold: Hold::CheckFailed | Hold::NoGoodMachine, .. }
         | Event::Maintenance { ok: false, .. }
         | Event::Service {
             step:

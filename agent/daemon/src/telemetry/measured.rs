@@ -2,9 +2,7 @@
 //!
 //! Labels are components and their plans' rules, both bounded. A series exists only while it has a value.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::measure::condition::{AlertLevel, Condition, Trend};
@@ -12,9 +10,9 @@ use groundswell_protocol::measure::panel::Summary;
 use groundswell_protocol::measure::{ONE, Rule, RuleState, Value};
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::names::ComponentName;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+
+use super::series::{Gauges, Labels, Series};
 
 const SCORE: &str = "component_score";
 const TREND: &str = "component_trend";
@@ -38,12 +36,9 @@ const HELP: [(&str, &str); 9] = [
     (CHANGE, "The share by which a metric is higher on machines with a release; negative if lower"),
 ];
 
-type Labels = Vec<(&'static str, String)>;
-type Series = BTreeMap<(&'static str, Labels), f64>;
-
 #[derive(Default)]
 pub(super) struct MeasuredMetrics {
-    families: BTreeMap<&'static str, Family<Labels, Gauge<f64, AtomicU64>>>,
+    gauges: Gauges,
     /// What is exported now.
     of_components: Mutex<Series>,
     of_rollouts: Mutex<Series>,
@@ -51,11 +46,7 @@ pub(super) struct MeasuredMetrics {
 
 impl MeasuredMetrics {
     pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        let mut metrics = Self::default();
-        for (name, help) in HELP {
-            registry.register(name, help, metrics.families.entry(name).or_default().clone());
-        }
-        metrics
+        Self { gauges: Gauges::registered_in(registry, &HELP), ..Self::default() }
     }
 
     pub(super) fn set(&self, status: &Status) {
@@ -69,7 +60,7 @@ impl MeasuredMetrics {
                 add_summary(&mut now, &of, summary);
             }
         }
-        self.replace(&self.of_rollouts, now);
+        self.gauges.replace(&self.of_rollouts, now);
     }
 
     pub(super) fn set_conditions<'a>(
@@ -80,21 +71,7 @@ impl MeasuredMetrics {
         for (name, condition) in conditions {
             add_condition(&mut now, &vec![("component", name.to_string())], &condition);
         }
-        self.replace(&self.of_components, now);
-    }
-
-    /// A scrape in between sees no gap in the series that stay.
-    fn replace(&self, exported: &Mutex<Series>, now: Series) {
-        let mut exported = exported.lock().unwrap_or_else(PoisonError::into_inner);
-        for (name, family) in &self.families {
-            for ((_, labels), value) in now.iter().filter(|((of, _), _)| of == name) {
-                family.get_or_create(labels).set(*value);
-            }
-            for (_, labels) in exported.keys().filter(|key| key.0 == *name && !now.contains_key(key)) {
-                family.remove(labels);
-            }
-        }
-        *exported = now;
+        self.gauges.replace(&self.of_components, now);
     }
 }
 

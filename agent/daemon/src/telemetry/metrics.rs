@@ -21,7 +21,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::describe::step_name;
+use super::describe::{describe_event, step_name};
+use super::gates::GateMetrics;
 use super::measured::MeasuredMetrics;
 use crate::control::api::Counters;
 use crate::transfer::{Offence, Offences};
@@ -59,6 +60,7 @@ struct MetricSet {
     events: EventMetrics,
     components: ComponentMetrics,
     measured: MeasuredMetrics,
+    gates: GateMetrics,
     usage: UsageMetrics,
 }
 
@@ -87,6 +89,7 @@ struct EventMetrics {
     switches: CaseCounters,
     service_steps: CaseCounters,
     health: CaseCounters,
+    ring_checks: CaseCounters,
     driver_errors: Counter,
     refused: CaseCounters,
     persist_failures: Counter,
@@ -125,8 +128,9 @@ impl Metrics {
         events.register(&mut registry);
         components.register(&mut registry);
         let measured = MeasuredMetrics::registered_in(&mut registry);
+        let gates = GateMetrics::registered_in(&mut registry);
         usage.register(&mut registry);
-        Self { all: Arc::new(MetricSet { registry, events, components, measured, usage }) }
+        Self { all: Arc::new(MetricSet { registry, events, components, measured, gates, usage }) }
     }
 
     /// Sets gauges from the status, because events are not replayed after a restart.
@@ -138,6 +142,7 @@ impl Metrics {
         events.members.set(i64::try_from(status.members.len()).unwrap_or(i64::MAX));
         components.set(&status.components);
         measured.set(status);
+        self.all.gates.set(status);
     }
 
     /// Sets the part of [`Self::set_status`] that changes with every measurement.
@@ -147,6 +152,13 @@ impl Metrics {
 
     pub fn observe(&self, event: &Event) {
         self.all.events.observe(event);
+        if let Event::Pinned { pin } = event
+            && let Some(pin) = self.all.gates.displaced_by(pin)
+        {
+            count_case(&self.all.events.alarms, "pin_lost");
+            let lost = describe_event(&Event::Pinned { pin });
+            tracing::warn!(target: "groundswell", "Two operators pinned at once, and this pin was replaced; set it again if it is needed. {lost}");
+        }
     }
 
     pub fn set_counters(&self, counters: &Counters) {
@@ -219,7 +231,7 @@ impl ComponentMetrics {
 impl EventMetrics {
     /// A counter that first appears at 1 would hide that event from `increase()` queries.
     fn initialise_to_zero(&self) {
-        let cases: [(&CaseCounters, &[&'static str]); 8] = [
+        let cases: [(&CaseCounters, &[&'static str]); 9] = [
             (
                 &self.votes,
                 &[
@@ -233,7 +245,7 @@ impl EventMetrics {
                 ],
             ),
             (&self.ended, &["stopped", "done"]),
-            (&self.commands, &["pause", "resume", "promote", "stop"]),
+            (&self.commands, &["pause", "resume", "promote", "stop", "approve", "pin", "unpin"]),
             (&self.switches, &["activate", "revert"]),
             (
                 &self.service_steps,
@@ -253,8 +265,9 @@ impl EventMetrics {
                 ],
             ),
             (&self.health, &["unknown", "healthy", "unhealthy"]),
+            (&self.ring_checks, &["passed", "failed"]),
             (&self.refused, &["peer", "signer", "nobody", "disk"]),
-            (&self.alarms, &["conflict", "cloned", "freeze_suspected", "needs_agent"]),
+            (&self.alarms, &["conflict", "cloned", "freeze_suspected", "needs_agent", "clock", "pin_lost"]),
         ];
         for (family, cases) in cases {
             for case in cases {
@@ -291,6 +304,7 @@ impl EventMetrics {
         );
         registry.register("refused", "Frames and facts refused, by whose fault", self.refused.clone());
         registry.register("persist_failures", "Writes that the disk refused", self.persist_failures.clone());
+        registry.register("ring_checks", "Checks between rings, by result", self.ring_checks.clone());
         registry.register("syncs", "Syncs with peers that ended", self.syncs.clone());
         registry.register("facts_learned", "Facts learned through sync", self.facts_learned.clone());
         registry.register("alarms", "Conditions that need an operator", self.alarms.clone());
@@ -340,17 +354,20 @@ impl EventMetrics {
                 self.members.set(i64::from(*members));
             }
             Event::Health { report, .. } => count_case(&self.health, health_case(report.health)),
+            Event::Pinned { pin } => count_case(&self.commands, if pin.until == 0 { "unpin" } else { "pin" }),
+            Event::Checked { passed, .. } => {
+                count_case(&self.ring_checks, if *passed { "passed" } else { "failed" })
+            }
             // These are visible in the node's status.
             Event::Recovered { .. }
             | Event::Holding { .. }
             | Event::Stage { .. }
             | Event::Alert { .. }
             | Event::Compared { .. }
-            | Event::Pinned { .. }
-            | Event::Clock { .. }
-            | Event::Checked { .. }
+            | Event::Clock { ahead_s: 0 }
             | Event::Maintenance { .. }
             | Event::StopTakenBack { .. } => {}
+            Event::Clock { .. } => count_case(&self.alarms, "clock"),
         }
     }
 }

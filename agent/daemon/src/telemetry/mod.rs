@@ -4,8 +4,10 @@
 //! measures memory and CPU time. Nothing here affects the agent's behaviour.
 
 pub mod describe;
+mod gates;
 pub mod logs;
 mod measured;
 pub mod member_health;
 pub mod metrics;
 pub mod process;
+mod series;

@@ -67,7 +67,8 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<Stri
         .filter(|vote| matches!(vote.state, None | Some(VoteState::Staged)))
         .map(|vote| vote.node.short())
         .collect();
-    (rollout.hold == Hold::WaitingForHealth && !nodes.is_empty()).then(|| {
+    let are_explained = nodes.len() <= (rollout.tally.deferred + rollout.tally.pinned) as usize;
+    (rollout.hold == Hold::WaitingForHealth && !are_explained).then(|| {
         format!(
             "No trial is known to have begun on {}: a node may still be fetching, or be queued behind other \
              trials (`trials_at_once`). Run `swell rollout explain {}` on that machine.",

@@ -1,5 +1,7 @@
 //! Explains what measurements say about a rollout: its rules, comparisons and error budget.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use groundswell_protocol::facts::{StopReason, VoteState};
 use groundswell_protocol::measure::compare::{ODDS_TO_DECIDE, Verdict};
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
@@ -105,17 +107,55 @@ pub(super) fn held_by_budget(rollout: &RolloutStatus) -> String {
 
 /// What an operator can do about a missing value.
 pub(super) fn remedy(rollout: &RolloutStatus) -> String {
-    let first = match binding(rollout).filter(|one| is_not_known(one)).find_map(missing) {
-        None | Some(Missing::NotMeasured) => "wait for measurements",
-        Some(Missing::TooFewRequests) => "send these machines more requests",
-        Some(Missing::NoServer) => "name a Prometheus server in agent.toml",
-        Some(Missing::NotExposed) => "check the metric's name against the component's endpoint",
-        Some(Missing::NoEndpoint) => {
-            "name the component's endpoint under [metrics], or make the rule `optional`"
+    let unknown = binding(rollout).filter(|one| is_not_known(one));
+    let all = unknown.flat_map(|one| missing(one).into_iter().chain(causes(rollout, one).into_keys()));
+    let mut seen = BTreeSet::new();
+    let mut remedies: Vec<&str> = all.map(remedy_for).filter(|remedy| seen.insert(*remedy)).collect();
+    if remedies.is_empty() {
+        remedies.push(remedy_for(Missing::NotMeasured));
+    }
+    format!(
+        "{}; or promote it past the jury; or abort it and release again with another rule",
+        remedies.join(", and ")
+    )
+}
+
+fn remedy_for(cause: Missing) -> &'static str {
+    match cause {
+        Missing::NotMeasured => "wait for measurements",
+        Missing::TooFewRequests => "send these machines more requests",
+        Missing::NoServer => "name a Prometheus server in agent.toml",
+        Missing::NotExposed => "check the metric's name against the component's endpoint",
+        Missing::NoEndpoint => "name the component's endpoint under [metrics], or make the rule `optional`",
+        _ => "see the cause in `swell status` on those machines and remove it",
+    }
+}
+
+/// The machines with the release that lack the rule's value, by cause. The summary has only the commonest.
+fn causes(rollout: &RolloutStatus, rule: &RuleSummary) -> BTreeMap<Missing, Vec<String>> {
+    let index = rules(rollout).position(|one| one.rule == rule.rule);
+    let has_tried = |vote: &&VoteStatus| vote.rank < rollout.open && vote.state != Some(VoteState::Staged);
+    let mut causes: BTreeMap<Missing, Vec<String>> = BTreeMap::new();
+    for vote in rollout.votes.iter().filter(has_tried) {
+        let reading =
+            vote.readings.as_ref().zip(index).and_then(|(readings, index)| readings.rules.get(index));
+        if let Some(cause) = reading.and_then(|reading| reading.state.why_not_known()) {
+            causes.entry(cause).or_default().push(vote.node.short());
         }
-        Some(_) => "see the cause in `swell status` on those machines and remove it",
-    };
-    format!("{first}; or promote it past the jury; or abort it and release again with another rule")
+    }
+    causes
+}
+
+fn finding(rollout: &RolloutStatus, one: &RuleSummary) -> String {
+    let causes = causes(rollout, one);
+    if causes.len() < 2 {
+        return format!("Measured: {one}.");
+    }
+    let causes: Vec<String> = causes
+        .iter()
+        .map(|(cause, nodes)| format!("on {} {cause}", truncated_list(nodes, NODES_SHOWN)))
+        .collect();
+    format!("Measured: {one}. The causes differ: {}.", causes.join("; "))
 }
 
 /// A sentence for each rule that has something to say, the most urgent first.
@@ -135,7 +175,7 @@ pub(super) fn findings(rollout: &RolloutStatus) -> Vec<String> {
     };
     let mut shown: Vec<&RuleSummary> = summary.rules.iter().filter(has_evidence).collect();
     shown.sort_by_key(|one| std::cmp::Reverse(rule_concern(one)));
-    let mut lines: Vec<String> = shown.iter().map(|one| format!("Measured: {one}.")).collect();
+    let mut lines: Vec<String> = shown.iter().map(|one| finding(rollout, one)).collect();
     lines.extend(liars(&shown));
     if rollout.ending.is_none() {
         lines.extend(doubtful_by_rules(rollout));

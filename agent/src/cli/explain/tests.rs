@@ -1,6 +1,7 @@
 //! Tests the explanation of every hold reason and ending.
 
 use groundswell_protocol::facts::{Failure, StopReason, VoteState};
+use groundswell_protocol::measure::{Missing, Reading, Readings, RuleState};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RequirementStatus, RolloutStatus};
@@ -304,4 +305,22 @@ fn a_node_outside_the_jury_names_agents_to_ask() {
     rollout.ballots[0].fresh = false;
     assert_says(&rollout, &["ask the agent on 07070707 or 01010101 or 02020202"]);
     assert!(!explanation(&rollout).contains("Measured: "));
+}
+
+#[test]
+fn each_cause_of_a_missing_value_is_named_with_its_machines() {
+    let mut rollout = measured(Hold::NotKnown);
+    for (vote, cause) in
+        rollout.votes.iter_mut().zip([Missing::NotExposed, Missing::NoEndpoint, Missing::NotExposed])
+    {
+        let reading = Reading { state: RuleState::NotKnown(cause), value: 0, count: 0, before: None };
+        vote.readings = Some(Readings { rules: vec![reading; 3], ..Readings::default() });
+    }
+    assert_says(
+        &rollout,
+        &[
+            "on 01010101 no metrics endpoint answers; on 00000000, 02020202 the metrics endpoint does not have it",
+            "check the metric's name against the component's endpoint, and name the component's endpoint",
+        ],
+    );
 }

@@ -14,24 +14,26 @@ use serde::Serialize;
 
 use super::find::{RolloutSelector, ended_error};
 use super::past;
+use crate::cli::explain::rings::gates_before;
 use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::count;
 use crate::cli::operator::OperatorArgs;
 use crate::cli::screen::{CommandOutput, Screen, sanitise};
 use crate::cli::status::rollout_line;
+use groundswell_agent::control::approval::next_unapproved;
 use groundswell_agent::control::command;
 use groundswell_agent::telemetry::describe::describe_instruction;
 
-/// Arguments shared by the four commands.
+/// Arguments shared by the commands that sign.
 #[derive(Args, Debug)]
-struct CommandArgs {
+pub(super) struct CommandArgs {
     #[command(flatten)]
-    which: RolloutSelector,
+    pub(super) which: RolloutSelector,
     /// The reason, recorded with the command
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
-    note: String,
+    pub(super) note: String,
     #[command(flatten)]
-    operator: OperatorArgs,
+    pub(super) operator: OperatorArgs,
 }
 
 fn parse_note(text: &str) -> Result<String, String> {
@@ -64,10 +66,14 @@ pub(in crate::cli) struct ResumeArgs {
 
 /// Opens more nodes without waiting for the jury
 #[derive(Args, Debug)]
-#[command(after_help = "EXAMPLES:
+#[command(
+    after_help = "It goes past soaks and checks, and with --to past approvals. Windows, pins and budgets still hold.
+
+EXAMPLES:
   swell rollout promote                            # to the next wave
   swell rollout promote web --to 20 --yes
-  swell rollout promote web --to done              # ends the rollout as done")]
+  swell rollout promote web --to done              # ends the rollout as done"
+)]
 pub(in crate::cli) struct PromoteArgs {
     #[command(flatten)]
     order: CommandArgs,
@@ -130,7 +136,7 @@ pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput,
 pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, args.yes, screen, |rollout| {
         let open = promotion(rollout, args.to)?;
-        let next = if open > rollout.members {
+        let mut next = if open > rollout.members {
             "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
         } else {
             format!(
@@ -139,16 +145,38 @@ pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutpu
                 rollout.open
             )
         };
+        let skipped = gates_before(rollout, open);
+        if !skipped.is_empty() {
+            next.push_str(&format!("; this goes past {}", skipped.join(", ")));
+        }
+        let gates = &rollout.gates;
+        let still = [
+            (gates.start.is_some() || gates.windows.iter().any(|window| !window.open), "their window"),
+            (!gates.pins.is_empty(), "pins"),
+            (!gates.unavailable.is_empty(), "the budget"),
+            (
+                gates.bundle.first().is_some_and(|part| part.component != rollout.component),
+                "earlier parts of the bundle",
+            ),
+        ];
+        let still: Vec<&str> = still.iter().filter(|(applies, _)| *applies).map(|(_, what)| *what).collect();
+        if !still.is_empty() {
+            next.push_str(&format!("; machines still wait for {}", still.join(", ")));
+        }
         Ok((Instruction::Promote(open), next))
     })
 }
 
 pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, args.yes, screen, |_| {
-        Ok((
-            Instruction::Stop,
-            "every node on it goes back, the failing ones at once; a fix needs a higher sequence".to_owned(),
-        ))
+    send_command(&args.order, args.yes, screen, |rollout| {
+        let mut next =
+            "every node on it goes back, the failing ones at once; a fix needs a higher sequence".to_owned();
+        let others = rollout.gates.bundle.iter().filter(|part| part.component != rollout.component);
+        let others: Vec<&str> = others.map(|part| part.component.as_str()).collect();
+        if !others.is_empty() {
+            next.push_str(&format!("; the rest of its bundle goes back too: {}", others.join(", ")));
+        }
+        Ok((Instruction::Stop, next))
     })
 }
 
@@ -164,7 +192,7 @@ fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, 
     };
     let done = rollout.members.saturating_add(1);
     let open = match to {
-        None => rollout.targets.iter().copied().find(|target| *target > rollout.open).unwrap_or(done),
+        None => next_step(rollout)?,
         Some(PromoteTarget::All) => rollout.members,
         Some(PromoteTarget::Done) => done,
         Some(PromoteTarget::Nodes(number)) if number > rollout.members => {
@@ -176,6 +204,24 @@ fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, 
         return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
     }
     Ok(open)
+}
+
+/// The next wave. It ends with its ring, and enters no ring that lacks an approval.
+fn next_step(rollout: &RolloutStatus) -> Result<u32, CliError> {
+    let ends = rollout.targets.iter().copied().chain(rollout.gates.rings.iter().map(|ring| ring.end));
+    let next = ends.filter(|end| *end > rollout.open).min().unwrap_or(rollout.members.saturating_add(1));
+    match next_unapproved(rollout).filter(|ring| ring.first < next) {
+        None => Ok(next),
+        Some(ring) => Err(CliError::new(
+            Code::Refused,
+            "cannot promote the rollout",
+            format!("its next wave is in ring {}, which is not approved", ring.plan.name),
+            format!(
+                "run `swell rollout approve {}`, or go past the approval with --to {next}",
+                rollout.component
+            ),
+        )),
+    }
 }
 
 #[derive(Serialize)]
@@ -237,7 +283,7 @@ fn send_command(
     Ok(CommandOutput::new(text, &ordered))
 }
 
-fn check_live(rollout: &RolloutStatus) -> Result<(), CliError> {
+pub(super) fn check_live(rollout: &RolloutStatus) -> Result<(), CliError> {
     if rollout.ending.is_none() {
         return Ok(());
     }
@@ -286,6 +332,23 @@ mod tests {
         );
         rollout.open = 12;
         assert_eq!(promotion(&rollout, None), Ok(13));
+    }
+
+    #[test]
+    fn the_next_step_ends_with_its_ring_and_needs_the_approval() {
+        let mut rollout = crate::cli::explain::gate_tests::ringed();
+        (rollout.open, rollout.targets) = (1, vec![1, 4, 12]);
+        assert_eq!(promotion(&rollout, None), Ok(3));
+        assert!(gates_before(&rollout, 3).is_empty());
+        rollout.open = 3;
+        assert!(promotion(&rollout, None).expect_err("not approved").todo.ends_with("--to 4"));
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::All)), Ok(12));
+        assert_eq!(
+            gates_before(&rollout, 12),
+            ["the soak of ring staging", "the check of ring staging", "the approval of ring production"]
+        );
+        rollout.gates.rings[1].approved = true;
+        assert_eq!(promotion(&rollout, None), Ok(4));
     }
 
     #[test]

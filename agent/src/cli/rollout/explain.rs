@@ -4,12 +4,13 @@ use clap::Args;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{LocalError, RequirementStatus};
+use groundswell_protocol::node::status::{LocalError, RequirementStatus, gates};
 use serde::Serialize;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
-use crate::cli::explain::{explain, lacks_comparison, missing_lines};
+use crate::cli::explain::gates::Gates;
+use crate::cli::explain::{NamesArgs, explain_with, lacks_comparison, missing_lines};
 use crate::cli::failure::CliError;
 use crate::cli::screen::CommandOutput;
 
@@ -23,6 +24,8 @@ EXAMPLES:
 pub(in crate::cli) struct ExplainArgs {
     #[command(flatten)]
     which: RolloutSelector,
+    #[command(flatten)]
+    names: NamesArgs,
 }
 
 #[derive(Serialize)]
@@ -34,6 +37,10 @@ struct ExplainReport {
     local_error: Option<LocalError>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     requires: Vec<RequirementStatus>,
+    /// When the hold ends, in Unix seconds, if time alone ends it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ends_at: Option<u64>,
+    gates: gates::Gates,
 }
 
 pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
@@ -50,7 +57,8 @@ pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
             );
         }
     };
-    let mut explanation = explain(&status, rollout);
+    let wording = args.names.wording(&status);
+    let mut explanation = explain_with(&status, rollout, &wording);
     if rollout.ending == Some(Ending::Stopped) && lacks_comparison(rollout) {
         let record = past::record_of(&args.which.socket, rollout.rollout);
         explanation.extend(record.as_ref().map(past::found_worse));
@@ -70,6 +78,10 @@ pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
         explanation,
         local_error: rollout.local_error.clone(),
         requires: rollout.requires.clone(),
+        ends_at: Gates { status: &status, rollout, wording: &wording }
+            .reason()
+            .and_then(|reason| reason.ends_at),
+        gates: rollout.gates.clone(),
     };
     Ok(CommandOutput::new(text, &explained).with_success(rollout.ending != Some(Ending::Stopped)))
 }

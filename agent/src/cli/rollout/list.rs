@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
 use serde::Serialize;
 
@@ -12,11 +13,15 @@ use super::find::recency_key;
 use super::past;
 use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
+use crate::cli::explain::Wording;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::when;
+use crate::cli::formatting::{count, truncated_list, when};
 use crate::cli::screen::{CommandOutput, Screen, table};
+use crate::cli::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
 use groundswell_agent::history::RolloutRecord;
-use groundswell_agent::telemetry::describe::{describe_ending, describe_hold, describe_rollout_state};
+use groundswell_agent::telemetry::describe::{
+    describe_ending, describe_hold, describe_rollout_state, needs_operator,
+};
 
 /// Rows shown without `--all`. Live rollouts are always shown.
 const SHOWN: usize = 20;
@@ -61,7 +66,7 @@ pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<CommandOutput, CliE
     let (status, history) = (args.socket.daemon()?.status()?.node, past::records(&args.socket)?);
     let rows = rows(&status, &history);
     let most = if args.all { usize::MAX } else { SHOWN };
-    let text = render(&rows, most, screen, clock::now());
+    let text = render(&rows, most, screen, clock::now()) + &summary(&status);
     let history = &history[..history.len().min(most)];
     Ok(CommandOutput::new(text, &ListReport { rollouts: &status.rollouts, ended: &status.ended, history }))
 }
@@ -72,15 +77,13 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
         history.iter().map(|record| (record.rollout, record)).collect();
     let tracked: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
     let began = |rollout: &RolloutId| records.get(rollout).and_then(|record| record.began_unix_ms);
+    let wording = Wording::of(status);
     let of_fleet = status.rollouts.iter().map(|rollout| RolloutRow {
         rollout: rollout.rollout,
-        release: format!("{} {}", rollout.component, rollout.version),
+        release: format!("{} {}{}", rollout.component, rollout.version, marks_suffix(rollout)),
         state: describe_rollout_state(rollout),
-        open: format!("{}/{}", rollout.open.min(rollout.members), rollout.members),
-        why: match rollout.ending {
-            None => describe_hold(rollout.hold).trim_start_matches("held: ").to_owned(),
-            Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
-        },
+        open: format!("{}/{}", rollout.open.min(rollout.members), rollout.members) + &ring_suffix(rollout),
+        why: why(status, rollout, &wording),
         began: began(&rollout.rollout),
         sequence: rollout.order.sequence,
         is_live: rollout.ending.is_none(),
@@ -111,6 +114,37 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
     let mut rows: Vec<RolloutRow> = of_fleet.chain(recorded).chain(left).collect();
     rows.sort_by_key(|row| std::cmp::Reverse(recency_key(row.began, row.is_live, row.sequence)));
     rows
+}
+
+fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    let why = match rollout.ending {
+        None => {
+            describe_hold(rollout.hold).trim_start_matches("held: ").to_owned()
+                + &outlook(status, rollout, wording)
+        }
+        Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
+    };
+    let pins = count(rollout.gates.pins.len() as u64, "pin");
+    match (rollout.gates.pins.is_empty() || rollout.hold == Hold::Pinned, why.is_empty()) {
+        (true, _) => why,
+        (false, true) => format!("kept from machines by {pins}"),
+        (false, false) => format!("{why}; {pins}"),
+    }
+}
+
+/// With more live rollouts than fit a screen, the last lines say which of them matter.
+fn summary(status: &Status) -> String {
+    let live = || status.rollouts.iter().filter(|rollout| rollout.ending.is_none());
+    if live().count() <= SHOWN {
+        return String::new();
+    }
+    let mut text = format!("{} under way: {}\n", live().count(), by_hold(live()));
+    let names: Vec<String> =
+        live().filter(|one| needs_operator(one)).map(|one| one.component.to_string()).collect();
+    if !names.is_empty() {
+        let _ = writeln!(text, "for an operator: {}", truncated_list(&names, SHOWN));
+    }
+    text
 }
 
 /// All that have not ended, since they may need an operator, and the newest others up to `most` rows.

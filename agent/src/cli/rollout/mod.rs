@@ -1,8 +1,10 @@
 //! `swell rollout`: inspects rollouts and sends operator commands.
 
+mod approve;
 mod command;
 mod explain;
 mod find;
+mod gates;
 mod list;
 mod past;
 mod picture;
@@ -23,6 +25,7 @@ pub(super) enum RolloutVerb {
     Explain(explain::ExplainArgs),
     Pause(command::PauseArgs),
     Resume(command::ResumeArgs),
+    Approve(approve::ApproveArgs),
     Promote(command::PromoteArgs),
     Abort(command::AbortArgs),
 }
@@ -34,6 +37,7 @@ pub(super) fn run(verb: RolloutVerb, screen: Screen) -> Result<CommandOutput, Cl
         RolloutVerb::Explain(args) => explain::run(&args),
         RolloutVerb::Pause(args) => command::pause(&args, screen),
         RolloutVerb::Resume(args) => command::resume(&args, screen),
+        RolloutVerb::Approve(args) => approve::run(&args, screen),
         RolloutVerb::Promote(args) => command::promote(&args, screen),
         RolloutVerb::Abort(args) => command::abort(&args, screen),
     }

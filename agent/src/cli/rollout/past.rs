@@ -3,7 +3,9 @@
 use std::fmt::Write;
 
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::trust::names::ComponentName;
 use serde::Serialize;
 
 use super::votes;
@@ -14,7 +16,7 @@ use crate::cli::formatting::{count, span, when};
 
 use crate::cli::screen::Screen;
 
-use groundswell_agent::history::{RolloutRecord, Stopper};
+use groundswell_agent::history::{RingApproval, RolloutRecord, Stopper};
 use groundswell_agent::telemetry::describe::{describe_ending, describe_signers};
 
 /// The agent's history, newest first.
@@ -43,6 +45,18 @@ pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
         let _ = writeln!(text, "note     {}", record.note);
     }
     let _ = writeln!(text, "time     {}", times(record));
+    if !record.lane.is_normal() {
+        let _ = writeln!(text, "lane     {}", record.lane.as_str());
+    }
+    if !record.bundle.is_empty() {
+        let parts: Vec<&str> = record.bundle.iter().map(ComponentName::as_str).collect();
+        let _ = writeln!(text, "bundle   {}", parts.join(", "));
+    }
+    if !record.rings.is_empty() {
+        let _ = writeln!(text, "rings    {}", record.rings.join(", "));
+    }
+    text.push_str(&approvals(record));
+    text.extend(record.pins.iter().map(|pin| format!("pin      {pin}\n")));
     if let Some(why) = &record.stopped_why {
         let _ = writeln!(text, "why      {why}{}", stoppers(record));
     }
@@ -57,6 +71,17 @@ pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
         text.push_str(&votes::table_of(&record.votes, *open, screen));
     }
     text
+}
+
+/// A line for each approval.
+pub(super) fn approvals(record: &RolloutRecord) -> String {
+    let line = |approval: &RingApproval| {
+        let keys: Vec<String> = approval.keys.iter().map(PublicKey::short).collect();
+        let note = if approval.note.is_empty() { String::new() } else { format!(": {}", approval.note) };
+        let time = when(approval.unix_ms / 1000, clock::now());
+        format!("approved ring {} by {}, {time}{note}\n", approval.ring, keys.join(", "))
+    };
+    record.approvals.iter().map(line).collect()
 }
 
 pub(super) fn explain(record: &RolloutRecord) -> String {

@@ -6,23 +6,25 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
 
 use super::find::{RolloutMatch, RolloutSelector};
-use super::{past, picture, rules, votes};
-use crate::cli::explain::{describe_error, lacks_comparison};
+use super::{gates, past, picture, rules, votes};
+use crate::cli::explain::{NamesArgs, Wording, describe_error, lacks_comparison};
 use crate::cli::failure::CliError;
 use crate::cli::formatting::{bytes, seconds};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::status::rollout_line;
+use crate::cli::status::rollouts::outlook;
 use crate::deltas::output::NewFile;
+use groundswell_agent::telemetry::describe::gates::describe_wait;
 use groundswell_agent::telemetry::describe::{describe_signers, describe_stage, describe_stop_reason};
 use groundswell_release::problem::Problem;
 
 const PICTURE_MODE: u32 = 0o644;
 const NOT_DRAWN: &str = "cannot draw the rollout";
 
-/// Shows one rollout: waves, rules, votes with their numbers, jurors
+/// Shows one rollout: waves, rings, pins, rules, votes with their numbers, jurors
 #[derive(Args, Debug)]
 #[command(after_help = "Exits with 1 if the rollout was stopped.
 
@@ -41,6 +43,8 @@ pub(in crate::cli) struct ShowArgs {
     /// Replace an existing picture
     #[arg(long, requires = "svg")]
     force: bool,
+    #[command(flatten)]
+    names: NamesArgs,
 }
 
 pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
@@ -53,7 +57,7 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliE
     let stopped = Some(Ending::Stopped);
     Ok(match args.which.find(&status, || past::records(&args.which.socket))? {
         RolloutMatch::Tracked(rollout) => {
-            let mut text = render(rollout, screen);
+            let mut text = render(&status, rollout, &args.names.wording(&status), screen);
             if rollout.ending == stopped
                 && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
             {
@@ -62,6 +66,11 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliE
                 if lacks_comparison(rollout) {
                     text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
                 }
+            }
+            if rollout.gates.rings.iter().any(|ring| ring.approved)
+                && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
+            {
+                let _ = write!(text, "\n{}", past::approvals(&record));
             }
             if prints_picture {
                 text = draw(rollout)?;
@@ -100,8 +109,8 @@ fn save(picture: &str, path: &Path, replaces: bool) -> Result<(), Problem> {
     file.finish()
 }
 
-fn render(rollout: &RolloutStatus, screen: Screen) -> String {
-    let mut text = format!("{}\n", rollout_line(rollout, screen));
+fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
+    let mut text = format!("{}{}\n", rollout_line(rollout, screen), outlook(status, rollout, wording));
     let _ = writeln!(text, "rollout  {}", rollout.rollout);
     if !rollout.signed_by.is_empty() {
         let _ = writeln!(text, "signed   {}", describe_signers(&rollout.signed_by));
@@ -118,8 +127,11 @@ fn render(rollout: &RolloutStatus, screen: Screen) -> String {
         seconds(rollout.plan.trial_s),
         seconds(rollout.plan.bake_s)
     );
+    text.push_str(&gates::lines(status, rollout, wording, screen));
+    let wait =
+        rollout.gates.my_wait.as_ref().map(|wait| format!(", {}", describe_wait(wait))).unwrap_or_default();
     let rank = rollout.my_rank.map_or_else(|| "no rank".to_owned(), |rank| format!("rank {rank}"));
-    let _ = writeln!(text, "here     {rank}: {}", describe_stage(rollout.my_stage));
+    let _ = writeln!(text, "here     {rank}: {}{wait}", describe_stage(rollout.my_stage));
     if let Some(error) = &rollout.local_error {
         let _ = writeln!(text, "error    {}", screen.bad(&describe_error(error)));
     }
@@ -131,6 +143,7 @@ fn render(rollout: &RolloutStatus, screen: Screen) -> String {
         rollout.term,
         rollout.allowed
     );
+    text.push_str(&gates::table_of(rollout, wording, screen));
     if let Some(summary) = &rollout.measured {
         let _ = write!(text, "\n{}", rules::table_of(summary, screen));
     }

@@ -3,27 +3,28 @@
 mod conditions;
 mod links;
 pub(super) mod membership;
+mod pins;
+pub(super) mod rollouts;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_agent::link::NoticeKind;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
 use groundswell_protocol::node::status::{ComponentStatus, MemberStatus, RolloutStatus, Signing, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 
-use super::clock;
 use super::component::list::notes;
 use super::daemon::SocketArgs;
-use super::explain::{describe_error, missing_lines};
+use super::explain::gates::wrong_clocks;
+use super::explain::{NamesArgs, Wording, describe_error, missing_lines};
 use super::failure::CliError;
-use super::formatting::{bar, bytes, count, span, thousandths, when};
+use super::formatting::{bar, bytes, count, span, thousandths, truncated_list, when};
 use super::members::Named;
 use super::screen::{CommandOutput, Screen, table};
 use groundswell_agent::component::api::{ComponentState, ComponentView};
@@ -37,9 +38,13 @@ const CHOICES_SHOWN: usize = 3;
 
 /// Members shown without --all.
 const MEMBERS_SHOWN: usize = 32;
+/// Components, live rollouts and pins shown without --all, each.
+const ITEMS_SHOWN: usize = 12;
+/// Releases named in a member's row without --all.
+const RUNS_SHOWN: usize = 4;
 const BAR_WIDTH: u32 = 20;
 
-/// Shows this agent's view: fleet, versions, members, live rollouts
+/// Shows this agent's view: fleet, versions, members, live rollouts, pins
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell status
@@ -48,15 +53,14 @@ const BAR_WIDTH: u32 = 20;
 pub(super) struct StatusArgs {
     #[command(flatten)]
     socket: SocketArgs,
-    /// Show all members of a large fleet
+    /// Show all members, components, rollouts and pins
     #[arg(long)]
     all: bool,
     /// Ask each member whom it reaches, and how
     #[arg(long)]
     links: bool,
-    /// The fleet directory, for the names of machines; it need not exist
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
+    #[command(flatten)]
+    names: NamesArgs,
 }
 
 pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, CliError> {
@@ -69,34 +73,54 @@ pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, Cl
         // The answer to its join request says it better.
         status.swarm.notices.retain(|notice| notice.kind != NoticeKind::TurnedAway);
     }
-    let names = Admitted::read(&FleetDirectory::at(&args.dir)).unwrap_or_default();
-    Ok(CommandOutput::new(render(&status, &names, most, screen, clock::now()), &status))
+    Ok(CommandOutput::new(render(&status, &args.names.wording(&status.node), args.all, screen), &status))
 }
 
-fn render(agent: &AgentStatus, admitted: &Admitted, most_members: usize, screen: Screen, now: u64) -> String {
+fn render(agent: &AgentStatus, wording: &Wording, shows_all: bool, screen: Screen) -> String {
     let status = &agent.node;
     if status.policy == 0 {
         return membership::before_admission(agent, screen);
     }
-    let mut text = header(agent, screen, now);
+    let most = if shows_all { usize::MAX } else { ITEMS_SHOWN };
+    let mut text = header(agent, screen, wording.now);
+    text.extend(wrong_clocks(status, wording).map(|clocks| format!("clocks  {}\n", screen.warn(&clocks))));
     if !status.components.is_empty() {
+        let shown = notable_components(&status.components, &agent.components, most);
         text.push('\n');
-        text.push_str(&components(&status.components, &agent.components, screen));
+        text.push_str(&components(&shown, &agent.components, screen));
+        let hidden = status.components.len() - shown.len();
+        if hidden > 0 {
+            let _ = writeln!(
+                text,
+                "{}",
+                screen.faint(&format!("and {hidden} more, none unhealthy: --all shows them"))
+            );
+        }
         text.push_str(&errors(status, screen));
         text.push_str(&service_warnings(agent, screen));
-        text.push_str(&conditions::render(&status.components, &agent.components, screen));
+        text.push_str(&conditions::render(&shown, &agent.components, screen));
     }
-    let live: Vec<&RolloutStatus> =
-        status.rollouts.iter().filter(|rollout| rollout.ending.is_none()).collect();
-    if !live.is_empty() {
-        text.push('\n');
-        for rollout in live {
-            let _ = writeln!(text, "{}", rollout_line(rollout, screen));
-        }
-    }
+    text.push_str(&rollouts::render(status, wording, most, screen));
+    text.push_str(&pins::render(status, wording, most, screen));
     text.push('\n');
-    text.push_str(&members(status, &agent.swarm, admitted, most_members, screen));
+    text.push_str(&members(status, &agent.swarm, &wording.names, shows_all, screen));
     text
+}
+
+/// All that are unwell, and up to `most` others, preferring those on trial. Sorted by name.
+fn notable_components(all: &[ComponentStatus], views: &[ComponentView], most: usize) -> Vec<ComponentStatus> {
+    let is_unwell = |one: &ComponentStatus| {
+        let is_down =
+            |view: &ComponentView| matches!(view.state, ComponentState::Stopped | ComponentState::Failed);
+        one.health.as_ref().is_some_and(|report| report.health == Health::Unhealthy)
+            || one.condition.as_ref().is_some_and(|condition| condition.level >= AlertLevel::Warning)
+            || views.iter().any(|view| view.component == one.component && is_down(view))
+    };
+    let (mut shown, mut others): (Vec<_>, Vec<_>) = all.iter().partition(|one| is_unwell(one));
+    others.sort_by_key(|one| one.installed.trial.is_none());
+    shown.extend(others.into_iter().take(most.saturating_sub(shown.len())));
+    shown.sort_by_key(|one| &one.component);
+    shown.into_iter().cloned().collect()
 }
 
 fn header(agent: &AgentStatus, screen: Screen, now: u64) -> String {
@@ -352,18 +376,24 @@ pub(super) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
         Some(Ending::Superseded) => screen.faint("superseded"),
         None => describe_hold(rollout.hold).to_owned(),
     };
-    let others = [(rollout.tally.doubt, "doubtful"), (rollout.tally.blocked, "unable to install")];
+    let others = [
+        (rollout.tally.doubt, "doubtful"),
+        (rollout.tally.blocked, "unable to install"),
+        (rollout.tally.pinned, "pinned"),
+    ];
     let others: String = others
         .iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, what)| format!(", {count} {what}"))
         .collect();
     format!(
-        "{}  {}  {} {open}/{} open, {} good, {} bad{others}  {state}",
+        "{}  {}{}  {} {open}/{} open{}, {} good, {} bad{others}  {state}",
         rollout.rollout.0.short(),
         screen.strong(&name),
+        rollouts::marks_suffix(rollout),
         bar(open, rollout.members, BAR_WIDTH),
         rollout.members,
+        rollouts::ring_suffix(rollout),
         rollout.tally.good,
         rollout.tally.bad,
     )
@@ -385,7 +415,14 @@ fn versions(status: &Status) -> BTreeMap<RolloutId, String> {
     slots.chain(rollouts).collect()
 }
 
-fn members(status: &Status, swarm: &SwarmView, admitted: &Admitted, most: usize, screen: Screen) -> String {
+fn members(
+    status: &Status,
+    swarm: &SwarmView,
+    admitted: &Admitted,
+    shows_all: bool,
+    screen: Screen,
+) -> String {
+    let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
     let names = versions(status);
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
@@ -398,18 +435,22 @@ fn members(status: &Status, swarm: &SwarmView, admitted: &Admitted, most: usize,
             Some(route) => format!("up, {route}"),
             None => if member.linked { "up" } else { "-" }.to_owned(),
         };
-        let runs: Vec<String> = member
+        let mut runs: Vec<(bool, String)> = member
             .installed
             .iter()
             .map(|installed| {
                 let name = names.get(&installed.rollout).cloned();
                 let name = name.unwrap_or_else(|| installed.rollout.0.short());
                 match MemberHealth::of(status, member, installed) {
-                    MemberHealth::Healthy => name,
-                    other => format!("{name} ({})", other.describe()),
+                    MemberHealth::Healthy => (true, name),
+                    other => (false, format!("{name} ({})", other.describe())),
                 }
             })
             .collect();
+        if runs.len() > most_runs {
+            runs.sort();
+        }
+        let runs: Vec<String> = runs.into_iter().map(|(_, name)| name).collect();
         [
             Named::of(member.enrolment.node, admitted).to_string(),
             member.enrolment.zone.clone(),
@@ -417,7 +458,7 @@ fn members(status: &Status, swarm: &SwarmView, admitted: &Admitted, most: usize,
             heard,
             link,
             member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string()),
-            runs.join(", "),
+            truncated_list(&runs, most_runs),
         ]
     };
     let rows: Vec<[String; 7]> = status.members.iter().take(most).map(row).collect();
@@ -519,6 +560,24 @@ mod tests {
         assert_eq!(
             errors(&sample::status(vec![rollout]), Screen::new(true)),
             "error   py 1.1.0 could not be installed here: disk full. It is retried in 20 s.\n"
+        );
+    }
+
+    #[test]
+    fn of_a_hundred_components_those_in_trouble_are_shown() {
+        use groundswell_protocol::node::event::Hold;
+        let names = || (0..100).map(|number| format!("c{number:02}"));
+        let mut status = sample::status(names().map(|name| sample::rollout(&name, 1)).collect());
+        status.components = names().map(|name| sample::component(&name, "1.0")).collect();
+        status.components[70].health.as_mut().unwrap().health = Health::Unhealthy;
+        status.rollouts[90].hold = Hold::Failures;
+        let shown = notable_components(&status.components, &[], ITEMS_SHOWN);
+        assert_eq!((shown.len(), shown.last()), (ITEMS_SHOWN, Some(&status.components[70])));
+        let text = rollouts::render(&status, &Wording::sample(), ITEMS_SHOWN, Screen::new(true));
+        let lines: Vec<&str> = text.trim().lines().collect();
+        assert!(
+            lines[0].contains("c90") && lines[ITEMS_SHOWN].starts_with("and 88 more (88 × nothing"),
+            "{text}"
         );
     }
 

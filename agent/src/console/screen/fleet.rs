@@ -11,7 +11,7 @@ use ratatui::widgets::Paragraph;
 
 use super::palette::Palette;
 use super::text::{bytes, fit, fit_name};
-use super::{heading, panel};
+use super::{gates, heading, panel};
 use crate::console::model::Model;
 use groundswell_agent::control::api::{AgentStatus, ServiceView};
 use groundswell_agent::telemetry::member_health::MemberHealth;
@@ -36,7 +36,14 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     };
     let rows = usize::from(inside.height);
     let mut lines = vec![members_line(status, palette)];
-    lines.extend(version_lines(status, model, usize::from(inside.width), rows.saturating_sub(1), palette));
+    lines.extend(gates::pins_line(status, palette));
+    lines.extend(version_lines(
+        status,
+        model,
+        usize::from(inside.width),
+        rows.saturating_sub(lines.len()),
+        palette,
+    ));
     let left = rows.saturating_sub(lines.len() + 1);
     if left > 0 && !status.services.is_empty() {
         lines.push(Line::default());

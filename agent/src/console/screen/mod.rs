@@ -5,6 +5,7 @@
 //! words say.
 
 mod fleet;
+mod gates;
 mod health;
 mod overlay;
 mod palette;
@@ -18,6 +19,7 @@ use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, BorderType, Padding, Paragraph, Wrap};
 
+use groundswell_agent::control::approval::next_unapproved;
 use groundswell_protocol::node::status::Signing;
 
 use super::model::{AgentLink, Model};
@@ -50,7 +52,9 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let top = if area.height >= TALL_ROWS { 9 } else { 6 };
     let waves =
         model.selected().map_or(1, |one| one.targets.len() + usize::from(rollout::finding(one).is_some()));
-    let detail = u16::try_from(waves + 5).unwrap_or(u16::MAX);
+    let selected = model.status.as_ref().zip(model.selected());
+    let gates = selected.map_or(0, |(status, one)| gates::lines(status, one, 0, palette).len());
+    let detail = u16::try_from(waves + gates + 5).unwrap_or(u16::MAX);
     let fixed = 2 + alarm_rows + top;
     // A third of what the other panels and its own border can spare.
     let health_rows = usize::from(area.height.saturating_sub(fixed + 11));
@@ -146,7 +150,7 @@ fn alarm(model: &Model) -> Option<String> {
         Signing::Recovering { heard, needed } => {
             Some(format!("This node may not sign yet: it has heard from {heard} of {needed} electors."))
         }
-        Signing::Yes => None,
+        Signing::Yes => gates::alarm(model.status.as_ref()?),
     }
 }
 
@@ -161,11 +165,13 @@ fn draw_keys(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette)
         ("p", "pause"),
         ("r", "resume"),
         ("a", "abort"),
+        ("g", "approve"),
         ("e", "explain"),
         ("?", "help"),
         ("q", "quit"),
     ];
-    let spans = keys.into_iter().flat_map(|(key, what)| {
+    let can_approve = model.selected().and_then(next_unapproved).is_some();
+    let spans = keys.into_iter().filter(|(key, _)| *key != "g" || can_approve).flat_map(|(key, what)| {
         [Span::styled(format!(" {key}"), palette.heading()), Span::styled(format!(" {what} "), palette.dim())]
     });
     frame.render_widget(Line::from_iter(spans), area);

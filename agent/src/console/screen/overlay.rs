@@ -1,4 +1,4 @@
-//! Pop-ups: help, the rollout explanation and the abort confirmation.
+//! Pop-ups: help, the rollout explanation and confirmations.
 
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Rect};
@@ -8,12 +8,13 @@ use ratatui::widgets::{Block, BorderType, Clear, Padding, Paragraph, Wrap};
 use super::palette::Palette;
 use super::text::wrap;
 use super::waves::NodeProgress;
+use crate::cli::explain::approval_question;
 use crate::console::model::{Model, Overlay};
 
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     match model.overlay {
         Overlay::None => {}
-        Overlay::Help => draw_box(frame, area, "Help", help(palette), (64, 19), 0, palette),
+        Overlay::Help => draw_box(frame, area, "Help", help(palette), (64, 20), 0, palette),
         Overlay::Explain { scroll } => {
             let width = area.width.saturating_sub(8).min(96);
             let text = model.explanation();
@@ -26,6 +27,22 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
             let height = needed.min(area.height.saturating_sub(4));
             let scroll = scroll.min(needed - height);
             draw_box(frame, area, "Explanation", lines, (width, height), scroll, palette);
+        }
+        Overlay::ConfirmApproval { rollout, ring } => {
+            let width = area.width.saturating_sub(8).min(96);
+            let text = model.status.as_ref().map(|status| approval_question(&status.node, rollout, ring));
+            let wrapped =
+                text.iter().flatten().flat_map(|line| wrap(line, usize::from(width).saturating_sub(6), 3));
+            // The last line must stay in sight, however much evidence there is.
+            let mut lines: Vec<_> =
+                wrapped.map(Line::from).take(usize::from(area.height).saturating_sub(8)).collect();
+            lines.push(Line::default());
+            lines.push(Line::from(vec![
+                Span::styled("y", palette.accent()),
+                Span::raw(" approves, any other key does nothing"),
+            ]));
+            let height = u16::try_from(lines.len() + 4).unwrap_or(u16::MAX);
+            draw_box(frame, area, "Approve a ring", lines, (width, height), 0, palette);
         }
         Overlay::ConfirmAbort { rollout } => {
             let name = model.name_of(rollout).unwrap_or_else(|| rollout.0.short());
@@ -76,6 +93,7 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
         ("Esc", "follow the newest again"),
         ("p  r", "pause the rollout, resume it"),
         ("a", "abort it: every node goes back"),
+        ("g", "approve its next ring: it may go on"),
         ("e", "explain its state"),
         ("q", "quit"),
     ];

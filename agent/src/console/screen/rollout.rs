@@ -11,10 +11,11 @@ use ratatui::widgets::Paragraph;
 
 use super::palette::Palette;
 use super::text::{bytes, cut, fit_name, span};
-use super::{heading, panel, waves};
+use super::{gates, heading, panel, waves};
 use crate::console::model::Model;
+use groundswell_agent::telemetry::describe::gates::{describe_wait, marks};
 use groundswell_agent::telemetry::describe::{
-    CONCERN_SERIOUS, describe_hold, describe_rollout_state, describe_stage, rule_concern,
+    CONCERN_SERIOUS, describe_hold, describe_rollout_state, describe_stage, is_planned_wait, rule_concern,
 };
 
 /// From this width on, the list shows the wave.
@@ -46,7 +47,7 @@ fn state_of(rollout: &RolloutStatus, palette: Palette) -> (&'static str, &'stati
         (Some(Ending::Stopped), _) => ("■", palette.bad()),
         (Some(Ending::Superseded), _) => ("−", palette.dim()),
         (None, "held") => ("‖", palette.bad()),
-        (None, "paused") => ("‖", palette.busy()),
+        (None, "paused" | "waiting") => ("‖", palette.busy()),
         (None, _) => ("►", palette.busy()),
     };
     (symbol, word, style)
@@ -91,6 +92,11 @@ pub(super) fn draw_details(frame: &mut Frame<'_>, area: Rect, model: &Model, pal
         let style = if rule_concern(one) >= CONCERN_SERIOUS { palette.bad() } else { palette.busy() };
         lines.push(Line::styled(cut(&format!("  {one}"), columns), style));
     }
+    // One wave and this node's line come first.
+    let spare = rows.saturating_sub(lines.len() + 2);
+    lines.extend(
+        model.status.iter().flat_map(|status| gates::lines(status, rollout, columns, palette)).take(spare),
+    );
     lines.extend(waves::lines(rollout, columns, rows.saturating_sub(lines.len() + 1), palette));
     lines.resize(rows.saturating_sub(1), Line::default());
     lines.push(own_line(rollout, model, columns, palette));
@@ -113,6 +119,10 @@ fn title(rollout: &RolloutStatus, palette: Palette) -> Line<'static> {
     );
     Line::from(vec![
         Span::styled(format!(" {} {} ", rollout.component, rollout.version), palette.heading()),
+        Span::styled(
+            marks(rollout).iter().map(|mark| format!("{mark}  ")).collect::<String>(),
+            palette.accent(),
+        ),
         Span::styled(about, palette.dim()),
     ])
 }
@@ -149,6 +159,7 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
         }
         None if rollout.ballots.iter().any(|ballot| ballot.stop.is_some()) => describe_stop_ballots(rollout),
         None if rollout.paused => format!("{word} by an operator"),
+        None if is_planned_wait(rollout) => describe_hold(rollout.hold).to_owned(),
         None => {
             let clock = rollout.hold_left_ms.map_or(String::new(), |left| format!(" or in {}", span(left)));
             format!("{}; stops at {} bad{clock}", describe_hold(rollout.hold), rollout.tally.stop_at)
@@ -171,6 +182,7 @@ fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Pal
         }
         None => "this node: takes no part".to_owned(),
     };
+    text.extend(rollout.gates.my_wait.as_ref().map(|wait| format!(", {}", describe_wait(wait))));
     if let Some(left) = rollout.trial_left_ms {
         text.push_str(&format!(", {} left", span(left)));
     }

@@ -155,12 +155,13 @@ fn event_style(event: &Event, palette: Palette) -> (&'static str, Style) {
         | Event::Cloned
         | Event::FreezeSuspected { .. }
         | Event::PersistFailed
+        | Event::Checked { passed: false, .. }
         | Event::Alert { firing: true, .. }
         | Event::Compared { verdict: Verdict::Worse, .. }
         | Event::Trouble { .. } => ("!", palette.bad()),
         Event::Opened { .. } => ("▸", palette.accent()),
         Event::Rollout { .. } | Event::Switched { .. } => ("●", palette.accent()),
-        Event::Commanded { .. } => ("›", palette.accent()),
+        Event::Commanded { .. } | Event::Pinned { .. } => ("›", palette.accent()),
         _ => ("·", palette.dim()),
     }
 }

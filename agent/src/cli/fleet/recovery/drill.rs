@@ -284,7 +284,9 @@ fn is_ready(status: &Status) -> Result<bool, CliError> {
             (Stage::Skipped, Some(error)) => {
                 return Err(failure(format!("{} {}: {}", one.component, one.version, error.what)));
             }
-            (Stage::Staged, _) => one.trial_wait.is_some() || !one.requires.is_empty(),
+            (Stage::Staged, _) => {
+                one.trial_wait.is_some() || one.gates.my_wait.is_some() || !one.requires.is_empty()
+            }
             // A switch that never ends is reverted.
             (stage, _) => matches!(stage, Stage::NotMine | Stage::Activating | Stage::Reverting),
         };

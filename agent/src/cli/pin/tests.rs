@@ -1,0 +1,66 @@
+//! Tests that pins replace no other unnoticed, and their warnings.
+
+use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_release::sample::{node, opened, rollout, status};
+
+use super::*;
+use crate::cli::explain::gate_tests::pin;
+
+#[test]
+fn a_pin_may_be_renewed_but_another_is_replaced_only_on_request() {
+    let (mut status, wording) = (status(Vec::new()), Wording::sample());
+    status.pins = vec![pin(9, Machines::All)];
+    let old = status.pins[0].pin.clone();
+    let place = |wanted: Pin, replaces| {
+        submit::place(&wanted, replaces, &status, &wording).map(|pin| (pin.register, pin.counter))
+    };
+    assert_eq!(place(Pin { until: old.until + 1, ..old.clone() }, false), Ok((9, 2)));
+    for other in [Pin { until: old.until - 1, ..old.clone() }, Pin { reason: "mine".into(), ..old.clone() }] {
+        assert!(place(other.clone(), false).unwrap_err().why.contains("the audit"));
+        assert_eq!(place(other, true), Ok((9, 2)));
+    }
+}
+
+#[test]
+fn a_clock_that_is_ahead_takes_no_register_in_force() {
+    let (mut status, wording) = (status(Vec::new()), Wording { now: u64::MAX / 2, ..Wording::sample() });
+    let wanted = pin(0, Machines::All).pin;
+    let first = submit::place(&wanted, false, &status, &wording).unwrap().register;
+    status.pins = vec![pin(first, Machines::One(node(1)))];
+    assert_ne!(submit::place(&wanted, false, &status, &wording).unwrap().register, first);
+}
+
+#[test]
+fn a_pin_that_was_changed_meanwhile_is_not_lifted() {
+    let (mut status, wording) = (status(Vec::new()), Wording::sample());
+    status.pins = vec![pin(9, Machines::All)];
+    let old = status.pins[0].pin.clone();
+    assert_eq!(lift(&old, 1, &status, &wording), Ok(Some(Pin { counter: 2, until: 0, ..old.clone() })));
+    status.pins[0].pin.counter = 2;
+    assert!(lift(&old, 1, &status, &wording).is_err());
+    status.pins[0].in_force = false;
+    assert_eq!(lift(&old, 1, &status, &wording), Ok(None));
+}
+
+#[test]
+fn trials_urgent_releases_old_agents_and_silent_members_are_warned_of() {
+    let mut status = status(vec![opened(rollout("web", 2), 1, &[VoteState::Trying])]);
+    let warnings = |status: &Status, machines| {
+        warnings::of(&pin(0, machines).pin, status, &[], &Wording::sample()).join("\n")
+    };
+    assert_eq!(warnings(&status, Machines::One(node(1))), "");
+    status.rollouts[0].gates.lane = Lane::Critical;
+    status.members[2].agent = Some(AgentVersion::FIRST);
+    (status.members[3].linked, status.members[3].silent_ms) = (false, None);
+    let text = warnings(&status, Machines::All);
+    for part in [
+        "has begun on 00000000",
+        "blocks the critical release web",
+        "still reach 02020202",
+        "not hear 03030303",
+    ] {
+        assert!(text.contains(part), "no {part:?} in\n{text}");
+    }
+    assert!(warnings(&status, Machines::One(node(1))).contains("as jurors, 02020202"));
+}

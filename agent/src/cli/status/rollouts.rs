@@ -1,0 +1,86 @@
+//! The live rollouts in `swell status`: those that need an operator first, and a summary of the rest.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use groundswell_agent::control::approval::next_unapproved;
+use groundswell_agent::telemetry::describe::gates::{current_ring, describe_wait, marks};
+use groundswell_agent::telemetry::describe::{describe_hold, needs_operator};
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+
+use super::rollout_line;
+use crate::cli::explain::Wording;
+use crate::cli::explain::gates::Gates;
+use crate::cli::screen::Screen;
+
+/// Empty if none is live.
+pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
+    let mut live: Vec<&RolloutStatus> = status.rollouts.iter().filter(|one| one.ending.is_none()).collect();
+    live.sort_by_key(|one| (!needs_operator(one), std::cmp::Reverse(one.gates.lane)));
+    let (shown, rest) = live.split_at(live.len().min(most));
+    let mut text = String::new();
+    for rollout in shown {
+        let _ = writeln!(text, "{}{}", rollout_line(rollout, screen), outlook(status, rollout, wording));
+    }
+    if !rest.is_empty() {
+        let line = format!("and {} more ({}): --all shows them", rest.len(), by_hold(rest.iter().copied()));
+        let _ = writeln!(text, "{}", screen.faint(&line));
+    }
+    // A rollout that is done may still be kept from this machine.
+    let done = status.rollouts.iter().filter(|one| one.ending.is_some());
+    let waits: Vec<_> = done.filter_map(|one| Some((one, one.gates.my_wait.as_ref()?))).collect();
+    for (rollout, wait) in waits.iter().take(most) {
+        let _ = writeln!(
+            text,
+            "behind  {} {} is done in the fleet; here: {}",
+            rollout.component,
+            rollout.version,
+            describe_wait(wait)
+        );
+    }
+    if waits.len() > most {
+        let _ = writeln!(
+            text,
+            "behind  {}",
+            screen.faint(&format!("and {} more: --all shows them", waits.len() - most))
+        );
+    }
+    if text.is_empty() { text } else { format!("\n{text}") }
+}
+
+/// Follows a rollout's hold: when it ends, or the ring that it is about.
+pub(in crate::cli) fn outlook(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    if let Some(ring) = next_unapproved(rollout).filter(|_| rollout.hold == Hold::Approval) {
+        return format!(" of ring {}", ring.plan.name);
+    }
+    let ends_at = Gates { status, rollout, wording }.reason().and_then(|reason| reason.ends_at);
+    ends_at.map(|at| format!(" until {}", wording.time(at))).unwrap_or_default()
+}
+
+/// `60 × waits for its window; 3 × paused by an operator`, the commonest first.
+pub(in crate::cli) fn by_hold<'a>(rollouts: impl Iterator<Item = &'a RolloutStatus>) -> String {
+    let mut counts: BTreeMap<Hold, usize> = BTreeMap::new();
+    for rollout in rollouts {
+        *counts.entry(rollout.hold).or_default() += 1;
+    }
+    let mut counts = Vec::from_iter(counts);
+    counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    counts
+        .iter()
+        .map(|(hold, count)| format!("{count} × {}", describe_hold(*hold)))
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+/// ` (critical, part 1 of 2)`, or nothing.
+pub(in crate::cli) fn marks_suffix(rollout: &RolloutStatus) -> String {
+    let marks = marks(rollout);
+    if marks.is_empty() { String::new() } else { format!(" ({})", marks.join(", ")) }
+}
+
+/// ` (staging)` for the ring that a rollout is in or was stopped in, or nothing.
+pub(in crate::cli) fn ring_suffix(rollout: &RolloutStatus) -> String {
+    let ring = current_ring(rollout).filter(|_| (1..=rollout.members).contains(&rollout.open));
+    ring.map(|ring| format!(" ({})", ring.plan.name)).unwrap_or_default()
+}
