@@ -14,6 +14,7 @@ use crate::disk::NewDirectory;
 use crate::keys;
 use crate::policy::{RolePlan, create_fleet};
 use crate::problem::Problem;
+use crate::roles::KeyRole;
 
 const BUNDLE_FILE: &str = "fleet.bundle";
 const KEYS_DIRECTORY: &str = "keys";
@@ -26,8 +27,8 @@ pub struct FleetDirectory {
 
 /// The keys and threshold for one role of a new fleet.
 #[derive(Clone, Debug)]
-pub struct NewRole {
-    pub role: RoleName,
+pub struct NewRole<R = RoleName> {
+    pub role: R,
     /// How many keys to generate.
     pub keys: u8,
     /// Additional keys whose secrets are held elsewhere.
@@ -99,17 +100,17 @@ impl FleetDirectory {
     }
 
     /// The path of a role's key; `number` starts at 1.
-    pub fn key_path(&self, role: RoleName, number: usize) -> PathBuf {
-        self.keys_path().join(key_file_name(role, number))
+    pub fn key_path(&self, role: impl Into<KeyRole>, number: usize) -> PathBuf {
+        self.keys_path().join(key_file_name(role.into(), number))
     }
 
     /// Creates the directory with keys for all roles and the first policy. Returns the bundle and the key paths.
     ///
     /// Fails, leaving nothing behind, if the directory is not empty or a role is invalid.
-    pub fn create(
+    pub fn create<R: Into<KeyRole> + Copy>(
         &self,
         name: &str,
-        new_roles: &[NewRole],
+        new_roles: &[NewRole<R>],
         expires: UnixSeconds,
         storage: &KeyStorage,
     ) -> Result<(Bundle, Vec<PathBuf>), Problem> {
@@ -123,28 +124,28 @@ impl FleetDirectory {
         let mut elsewhere = NewKeys::default();
         let mut paths = Vec::new();
         for new in new_roles {
-            let mut public = new.trusted.clone();
+            let (role, mut public): (KeyRole, _) = (new.role.into(), new.trusted.clone());
             for number in 1..=usize::from(new.keys) {
                 let key = keys::generate()?;
-                if let Some(folder) = storage.root_keys.as_ref().filter(|_| new.role == RoleName::Root) {
-                    let path = folder.join(key_file_name(new.role, number));
+                if let Some(folder) = storage.root_keys.as_ref().filter(|_| role == RoleName::Root) {
+                    let path = folder.join(key_file_name(role, number));
                     keys::write_locked(&path, &key, storage.passphrase.as_deref())?;
                     elsewhere.paths.push(path.clone());
                     paths.push(path);
                 } else {
                     keys::write_locked(
-                        &inside.key_path(new.role, number),
+                        &inside.key_path(role, number),
                         &key,
                         storage.passphrase.as_deref(),
                     )?;
-                    paths.push(self.key_path(new.role, number));
+                    paths.push(self.key_path(role, number));
                 }
                 public.push(key.public());
-                if new.role == RoleName::Root {
+                if role == RoleName::Root {
                     root_keys.push(key);
                 }
             }
-            plans.push(RolePlan { role: new.role, keys: public, threshold: new.threshold });
+            plans.push(RolePlan { role, keys: public, threshold: new.threshold });
         }
         keys::write_locked(&inside.recovery_key_path(), &keys::generate()?, storage.passphrase.as_deref())?;
         let signers: Vec<&KeyPair> = root_keys.iter().collect();
@@ -177,7 +178,7 @@ impl FleetDirectory {
     /// Generates a key for `role` and saves it under the first free number.
     pub fn add_key(
         &self,
-        role: RoleName,
+        role: KeyRole,
         storage: &KeyStorage,
         new: &mut NewKeys,
     ) -> Result<KeyPair, Problem> {
@@ -215,7 +216,7 @@ impl FleetDirectory {
     }
 }
 
-fn key_file_name(role: RoleName, number: usize) -> String {
+fn key_file_name(role: KeyRole, number: usize) -> String {
     match number {
         1 => format!("{}.key", role.as_str()),
         number => format!("{}-{number}.key", role.as_str()),

@@ -29,6 +29,7 @@ pub mod problem;
 pub mod publish;
 mod restores;
 pub mod review;
+pub mod roles;
 pub mod rollback;
 pub mod sealing;
 pub mod sign;

@@ -6,6 +6,7 @@ use groundswell_protocol::bounds::{
     APPROVALS_MAX, KINDS_MAX, LIMITED_USERS_MAX, ROLE_KEYS_MAX, SIGNATURES_MAX,
 };
 use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::is_label;
@@ -20,9 +21,10 @@ use crate::review::members_of;
 use crate::text;
 
 const FILE_BYTES_MAX: usize = 64 << 10;
-/// Total keys over all approvals. Leaves space in the policy for what later rotations add.
+/// Total keys over all approvals and the emergency role. Leaves space in the policy for what later rotations add.
 const APPROVERS_MAX: usize = 32;
-const FIELDS: [&str; 6] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals"];
+const FIELDS: [&str; 7] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals", "emergency"];
+const EMERGENCY_FIELDS: [&str; 3] = ["outside_windows", "trial_s", "bake_s"];
 
 /// Reads and validates a limits file. Unknown fields are errors.
 pub fn read(path: &Path) -> Result<ReleaseLimits, Problem> {
@@ -42,6 +44,13 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
     let table: Table = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
     check_fields(&table, "a file with limits", &FIELDS)?;
     check_ladder_fields(&table)?;
+    if let Some(emergency) = table.get("emergency").and_then(toml::Value::as_table) {
+        if emergency.contains_key("keys") || emergency.contains_key("threshold") {
+            let options = "--new emergency, --add emergency=KEY and --threshold emergency=N";
+            return Err(format!("the emergency role gets its keys like the other roles, with {options}"));
+        }
+        check_fields(emergency, "[emergency]", &EMERGENCY_FIELDS)?;
+    }
     let limits: ReleaseLimits = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
     if limits == ReleaseLimits::default() {
         return Err(format!("it limits nothing: write at least one of {}", FIELDS.join(", ")));
@@ -54,7 +63,8 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
     if limits.users.len() > LIMITED_USERS_MAX || limits.kinds.len() > KINDS_MAX {
         return Err(format!("it may name up to {LIMITED_USERS_MAX} users and {KINDS_MAX} kinds"));
     }
-    if !limits.is_valid() {
+    // The emergency role has no keys yet.
+    if !(ReleaseLimits { emergency: None, ..limits.clone() }).is_valid() {
         return Err("its ladder needs up to 32 sizes, none of them zero or above 1000 permille".to_owned());
     }
     Ok(limits)
@@ -85,10 +95,10 @@ fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
     Ok(())
 }
 
-/// Rejects a policy in which an approval shares a key with the release role or another approval, or which requires more
+/// Rejects a policy in which the release role, approvals or the emergency role share a key, or which requires more
 /// signatures than a release can carry.
-pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
-    let refuse = |why: String, todo: &str| Err(Problem::usage("cannot rotate the policy", why, todo));
+pub(crate) fn check_approvers(policy: &Policy, what: &str) -> Result<(), Problem> {
+    let refuse = |why: String, todo: &str| Err(Problem::usage(what, why, todo));
     let mut seen = policy.roles.release.keys.clone();
     let mut signatures = usize::from(policy.roles.release.threshold);
     for approval in policy.approvals() {
@@ -104,6 +114,21 @@ pub fn check_approvers(policy: &Policy) -> Result<(), Problem> {
         seen.extend(&approval.keys);
         signatures += usize::from(approval.threshold);
     }
+    if let Some(Emergency { keys, threshold, .. }) = policy.emergency() {
+        if let Some(key) = keys.iter().find(|key| seen.contains(key)) {
+            let why = format!(
+                "the emergency key {} also signs releases or an approval, so one signature would count for both",
+                key.short()
+            );
+            return refuse(why, "make a key for emergencies alone with `swell fleet key --new FILE`");
+        }
+        let all = seen.len() - policy.roles.release.keys.len() + keys.len();
+        if all > APPROVERS_MAX {
+            let why = format!("approvals and the emergency role have {all} keys, and {APPROVERS_MAX} is the maximum");
+            return refuse(why, "remove some");
+        }
+        signatures += usize::from(*threshold);
+    }
     if signatures > SIGNATURES_MAX {
         let why =
             format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the maximum");
@@ -118,6 +143,18 @@ pub fn check(policy: &Policy, manifest: &Manifest, census: &Census, what: &str) 
     check_plan(policy, manifest.kind, &manifest.plan, members, what)
 }
 
+/// Rejects a critical release in a fleet that has nobody to sign it.
+pub fn check_lane(policy: &Policy, lane: Lane, what: &str) -> Result<(), Problem> {
+    if policy.allows_lane(lane, |_| true) {
+        return Ok(());
+    }
+    Err(Problem::refused(
+        what,
+        format!("a critical release is also signed by the emergency role, and policy {} has none", policy.version),
+        "create it with `swell fleet rotate --new emergency --socket SOCKET`, which needs the root key; or use --lane high",
+    ))
+}
+
 /// Checks the kind and plan of a release for `members` nodes, before it is built.
 pub fn check_plan(
     policy: &Policy,
@@ -126,6 +163,7 @@ pub fn check_plan(
     members: u32,
     what: &str,
 ) -> Result<(), Problem> {
+    check_lane(policy, plan.lane, what)?;
     let Some(limits) = &policy.limits else { return Ok(()) };
     limits.check(kind, plan, members).map_err(|why| {
         Problem::refused(
@@ -163,6 +201,8 @@ mod tests {
             ("", "limits nothing"),
             ("users = [\"a b\"]", "without spaces"),
             ("users = ", "TOML"),
+            ("emergency.keys = []", "--new emergency"),
+            ("emergency.outside_window = false", "did you mean `outside_windows`?"),
             ("[[approvals]]\nname = \"scan\"\nkeys = []", "`threshold` must sign"),
         ] {
             let why = parse(text).expect_err(text);

@@ -7,6 +7,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::time::UnixSeconds;
+use groundswell_protocol::trust::lane::Emergency;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::policy::{EndedRollout, Policy, Role, RoleName, Roles};
@@ -14,12 +15,14 @@ use groundswell_protocol::version::AgentVersion;
 
 use crate::bundle::Bundle;
 use crate::keys::{self, Signer};
+use crate::limits::check_approvers;
 use crate::problem::Problem;
+use crate::roles::KeyRole;
 
 /// The requested keys and threshold of one role.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RolePlan {
-    pub role: RoleName,
+pub struct RolePlan<R = RoleName> {
+    pub role: R,
     pub keys: Vec<PublicKey>,
     /// How many must sign.
     pub threshold: u8,
@@ -28,21 +31,21 @@ pub struct RolePlan {
 /// What a rotation changes.
 #[derive(Clone, Debug, Default)]
 pub struct Rotation {
-    pub add: Vec<(RoleName, PublicKey)>,
-    pub remove: Vec<(RoleName, PublicKey)>,
-    pub thresholds: Vec<(RoleName, u8)>,
+    pub add: Vec<(KeyRole, PublicKey)>,
+    pub remove: Vec<(KeyRole, PublicKey)>,
+    pub thresholds: Vec<(KeyRole, u8)>,
     /// Recovers from a sequence number that was inflated with a stolen release key.
     pub raise_epoch: bool,
     /// Minimum agent version. The previous policy's value applies if it is higher.
     pub needs_agent: AgentVersion,
     /// How rollouts ended: see [`Policy::ended`].
     pub ended: Option<Vec<EndedRollout>>,
-    /// `None` keeps the current release limits; `Some(None)` removes them.
+    /// `None` keeps the current release limits; `Some(None)` removes them. The emergency role keeps its keys.
     pub limits: Option<Option<ReleaseLimits>>,
 }
 
-fn role(plan: &RolePlan) -> Result<Role, Problem> {
-    let name = plan.role.as_str();
+fn role<R: Into<KeyRole> + Copy>(plan: &RolePlan<R>) -> Result<Role, Problem> {
+    let name = plan.role.into().as_str();
     let role = Role::new(plan.keys.clone(), plan.threshold);
     let keys = role.keys.len();
     let why = if keys == 0 {
@@ -61,9 +64,9 @@ fn role(plan: &RolePlan) -> Result<Role, Problem> {
     ))
 }
 
-fn roles(plans: &[RolePlan]) -> Result<Roles, Problem> {
+fn roles<R: Into<KeyRole> + Copy>(plans: &[RolePlan<R>]) -> Result<Roles, Problem> {
     let of = |name: RoleName| {
-        let plan = plans.iter().find(|plan| plan.role == name).expect("BUG: a role without a plan");
+        let plan = plans.iter().find(|plan| plan.role.into() == name).expect("BUG: a role without a plan");
         role(plan)
     };
     Ok(Roles {
@@ -74,12 +77,24 @@ fn roles(plans: &[RolePlan]) -> Result<Roles, Problem> {
     })
 }
 
+/// `limits` with the planned emergency role, or without one.
+fn with_emergency<R: Into<KeyRole> + Copy>(
+    limits: Option<ReleaseLimits>,
+    plans: &[RolePlan<R>],
+) -> Result<Option<ReleaseLimits>, Problem> {
+    let mut limits = limits.unwrap_or_default();
+    let planned = plans.iter().find(|plan| plan.role.into() == KeyRole::Emergency).map(role).transpose()?;
+    let settings = limits.emergency.take().unwrap_or_default();
+    limits.emergency = planned.map(|Role { keys, threshold }| Emergency { keys, threshold, ..settings });
+    Ok((limits != ReleaseLimits::default()).then_some(limits))
+}
+
 /// Signs a new fleet's first policy and returns its bundle.
 ///
 /// Fails if the name, a role or a threshold is invalid, or `signers` has too few root keys.
-pub fn create_fleet<S: Signer>(
+pub fn create_fleet<S: Signer, R: Into<KeyRole> + Copy>(
     name: &str,
-    plans: &[RolePlan],
+    plans: &[RolePlan<R>],
     expires: UnixSeconds,
     signers: &[&S],
 ) -> Result<Bundle, Problem> {
@@ -90,6 +105,7 @@ pub fn create_fleet<S: Signer>(
             "choose another name, such as `shop-production`",
         ));
     }
+    let limits = with_emergency(None, plans)?;
     let policy = Policy {
         version: 1,
         epoch: 0,
@@ -97,10 +113,11 @@ pub fn create_fleet<S: Signer>(
         roles: roles(plans)?,
         previous: Digest([0; 32]),
         expires,
-        needs_agent: AgentVersion::FIRST,
+        needs_agent: if limits.is_some() { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST },
         ended: None,
-        limits: None,
+        limits,
     };
+    check_approvers(&policy, "cannot create the fleet")?;
     let fleet = policy.founds();
     let fact = keys::sign_statement(fleet, Statement::Policy(Arc::new(policy)), signers)?;
     Bundle::from_first_policy(fact).map_err(|why| {
@@ -112,7 +129,7 @@ pub fn create_fleet<S: Signer>(
     })
 }
 
-fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, Problem> {
+fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan<KeyRole>>, Problem> {
     let refuse = |why: String| {
         Problem::usage(
             "cannot rotate the policy",
@@ -120,14 +137,11 @@ fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, 
             "see the roles and their keys with `swell fleet show`",
         )
     };
-    let mut plans: Vec<RolePlan> = RoleName::ALL
-        .into_iter()
-        .map(|role| RolePlan {
-            role,
-            keys: before.role(role).keys.clone(),
-            threshold: before.role(role).threshold,
-        })
-        .collect();
+    let present = |role: KeyRole| {
+        let Role { keys, threshold } = role.in_policy(before).unwrap_or_else(|| Role::new(Vec::new(), 1));
+        RolePlan { role, keys, threshold }
+    };
+    let mut plans: Vec<_> = KeyRole::all().map(present).collect();
     for plan in &mut plans {
         let name = plan.role.as_str();
         let (added, removed) = (of_role(&rotation.add, plan.role), of_role(&rotation.remove, plan.role));
@@ -146,10 +160,18 @@ fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan>, 
             plan.threshold = *threshold;
         }
     }
+    // The emergency role ends with its last key.
+    if plans.pop_if(|plan| plan.role == KeyRole::Emergency && plan.keys.is_empty()).is_some() {
+        let has_settings = rotation.limits.iter().flatten().any(|limits| limits.emergency.is_some());
+        if has_settings || !of_role(&rotation.thresholds, KeyRole::Emergency).is_empty() {
+            let why = "there are settings for the emergency role, and it would have no key";
+            return Err(Problem::usage("cannot rotate the policy", why, "make one with --new emergency"));
+        }
+    }
     Ok(plans)
 }
 
-fn of_role<T: Copy>(list: &[(RoleName, T)], role: RoleName) -> Vec<T> {
+fn of_role<T: Copy>(list: &[(KeyRole, T)], role: KeyRole) -> Vec<T> {
     list.iter().filter(|(of, _)| *of == role).map(|(_, item)| *item).collect()
 }
 
@@ -172,17 +194,19 @@ pub fn rotate<S: Signer>(
             "create a new fleet",
         ));
     };
+    let plans = rotated_roles(&before, rotation)?;
     let policy = Policy {
         version,
         epoch,
         name: before.name.clone(),
-        roles: roles(&rotated_roles(&before, rotation)?)?,
+        roles: roles(&plans)?,
         previous: bundle.newest_policy_id(),
         expires,
         needs_agent: rotation.needs_agent.max(before.needs_agent),
         ended: rotation.ended.clone(),
-        limits: rotation.limits.clone().unwrap_or_else(|| before.limits.clone()),
+        limits: with_emergency(rotation.limits.clone().unwrap_or_else(|| before.limits.clone()), &plans)?,
     };
+    check_approvers(&policy, "cannot rotate the policy")?;
     let root = |policy: &Policy, key: &S| policy.role(RoleName::Root).keys.contains(&key.public());
     let signers: Vec<&S> =
         signers.iter().copied().filter(|key| root(&before, key) || root(&policy, key)).collect();
@@ -238,8 +262,8 @@ mod tests {
         let (keys, mut bundle) = small_fleet();
         let new = KeyPair::from_seed(&[77; 32]);
         let rotation = Rotation {
-            add: vec![(RoleName::Root, new.public())],
-            remove: vec![(RoleName::Root, keys.root.public())],
+            add: vec![(RoleName::Root.into(), new.public())],
+            remove: vec![(RoleName::Root.into(), keys.root.public())],
             raise_epoch: true,
             ..Rotation::default()
         };
@@ -257,10 +281,10 @@ mod tests {
         let (keys, mut bundle) = small_fleet();
         let stranger = KeyPair::from_seed(&[77; 32]).public();
         for rotation in [
-            Rotation { remove: vec![(RoleName::Release, stranger)], ..Rotation::default() },
-            Rotation { add: vec![(RoleName::Release, keys.release.public())], ..Rotation::default() },
-            Rotation { thresholds: vec![(RoleName::Release, 2)], ..Rotation::default() },
-            Rotation { remove: vec![(RoleName::Release, keys.release.public())], ..Rotation::default() },
+            Rotation { remove: vec![(RoleName::Release.into(), stranger)], ..Rotation::default() },
+            Rotation { add: vec![(RoleName::Release.into(), keys.release.public())], ..Rotation::default() },
+            Rotation { thresholds: vec![(RoleName::Release.into(), 2)], ..Rotation::default() },
+            Rotation { remove: vec![(RoleName::Release.into(), keys.release.public())], ..Rotation::default() },
         ] {
             let problem = rotate(&mut bundle, &rotation, 5, &[&keys.root]).expect_err("refused");
             assert_eq!(problem.kind, ProblemKind::Usage, "{problem}");

@@ -139,25 +139,13 @@ fn fetch_bundle<R: Recipient>(recipient: &mut R) -> Result<Bundle, R::Error> {
 
 fn check_signatures(release: &ReleaseDirectory, policy: &Policy, newest: &Policy) -> Result<(), Problem> {
     let signatures = SignatureReview::of(release, policy, newest);
-    let why = match signatures.approvals.iter().find(|approval| !approval.is_enough()) {
-        _ if !signatures.has_release_keys() => format!(
-            "it has {} of the {} signatures that policy {} requires",
-            signatures.valid.len(),
-            signatures.threshold,
-            policy.version
-        ),
-        Some(approval) => format!(
-            "it has {} of the {} signatures for the approval `{}`",
-            approval.valid.len(),
-            approval.threshold,
-            approval.name
-        ),
-        None => return Ok(()),
-    };
+    if signatures.is_enough() {
+        return Ok(());
+    }
     Err(Problem::refused(
         format!("cannot publish {}", release.path().display()),
-        why,
-        format!("sign it with `swell release sign {} --key FILE`", release.path().display()),
+        format!("it has {}", signatures.missing().join(", and ")),
+        format!("sign it with `{}`; `swell fleet show` lists who may", signatures.next_command(release.path())),
     ))
 }
 

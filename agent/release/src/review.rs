@@ -3,6 +3,7 @@
 //! Signing a release also endorses its pinned census. The review therefore compares that census with the signer's own
 //! or the previous release's, so that an enrol key alone cannot pack the juries unnoticed.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use groundswell_protocol::bounds::NAME_MAX;
@@ -10,6 +11,7 @@ use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::census::{Census, Member};
+use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::Approval;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
@@ -79,6 +81,9 @@ pub struct SignatureReview {
     /// Approvals required in addition to the release role.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub approvals: Vec<ApprovalReview>,
+    /// For a critical release: the emergency role of its policy, and of the newest if that has another.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub emergency: Vec<ApprovalReview>,
 }
 
 /// The state of one approval that a policy requires.
@@ -100,6 +105,15 @@ pub(super) fn needed_approvals<'a>(
     policy.approvals().iter().chain(added)
 }
 
+/// The emergency roles that must sign, as approvals.
+pub(super) fn needed_emergency(lane: Lane, policy: &Policy, newest: &Policy) -> Vec<Approval> {
+    let roles = [policy, newest].into_iter().filter_map(Policy::emergency).map(Emergency::role);
+    let approval = |Role { keys, threshold }| Approval { name: Emergency::NAME.to_owned(), keys, threshold };
+    let mut needed: Vec<Approval> = roles.filter(|_| lane == Lane::Critical).map(approval).collect();
+    needed.dedup();
+    needed
+}
+
 impl ApprovalReview {
     /// Whether enough have signed.
     pub fn is_enough(&self) -> bool {
@@ -108,9 +122,29 @@ impl ApprovalReview {
 }
 
 impl SignatureReview {
-    /// Whether the release role and every approval meet their thresholds.
+    /// Whether all who must sign meet their thresholds.
     pub fn is_enough(&self) -> bool {
-        self.has_release_keys() && self.approvals.iter().all(ApprovalReview::is_enough)
+        self.missing().is_empty()
+    }
+
+    /// What is not signed often enough, in words.
+    pub fn missing(&self) -> Vec<String> {
+        let (has, needs) = (self.valid.len(), self.threshold);
+        let release = (!self.has_release_keys())
+            .then(|| format!("{has} of the {needs} signatures that policy {} requires", self.policy));
+        let short = |one: &ApprovalReview, whose: String| {
+            (!one.is_enough()).then(|| format!("{} of the {} signatures {whose}", one.valid.len(), one.threshold))
+        };
+        let approvals = self.approvals.iter().filter_map(|one| short(one, format!("for the approval `{}`", one.name)));
+        let emergency = self.emergency.iter().filter_map(|one| short(one, "of the emergency role".to_owned()));
+        release.into_iter().chain(approvals).chain(emergency).collect()
+    }
+
+    /// The command that adds the next signature to the release at `path`.
+    pub fn next_command(&self, path: &Path) -> String {
+        let has_others = self.has_release_keys() && self.approvals.iter().all(ApprovalReview::is_enough);
+        let key = if has_others { "EMERGENCY_KEY_FILE" } else { "FILE" };
+        format!("swell release sign {} --key {key}", path.display())
     }
 
     /// Whether enough release keys have signed.
@@ -118,9 +152,9 @@ impl SignatureReview {
         self.valid.len() >= usize::from(self.threshold)
     }
 
-    /// Whether `key` has a valid signature for the release role or an approval.
+    /// Whether `key` has a valid signature for a role or an approval.
     pub fn counts(&self, key: &PublicKey) -> bool {
-        self.valid.contains(key) || self.approvals.iter().any(|approval| approval.valid.contains(key))
+        self.valid.contains(key) || self.approvals.iter().chain(&self.emergency).any(|one| one.valid.contains(key))
     }
 
     /// Verifies the signatures against the release role of `policy`, and the approvals of both policies.
@@ -146,6 +180,7 @@ impl SignatureReview {
             worthless: Vec::new(),
             threshold: role.threshold,
             approvals: needed_approvals(policy, newest).map(approval).collect(),
+            emergency: needed_emergency(release.manifest().plan.lane, policy, newest).iter().map(approval).collect(),
         };
         let all = signatures.iter().map(|signature| signature.key);
         review.worthless = all.filter(|key| !review.counts(key)).collect();

@@ -10,7 +10,7 @@ use crate::bundle::Bundle;
 use crate::directory::ReleaseDirectory;
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
-use crate::review::{SignatureReview, needed_approvals, policy_of};
+use crate::review::{SignatureReview, needed_approvals, needed_emergency, policy_of};
 use crate::signers::check_signer;
 
 #[derive(Clone, Debug)]
@@ -30,10 +30,18 @@ pub fn sign<S: Signer>(
     keys: &[S],
 ) -> Result<SignOutcome, Problem> {
     let policy = policy_of(release, bundle)?;
+    let emergency = needed_emergency(release.manifest().plan.lane, policy, bundle.newest_policy());
     let approves = |key: &PublicKey| {
-        needed_approvals(policy, bundle.newest_policy()).any(|approval| approval.keys.contains(key))
+        needed_approvals(policy, bundle.newest_policy()).chain(&emergency).any(|approval| approval.keys.contains(key))
     };
     for key in keys.iter().filter(|key| !approves(&key.public())) {
+        if emergency.is_empty() && policy.emergency().is_some_and(|role| role.keys.contains(&key.public())) {
+            return Err(Problem::bad_input(
+                "cannot sign the release",
+                format!("{} is an emergency key, and the release is not critical", key.public().short()),
+                "sign without that key, or build the release with --lane critical",
+            ));
+        }
         check_signer(policy, RoleName::Release, &key.public(), "cannot sign the release")?;
     }
     let before = SignatureReview::of(release, policy, bundle.newest_policy());

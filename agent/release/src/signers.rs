@@ -5,6 +5,7 @@ use groundswell_protocol::trust::policy::{Policy, RoleName};
 
 use crate::keys::Signer;
 use crate::problem::Problem;
+use crate::roles::KeyRole;
 
 /// Picks exactly as many of the role's keys as its threshold requires. If there are too few, the error lists the
 /// expected keys and the roles of the given ones.
@@ -68,10 +69,9 @@ pub fn check_signer(policy: &Policy, role: RoleName, key: &PublicKey, what: &str
 }
 
 fn describe_roles(policy: &Policy, key: &PublicKey) -> String {
-    let roles: Vec<&str> = RoleName::ALL
-        .into_iter()
-        .filter(|role| policy.role(*role).keys.contains(key))
-        .map(RoleName::as_str)
+    let roles: Vec<&str> = KeyRole::all()
+        .filter(|role| role.in_policy(policy).is_some_and(|role| role.keys.contains(key)))
+        .map(KeyRole::as_str)
         .collect();
     match roles.as_slice() {
         [] => "in no role".to_owned(),

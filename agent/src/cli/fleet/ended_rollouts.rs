@@ -10,6 +10,7 @@ use groundswell_protocol::version::AgentVersion;
 
 use crate::cli::agents::{OutdatedAgents, describe_members};
 use groundswell_release::bundle::Bundle;
+use groundswell_release::roles::KeyRole;
 
 /// Roles that can start or stop a rollout.
 const ROLLOUT_ROLES: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
@@ -36,13 +37,13 @@ impl PolicyEndings {
     /// Once a policy has the list, every later one keeps it, or removed keys would count again. Agents before 0.2.0
     /// cannot read it, so it is not added while any may remain, unless `without_old_agents` is set.
     pub(super) fn for_rotation(
-        remove: &[(RoleName, PublicKey)],
+        remove: &[(KeyRole, PublicKey)],
         bundle: &Bundle,
         status: Option<&Status>,
         without_old_agents: bool,
     ) -> Self {
         let before = bundle.newest_policy().ended.clone();
-        let removes = remove.iter().any(|(role, _)| ROLLOUT_ROLES.contains(role))
+        let removes = remove.iter().any(|(role, _)| ROLLOUT_ROLES.iter().any(|one| role == one))
             || before.is_none() && has_removed_key(bundle);
         let unchanged = |advice: &str| Self {
             ended: before.clone(),
@@ -124,7 +125,7 @@ mod tests {
         let (_, bundle) = small_fleet();
         let mut status = sample::status(Vec::new());
         status.members[2].agent = None;
-        let remove = [(RoleName::Release, sample::node(9))];
+        let remove = [(RoleName::Release.into(), sample::node(9))];
         let careful = PolicyEndings::for_rotation(&remove, &bundle, Some(&status), false);
         assert!(careful.ended.is_none() && careful.advice[0].contains("--force"), "{:?}", careful.advice);
         assert!(PolicyEndings::for_rotation(&remove, &bundle, Some(&status), true).ended.is_some());

@@ -19,17 +19,19 @@ use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::fleet::{FleetDirectory, NewRole};
+use groundswell_release::roles::KeyRole;
 
 /// Makes the fleet's keys and its first policy
 #[derive(Args, Debug)]
 #[command(
     after_help = "Roles: root signs policies, release signs releases, operator signs pause, resume, promote and \
-abort, enrol signs who belongs to the fleet. Take root.key off this machine once the fleet is set up.
+abort, enrol signs who belongs to the fleet. The optional emergency role also signs critical releases. Take root.key off this machine once the fleet is set up.
 
 EXAMPLES:
   swell fleet init --name shop
   swell fleet init --name shop --peer web-1 --machines 50
   swell fleet init --name shop --threshold release=2
+  swell fleet init --name shop --emergency
   swell fleet init --name shop --trust operator=3b1f... --threshold operator=1
   swell fleet init --name shop --root-keys /media/usb --passphrase-file secret
 
@@ -44,13 +46,16 @@ pub(in crate::cli) struct InitArgs {
     dir: PathBuf,
     /// How many keys of a role must sign [default: 1]
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
-    threshold: Vec<(RoleName, u8)>,
+    threshold: Vec<(KeyRole, u8)>,
     /// How many keys of a role to make here [default: as many as must sign, less those that are trusted]
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
-    keys: Vec<(RoleName, u8)>,
+    keys: Vec<(KeyRole, u8)>,
     /// A public key that somebody else holds
     #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
-    trust: Vec<(RoleName, PublicKey)>,
+    trust: Vec<(KeyRole, PublicKey)>,
+    /// Also make the emergency role, for `release build --lane critical`; all agents must be 0.2.0 or later
+    #[arg(long)]
+    emergency: bool,
     /// Days until the policy is due for rotation
     #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     expires_days: u32,
@@ -79,7 +84,7 @@ pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliE
     let may_ask = !screen.json && args.keys.is_empty() && args.trust.is_empty();
     let choices = prompt_for_missing(&args.threshold, &args.places, &args.passphrases, &directory, may_ask)?;
     let role = |role| args.role(role, &choices.thresholds);
-    let roles: Vec<NewRole> = RoleName::ALL.into_iter().map(role).collect();
+    let roles: Vec<_> = KeyRole::all().filter(|role| args.wants(*role)).map(role).collect();
     let expires = clock::in_days(args.expires_days);
     let (bundle, keys) = directory.create(&args.name, &roles, expires, &choices.storage)?;
     let passphrases = Rc::new(Passphrases::new(choices.storage.passphrase.into_iter().collect(), None));
@@ -117,8 +122,15 @@ pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliE
 }
 
 impl InitArgs {
-    fn role(&self, role: RoleName, thresholds: &[(RoleName, u8)]) -> NewRole {
-        let given = |list: &[(RoleName, u8)]| {
+    fn wants(&self, role: KeyRole) -> bool {
+        role != KeyRole::Emergency
+            || self.emergency
+            || self.threshold.iter().chain(&self.keys).any(|(of, _)| *of == role)
+            || self.trust.iter().any(|(of, _)| *of == role)
+    }
+
+    fn role(&self, role: KeyRole, thresholds: &[(KeyRole, u8)]) -> NewRole<KeyRole> {
+        let given = |list: &[(KeyRole, u8)]| {
             list.iter().rev().find(|(of, _)| *of == role).map(|(_, number)| *number)
         };
         let trusted: Vec<PublicKey> =

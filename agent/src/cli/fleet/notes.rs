@@ -30,6 +30,19 @@ pub(super) fn of_census(own: &Bundle, newest: &Bundle) -> Vec<String> {
     note(newest, own, "enrolled", "retire").into_iter().chain(note(own, newest, "retired", "enrol")).collect()
 }
 
+/// Says what it means that the emergency role has come or gone.
+pub(super) fn of_emergency(was_there: bool, policy: &Policy) -> Option<String> {
+    let note = match (was_there, policy.emergency().is_some()) {
+        (false, true) => {
+            "`swell release build --lane critical` now works. With a release key, an emergency key skips the policy's \
+             waves and times: keep the two apart, and back it up"
+        }
+        (true, false) => "the emergency role has no key left, so there are no critical releases any more",
+        _ => return None,
+    };
+    Some(note.to_owned())
+}
+
 /// Lists running rollouts that the new policy stops or holds.
 pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
     let note = |rollout: &RolloutStatus| {
@@ -43,10 +56,16 @@ pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
                 "{name} goes no further: too few of its signatures count. If it is good, release it again"
             ));
         }
+        let lane = rollout.gates.lane;
+        if !policy.allows_lane(lane, is_signed) {
+            return Some(format!(
+                "{name} is held: it is critical, and too few of its emergency signatures count. If it is good, release it again"
+            ));
+        }
         let limits = policy.limits.as_ref()?;
         let ladder = rollout.targets.iter().copied().map(Rung::Nodes).collect();
         let plan =
-            Plan { ladder, trial_s: rollout.plan.trial_s, bake_s: rollout.plan.bake_s, ..Plan::default() };
+            Plan { ladder, trial_s: rollout.plan.trial_s, bake_s: rollout.plan.bake_s, lane, ..Plan::default() };
         let why = limits
             .check(rollout.kind, &plan, rollout.members)
             .and_then(|()| limits.check_approvals(is_signed))

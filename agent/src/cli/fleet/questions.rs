@@ -10,6 +10,7 @@ use crate::cli::prompt;
 use crate::cli::signers::PassphraseArgs;
 use groundswell_release::fleet::{FleetDirectory, KeyStorage};
 use groundswell_release::problem::Problem;
+use groundswell_release::roles::KeyRole;
 
 /// Where new keys go, and how they are locked.
 #[derive(Args, Debug, Default)]
@@ -20,12 +21,12 @@ pub(super) struct NewKeyArgs {
 }
 
 pub(super) struct InitChoices {
-    pub(super) thresholds: Vec<(RoleName, u8)>,
+    pub(super) thresholds: Vec<(KeyRole, u8)>,
     pub(super) storage: KeyStorage,
 }
 
 pub(super) fn prompt_for_missing(
-    thresholds: &[(RoleName, u8)],
+    thresholds: &[(KeyRole, u8)],
     locations: &NewKeyArgs,
     passphrases: &PassphraseArgs,
     directory: &FleetDirectory,
@@ -39,8 +40,8 @@ pub(super) fn prompt_for_missing(
     if !may_ask || !prompt::is_interactive() {
         return Ok(InitChoices { thresholds, storage });
     }
-    let given: Vec<RoleName> = thresholds.iter().map(|(role, _)| *role).collect();
-    let open: Vec<RoleName> = PROMPT_ORDER.into_iter().filter(|role| !given.contains(role)).collect();
+    let given: Vec<KeyRole> = thresholds.iter().map(|(role, _)| *role).collect();
+    let open: Vec<RoleName> = PROMPT_ORDER.into_iter().filter(|role| !given.contains(&(*role).into())).collect();
     if !open.is_empty() {
         prompt::print_note(
             "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\
@@ -48,7 +49,7 @@ pub(super) fn prompt_for_missing(
         );
     }
     for role in open {
-        thresholds.push((role, ask_threshold(role)?));
+        thresholds.push((role.into(), ask_threshold(role)?));
     }
     if storage.root_keys.is_none() {
         prompt::print_note(

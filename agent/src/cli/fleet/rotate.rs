@@ -21,6 +21,7 @@ use crate::cli::signers::SignerArgs;
 use groundswell_release::fleet::{FleetDirectory, NewKeys};
 use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{Rotation, rotate};
+use groundswell_release::roles::KeyRole;
 use groundswell_release::{census, limits};
 
 /// Makes the next policy, with new keys, thresholds or expiry
@@ -47,11 +48,17 @@ no machine starts a release outside them, even one signed earlier, unless an ope
   name = \"scan\"
   keys = [\"3b1f...\"]
 
+  [emergency]                                    # for critical releases
+  trial_s = 30                                   # instead of the above
+  bake_s = 0
+  outside_windows = false                        # they keep to their windows
+
 EXAMPLES:
   swell fleet rotate                               # another year, same keys
   swell fleet rotate --limits limits.toml --socket data/agent.sock
   swell fleet rotate --new release --remove release=3b1f... \\
       --socket data/agent.sock
+  swell fleet rotate --new emergency --socket data/agent.sock
   swell fleet rotate --needs-agent 0.2.0 --socket data/agent.sock
   swell fleet rotate --new root --remove root=9c04... \\
       --root-keys /media/usb --socket data/agent.sock"
@@ -60,18 +67,18 @@ pub(in crate::cli) struct RotateArgs {
     /// The fleet directory
     #[arg(long, value_name = "DIR", default_value = "fleet")]
     dir: PathBuf,
-    /// Make a new key for a role
+    /// Make a new key for a role: root, release, operator, enrol or emergency
     #[arg(long, value_name = "ROLE", value_parser = parse_role)]
-    new: Vec<RoleName>,
+    new: Vec<KeyRole>,
     /// Add a public key that somebody else holds
     #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
-    add: Vec<(RoleName, PublicKey)>,
+    add: Vec<(KeyRole, PublicKey)>,
     /// Remove a key
     #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
-    remove: Vec<(RoleName, PublicKey)>,
+    remove: Vec<(KeyRole, PublicKey)>,
     /// How many keys of a role must sign from now on
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
-    threshold: Vec<(RoleName, u8)>,
+    threshold: Vec<(KeyRole, u8)>,
     /// Begin a new epoch, to get past a sequence that a stolen release key drove up
     #[arg(long)]
     raise_epoch: bool,
@@ -81,7 +88,7 @@ pub(in crate::cli) struct RotateArgs {
     /// Limits that every release must meet, whoever signs it
     #[arg(long, value_name = "FILE")]
     limits: Option<PathBuf>,
-    /// Remove the release limits
+    /// Remove the release limits; the emergency role keeps its keys
     #[arg(long, conflicts_with = "limits")]
     no_limits: bool,
     /// Root key files, in addition to those in the fleet directory
@@ -122,7 +129,10 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Cl
     let mut signers = args.signers.read(&args.key, &folders.collect::<Vec<_>>())?;
     let before = bundle.newest_policy();
     // Agents that cannot read limits could not enforce the policy.
-    let needs_of_limits = limits.as_ref().map(|_| AgentVersion::EXTENSIBLE);
+    let mut with_new_keys = args.new.iter().chain(args.add.iter().map(|(role, _)| role));
+    let has_limits = limits.is_some() || with_new_keys.any(|role| *role == KeyRole::Emergency);
+    let needs_of_limits = has_limits.then_some(AgentVersion::EXTENSIBLE);
+    let had_emergency = before.emergency().is_some();
     let needs_agent =
         args.least_agent.at_least(needs_of_limits).resolve(before.needs_agent, &handover, &[])?;
     let without_old_agents = needs_agent >= AgentVersion::EXTENSIBLE || args.least_agent.force;
@@ -147,8 +157,8 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Cl
     }
     let references: Vec<&AnySigner> = signers.iter().collect();
     rotate(&mut bundle, &rotation, clock::in_days(args.expires_days), &references)?;
-    limits::check_approvers(bundle.newest_policy())?;
     let mut advice = endings.advice;
+    advice.extend(notes::of_emergency(had_emergency, bundle.newest_policy()));
     // A census under the new policy outranks anything that a removed enrol key signs.
     let census_renewed = census::renew(&mut bundle, &signers).unwrap_or_else(|_| {
         advice.push(
@@ -159,7 +169,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Cl
     });
     advice.extend(notes::of_census(&own, &bundle));
     advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
-    if args.new.contains(&RoleName::Root) && args.places.root_keys.is_none() {
+    if args.new.contains(&RoleName::Root.into()) && args.places.root_keys.is_none() {
         advice.push(
             "the new root key is stored with the others: move it to a medium that you lock away".to_owned(),
         );

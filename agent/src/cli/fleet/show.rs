@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::lane::Emergency;
 use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
 use groundswell_protocol::trust::plan::Rung;
-use groundswell_protocol::trust::policy::{FleetId, RoleName};
+use groundswell_protocol::trust::policy::{FleetId, Role};
 use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
@@ -21,6 +22,7 @@ use groundswell_release::bundle::Bundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;
 use groundswell_release::problem::ProblemKind;
+use groundswell_release::roles::KeyRole;
 
 /// Shows who may sign what, and who belongs to the fleet
 #[derive(Args, Debug)]
@@ -51,7 +53,7 @@ struct FleetReport {
 
 #[derive(Serialize)]
 struct RoleReport {
-    role: RoleName,
+    role: KeyRole,
     threshold: u8,
     keys: Vec<PublicKey>,
     /// The keys whose secret key is in this directory.
@@ -74,10 +76,10 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliE
 impl FleetReport {
     fn of(bundle: &Bundle, here: &BTreeSet<PublicKey>) -> Self {
         let policy = bundle.newest_policy();
-        let role = |role: RoleName| {
-            let keys = policy.role(role).keys.clone();
+        let role = |role: KeyRole| {
+            let Role { keys, threshold } = role.in_policy(policy)?;
             let here = keys.iter().filter(|key| here.contains(key)).copied().collect();
-            RoleReport { role, threshold: policy.role(role).threshold, keys, here }
+            Some(RoleReport { role, threshold, keys, here })
         };
         Self {
             fleet: bundle.fleet(),
@@ -90,7 +92,7 @@ impl FleetReport {
                 .census()
                 .map_or(policy.needs_agent, |census| census.needs_agent.max(policy.needs_agent)),
             limits: policy.limits.clone(),
-            roles: RoleName::ALL.into_iter().map(role).collect(),
+            roles: KeyRole::all().filter_map(role).collect(),
             census: bundle.census().map(|census| census.version),
             nodes: bundle.census().map(|census| census.enrolments()).unwrap_or_default(),
         }
@@ -120,6 +122,13 @@ fn describe_limits(limits: &ReleaseLimits) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
+fn describe_emergency(emergency: &Emergency) -> String {
+    let times = ReleaseLimits { trial_s: emergency.trial_s, bake_s: emergency.bake_s, ..ReleaseLimits::default() };
+    let times = Some(describe_limits(&times)).filter(|text| !text.is_empty());
+    let windows = if emergency.outside_windows { "also outside their windows" } else { "only inside their windows" };
+    format!("any waves; {}; {windows}", times.as_deref().unwrap_or("any times"))
+}
+
 fn render(report: &FleetReport, screen: Screen) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
@@ -133,8 +142,11 @@ fn render(report: &FleetReport, screen: Screen) -> String {
     if !report.needs_agent.is_first() {
         let _ = writeln!(text, "agents  {} or later", report.needs_agent);
     }
-    if let Some(limits) = &report.limits {
-        let _ = writeln!(text, "limits  for every release: {}", describe_limits(limits));
+    if let Some(limits) = report.limits.as_ref().map(describe_limits).filter(|words| !words.is_empty()) {
+        let _ = writeln!(text, "limits  for every release: {limits}");
+    }
+    if let Some(emergency) = report.limits.as_ref().and_then(|limits| limits.emergency.as_ref()) {
+        let _ = writeln!(text, "limits  for critical releases: {}", describe_emergency(emergency));
     }
     for role in &report.roles {
         let keys: Vec<String> = role

@@ -62,6 +62,9 @@ pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
     for approval in &review.signatures.approvals {
         let _ = writeln!(text, "approved  {}", describe_approval(approval, screen));
     }
+    for emergency in &review.signatures.emergency {
+        let _ = writeln!(text, "critical  {}", describe_approval(emergency, screen));
+    }
     for warning in &review.warnings {
         let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
     }

@@ -32,7 +32,7 @@ pub(in crate::cli) struct SignArgs {
     /// The release directory
     #[arg(value_name = "DIR")]
     release: PathBuf,
-    /// Key files of the release role, or of an approval
+    /// Key files of the release role, of an approval, or of the emergency role
     #[arg(long, value_name = "FILE", required_unless_present = "signer")]
     key: Vec<PathBuf>,
     #[command(flatten)]
@@ -62,7 +62,8 @@ pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, CliE
     let next = if signing.signatures.is_enough() {
         format!("next: swell release publish {}", args.release.display())
     } else {
-        format!("next: another signer runs swell release sign {} --key FILE", args.release.display())
+        let (missing, command) = (signing.signatures.missing(), signing.signatures.next_command(&args.release));
+        format!("it has {}\nnext: another signer runs {command}", missing.join(", and "))
     };
     let _ = writeln!(text, "{}", screen.faint(&next));
     let signed = SignReport { added: signing.added, enough: signing.signatures.is_enough(), review };
