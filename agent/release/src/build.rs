@@ -4,6 +4,7 @@
 //! unsigned; [`super::sign`] adds signatures.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use crate::bundle::Bundle;
-use crate::definition::DefinitionSource;
+use crate::definition::{Definition, DefinitionSource};
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
@@ -214,13 +215,19 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         left_out,
         definition: request.definition.map(|source| source.text.clone()),
         rolls_back: false,
-        uses: Vec::new(),
+        uses: request.definition.map(|source| used_components(&source.definition)).unwrap_or_default(),
         bundle: None,
     };
     write_documents(&paths, request, manifest, census, &earlier)?;
     pending.finish()?;
     let private = new.entries().iter().filter(|entry| entry.private.is_some()).count();
     Ok(BuiltRelease { release: ReleaseDirectory::open(request.out)?, deltas, chunks, private })
+}
+
+/// Needs beyond a manifest's limit still apply on the machine.
+fn used_components(definition: &Definition) -> Vec<ComponentName> {
+    let names: BTreeSet<_> = definition.all_needs().into_iter().map(|need| need.component).collect();
+    names.into_iter().take(MANIFEST_LIST_MAX).collect()
 }
 
 fn check_selection_not_empty(request: &BuildRequest<'_>, left_out: &LeftOut) -> Result<(), Problem> {
@@ -276,7 +283,8 @@ fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
 
 /// Whether the plan has parts that the first agents do not know.
 pub fn needs_extensions(plan: &Plan) -> bool {
-    !plan.traffic.is_empty() || plan.is_measured()
+    let has_gates = !(plan.schedule.is_empty() && plan.rings.is_empty() && plan.unavailable.is_empty());
+    !plan.traffic.is_empty() || plan.is_measured() || has_gates || !plan.lane.is_normal()
 }
 
 /// The oldest agent version that can read the tree.
@@ -411,7 +419,7 @@ fn write_chunks(
     files: &Directory,
     report: ProgressFn<'_>,
 ) -> Result<usize, Problem> {
-    let mut written = std::collections::BTreeSet::new();
+    let mut written = BTreeSet::new();
     let mut done = 0;
     for entry in new.entries() {
         let EntryKind::File { chunks: expected, .. } = &entry.kind else { continue };

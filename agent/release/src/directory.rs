@@ -5,6 +5,7 @@
 //! | `manifest` | the signed fact in the codec's form, perhaps with too few signatures yet |
 //! | `census` | the signed census that the manifest pins |
 //! | `census-before` | the census that the previous release pinned, if known |
+//! | `manifest-before` | the signed manifest of the previous release, if known |
 //! | `blobs/` and 64 hexadecimal digits | the tree's index, the deltas, the chunks, each named by its BLAKE3 |
 //! | `original` | in a rollback, instead of blobs: the signed manifest that it repeats |
 //!
@@ -12,6 +13,7 @@
 //! signatures are checked. Whoever reads a blob must verify its digest.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -24,12 +26,13 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::codec;
 
-use crate::disk::{read_bounded, write_atomic};
+use crate::disk::{open_regular, read_bounded, write_atomic};
 use crate::problem::Problem;
 
 const MANIFEST_FILE: &str = "manifest";
 const CENSUS_FILE: &str = "census";
 const CENSUS_BEFORE_FILE: &str = "census-before";
+const MANIFEST_BEFORE_FILE: &str = "manifest-before";
 const ORIGINAL_FILE: &str = "original";
 const BLOBS_DIRECTORY: &str = "blobs";
 /// Maximum overhead around a signed body: length prefixes, plus 96 bytes per signature.
@@ -153,6 +156,35 @@ impl ReleaseDirectory {
         write_atomic(&ReleasePaths(&self.path).manifest(), &codec::encode(&signed), MODE)?;
         self.signed = signed;
         Ok(())
+    }
+
+    /// Keeps the previous release's manifest, so that signers without an agent see what changed.
+    pub fn write_manifest_before(&self, signed: &SignedFact) -> Result<(), Problem> {
+        write_atomic(&self.path.join(MANIFEST_BEFORE_FILE), &codec::encode(signed), MODE)
+    }
+
+    /// Not verified; `None` if it is missing or damaged.
+    pub(super) fn manifest_before(&self) -> Option<SignedFact> {
+        let bytes = read_bounded(&self.path.join(MANIFEST_BEFORE_FILE), MANIFEST_MAX + SIGNATURES_BYTES);
+        codec::decode(&bytes.ok()?).ok()
+    }
+
+    /// Fills `out` with this release's files and `manifest`. No file is ever changed in place, so links will do.
+    pub(super) fn copy_into(&self, out: &Path, manifest: &SignedFact) -> Result<(), Problem> {
+        let paths = ReleasePaths(out);
+        let folder = if self.is_rollback() { out.to_owned() } else { paths.blobs() };
+        fs::create_dir_all(&folder).map_err(|error| Problem::writing(&folder, &error))?;
+        let documents = [CENSUS_FILE, CENSUS_BEFORE_FILE, MANIFEST_BEFORE_FILE, ORIGINAL_FILE];
+        let documents = documents.map(|name| (self.path.join(name), out.join(name)));
+        let blobs =
+            self.blobs()?.into_iter().map(|blob| (self.blob_path(&blob.digest), paths.blob(&blob.digest)));
+        for (from, to) in documents.into_iter().filter(|(from, _)| from.exists()).chain(blobs) {
+            open_regular(&from)?;
+            if !to.exists() && (from.is_symlink() || fs::hard_link(&from, &to).is_err()) {
+                fs::copy(&from, &to).map_err(|error| Problem::writing(&to, &error))?;
+            }
+        }
+        write_atomic(&paths.manifest(), &codec::encode(manifest), MODE)
     }
 
     /// The file may not exist.

@@ -133,11 +133,7 @@ impl FleetDirectory {
                     elsewhere.paths.push(path.clone());
                     paths.push(path);
                 } else {
-                    keys::write_locked(
-                        &inside.key_path(role, number),
-                        &key,
-                        storage.passphrase.as_deref(),
-                    )?;
+                    keys::write_locked(&inside.key_path(role, number), &key, storage.passphrase.as_deref())?;
                     paths.push(self.key_path(role, number));
                 }
                 public.push(key.public());

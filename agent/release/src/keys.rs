@@ -40,7 +40,7 @@ pub fn generate() -> Result<KeyPair, Problem> {
     Ok(KeyPair::from_seed(&seed))
 }
 
-fn fill_with_randomness(bytes: &mut [u8]) -> Result<(), Problem> {
+pub(crate) fn fill_with_randomness(bytes: &mut [u8]) -> Result<(), Problem> {
     getrandom::fill(bytes).map_err(|error| {
         Problem::local(
             "cannot make a key",

@@ -1,7 +1,8 @@
 //! Keys, fleet documents (policy and census), and building, signing and publishing releases.
 //!
 //! 1. [`fleet::FleetDirectory`] holds the [`keys`] and the [`bundle::Bundle`], which [`policy`] and [`census`] extend.
-//! 2. [`build::build`] makes a [`directory::ReleaseDirectory`] from files and a [`plan_file`].
+//! 2. [`build::build`] makes a [`directory::ReleaseDirectory`] from files and a [`plan_file`], and
+//!    [`release_set::combine`] makes a bundle of several.
 //! 3. [`review::Review`] shows signers the release, and [`sign::sign`] adds their signatures.
 //! 4. [`publish::publish`] uploads it to a [`publish::Recipient`].
 //!
@@ -11,8 +12,10 @@
 pub mod build;
 pub mod bundle;
 pub mod census;
+pub mod changes;
 pub mod definition;
 pub(crate) mod delta;
+pub mod dependencies;
 pub mod diagnostics;
 pub mod directory;
 pub mod disk;
@@ -20,6 +23,7 @@ pub mod files;
 pub mod fleet;
 pub mod joining;
 pub mod keys;
+pub mod lanes;
 pub mod limits;
 pub mod memory;
 pub mod nearest;
@@ -27,6 +31,7 @@ pub mod plan_file;
 pub mod policy;
 pub mod problem;
 pub mod publish;
+pub mod release_set;
 mod restores;
 pub mod review;
 pub mod roles;

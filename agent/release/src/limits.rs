@@ -124,7 +124,9 @@ pub(crate) fn check_approvers(policy: &Policy, what: &str) -> Result<(), Problem
         }
         let all = seen.len() - policy.roles.release.keys.len() + keys.len();
         if all > APPROVERS_MAX {
-            let why = format!("approvals and the emergency role have {all} keys, and {APPROVERS_MAX} is the maximum");
+            let why = format!(
+                "approvals and the emergency role have {all} keys, and {APPROVERS_MAX} is the maximum"
+            );
             return refuse(why, "remove some");
         }
         signatures += usize::from(*threshold);
@@ -150,7 +152,10 @@ pub fn check_lane(policy: &Policy, lane: Lane, what: &str) -> Result<(), Problem
     }
     Err(Problem::refused(
         what,
-        format!("a critical release is also signed by the emergency role, and policy {} has none", policy.version),
+        format!(
+            "a critical release is also signed by the emergency role, and policy {} has none",
+            policy.version
+        ),
         "create it with `swell fleet rotate --new emergency --socket SOCKET`, which needs the root key; or use --lane high",
     ))
 }

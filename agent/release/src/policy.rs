@@ -277,6 +277,31 @@ mod tests {
     }
 
     #[test]
+    fn the_emergency_role_keeps_its_keys_whatever_happens_to_the_limits() {
+        let (keys, mut bundle) = small_fleet();
+        let key = (KeyRole::Emergency, KeyPair::from_seed(&[77; 32]).public());
+        let mut apply = |rotation: Rotation| {
+            rotate(&mut bundle, &rotation, 5, &[&keys.root]).map(|()| bundle.newest_policy().limits.clone())
+        };
+        let settings = Emergency { trial_s: 9, ..Emergency::default() };
+        let limits =
+            Some(Some(ReleaseLimits { emergency: Some(settings.clone()), ..ReleaseLimits::default() }));
+        let early = apply(Rotation { limits: limits.clone(), ..Rotation::default() }).expect_err("no key");
+        assert!(early.todo.contains("--new emergency"), "{early}");
+        let shared =
+            apply(Rotation { add: vec![(KeyRole::Emergency, keys.release.public())], ..Rotation::default() });
+        assert!(shared.expect_err("a release key").why.contains("count for both"));
+
+        let mut emergency = |rotation| apply(rotation).expect("rotated").map(|limits| limits.emergency);
+        let plain = Emergency { keys: vec![key.1], ..Emergency::default() };
+        let slow = Some(Some(Emergency { keys: vec![key.1], ..settings }));
+        assert_eq!(emergency(Rotation { add: vec![key], limits, ..Rotation::default() }), slow);
+        assert_eq!(emergency(Rotation::default()), slow);
+        assert_eq!(emergency(Rotation { limits: Some(None), ..Rotation::default() }), Some(Some(plain)));
+        assert_eq!(emergency(Rotation { remove: vec![key], ..Rotation::default() }), None);
+    }
+
+    #[test]
     fn a_rotation_that_names_unknown_keys_is_refused() {
         let (keys, mut bundle) = small_fleet();
         let stranger = KeyPair::from_seed(&[77; 32]).public();
@@ -284,7 +309,10 @@ mod tests {
             Rotation { remove: vec![(RoleName::Release.into(), stranger)], ..Rotation::default() },
             Rotation { add: vec![(RoleName::Release.into(), keys.release.public())], ..Rotation::default() },
             Rotation { thresholds: vec![(RoleName::Release.into(), 2)], ..Rotation::default() },
-            Rotation { remove: vec![(RoleName::Release.into(), keys.release.public())], ..Rotation::default() },
+            Rotation {
+                remove: vec![(RoleName::Release.into(), keys.release.public())],
+                ..Rotation::default()
+            },
         ] {
             let problem = rotate(&mut bundle, &rotation, 5, &[&keys.root]).expect_err("refused");
             assert_eq!(problem.kind, ProblemKind::Usage, "{problem}");

@@ -2,6 +2,7 @@
 //!
 //! Retrying is safe and cheap, because blobs that have arrived are not sent again.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use groundswell_protocol::digest::Digest;
@@ -12,6 +13,7 @@ use crate::bundle::Bundle;
 use crate::directory::{NamedBlob, ReleaseDirectory};
 use crate::disk::read_bounded;
 use crate::problem::Problem;
+use crate::release_set::ReleaseSet;
 use crate::review::{SignatureReview, policy_of};
 
 /// Blobs up to this size are batched. A batch is sent once it reaches `BATCH_BYTES` or `BATCH_BLOBS`.
@@ -70,31 +72,52 @@ pub fn publish<R: Recipient>(
     egress_permille: Option<u32>,
     report: &dyn Fn(u64, u64),
 ) -> Result<PublishSummary, R::Error> {
+    Ok(publish_set(&release.clone().into(), recipient, egress_permille, report)?[0])
+}
+
+/// Like [`publish`], with a summary for each release. No manifest of a bundle is sent before all its blobs are there.
+pub fn publish_set<R: Recipient>(
+    set: &ReleaseSet,
+    recipient: &mut R,
+    egress_permille: Option<u32>,
+    report: &dyn Fn(u64, u64),
+) -> Result<Vec<PublishSummary>, R::Error> {
     let trust = fetch_bundle(recipient)?;
-    let policy = policy_of(release, &trust)?.clone();
-    check_signatures(release, &policy, trust.newest_policy())?;
-    let blobs = release.blobs()?;
-    let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
-    let mut missing = recipient.missing(&digests)?;
-    missing.sort_unstable();
-    let to_send: Vec<NamedBlob> =
-        blobs.iter().copied().filter(|blob| missing.binary_search(&blob.digest).is_ok()).collect();
-    check_present(release, &to_send)?;
-    let sent = upload(release, &to_send, recipient, report)?;
-    // Set the budget before the manifest makes peers request blobs.
-    if let Some(permille) = egress_permille {
-        recipient.set_egress(release.rollout(), permille, &digests)?;
+    let (mut uploads, mut planned) = (Vec::new(), BTreeSet::new());
+    for release in set.releases() {
+        check_signatures(set, release, policy_of(release, &trust)?, trust.newest_policy())?;
+        let blobs = release.blobs()?;
+        let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
+        let missing: BTreeSet<Digest> = recipient.missing(&digests)?.into_iter().collect();
+        let mut to_send = blobs.clone();
+        to_send.retain(|blob| missing.contains(&blob.digest) && planned.insert(blob.digest));
+        check_present(release, &to_send)?;
+        uploads.push((release, blobs, to_send));
     }
-    submit_census(release, &trust, recipient)?;
-    let is_new = recipient.submit(release.signed())?;
-    Ok(PublishSummary {
-        blobs: blobs.len(),
-        bytes: blobs.iter().map(|blob| blob.bytes).sum(),
-        uploaded_blobs: to_send.len(),
-        uploaded_bytes: sent,
-        news: is_new,
-        egress_permille,
-    })
+    let total = uploads.iter().flat_map(|(_, _, to_send)| to_send).map(|blob| blob.bytes).sum();
+    let mut summaries: Vec<PublishSummary> = Vec::new();
+    for (release, blobs, to_send) in uploads {
+        let before: u64 = summaries.iter().map(|summary| summary.uploaded_bytes).sum();
+        let sent = upload(release, &to_send, recipient, &|sent| report(before + sent, total))?;
+        // Set the budget before the manifest makes peers request blobs.
+        if let Some(permille) = egress_permille {
+            let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
+            recipient.set_egress(release.rollout(), permille, &digests)?;
+        }
+        summaries.push(PublishSummary {
+            blobs: blobs.len(),
+            bytes: blobs.iter().map(|blob| blob.bytes).sum(),
+            uploaded_blobs: to_send.len(),
+            uploaded_bytes: sent,
+            news: false,
+            egress_permille,
+        });
+    }
+    submit_census(&set.releases()[0], &trust, recipient)?;
+    for (release, summary) in set.releases().iter().zip(&mut summaries) {
+        summary.news = recipient.submit(release.signed())?;
+    }
+    Ok(summaries)
 }
 
 /// Returns the bytes sent.
@@ -102,16 +125,15 @@ fn upload<R: Recipient>(
     release: &ReleaseDirectory,
     blobs: &[NamedBlob],
     recipient: &mut R,
-    report: &dyn Fn(u64, u64),
+    report: &dyn Fn(u64),
 ) -> Result<u64, R::Error> {
-    let total = blobs.iter().map(|blob| blob.bytes).sum();
     let (small, large): (Vec<NamedBlob>, _) =
         blobs.iter().partition(|blob| blob.bytes <= BATCHED_BYTES_MAX as u64);
     let mut sent = 0;
     for blob in large {
         recipient.upload(blob, &release.blob_path(&blob.digest))?;
         sent += blob.bytes;
-        report(sent, total);
+        report(sent);
     }
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for (blob, number) in small.iter().zip(1..) {
@@ -120,7 +142,7 @@ fn upload<R: Recipient>(
         if bytes >= BATCH_BYTES || batch.len() == BATCH_BLOBS || number == small.len() {
             recipient.upload_many(std::mem::take(&mut batch))?;
             sent += std::mem::take(&mut bytes);
-            report(sent, total);
+            report(sent);
         }
     }
     Ok(sent)
@@ -137,15 +159,22 @@ fn fetch_bundle<R: Recipient>(recipient: &mut R) -> Result<Bundle, R::Error> {
     })?)
 }
 
-fn check_signatures(release: &ReleaseDirectory, policy: &Policy, newest: &Policy) -> Result<(), Problem> {
+fn check_signatures(
+    set: &ReleaseSet,
+    release: &ReleaseDirectory,
+    policy: &Policy,
+    newest: &Policy,
+) -> Result<(), Problem> {
     let signatures = SignatureReview::of(release, policy, newest);
     if signatures.is_enough() {
         return Ok(());
     }
+    let subject =
+        set.bundle().map_or("it".to_owned(), |_| format!("its part {}", release.manifest().component));
     Err(Problem::refused(
-        format!("cannot publish {}", release.path().display()),
-        format!("it has {}", signatures.missing().join(", and ")),
-        format!("sign it with `{}`; `swell fleet show` lists who may", signatures.next_command(release.path())),
+        format!("cannot publish {}", set.path().display()),
+        format!("{subject} has {}", signatures.missing().join(", and ")),
+        format!("sign it with `{}`; `swell fleet show` lists who may", signatures.next_command(set.path())),
     ))
 }
 

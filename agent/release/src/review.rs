@@ -1,4 +1,5 @@
-//! Summarises a release for its signers. The result depends only on the documents and the given time.
+//! Summarises a release for its signers. The result depends only on the documents, the given time and the
+//! time zone database.
 //!
 //! Signing a release also endorses its pinned census. The review therefore compares that census with the signer's own
 //! or the previous release's, so that an enrol key alone cannot pack the juries unnoticed.
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use groundswell_protocol::bounds::NAME_MAX;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::census::{Census, Member};
 use groundswell_protocol::trust::lane::{Emergency, Lane};
@@ -17,13 +19,17 @@ use groundswell_protocol::trust::limits::Approval;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_protocol::trust::schedule::TimeZone;
 use serde::Serialize;
 
 use crate::bundle::Bundle;
 use crate::census::CensusChange;
+use crate::changes::Changes;
 use crate::directory::ReleaseDirectory;
 use crate::limits;
+use crate::plan_file::time_zones;
 use crate::problem::Problem;
+use crate::rollback::PastRelease;
 
 /// A release as its signers should see it.
 #[derive(Clone, Debug, Serialize)]
@@ -40,6 +46,9 @@ pub struct Review {
     /// Sizes of the waves, as the number of nodes open after each; empty if the census is not known.
     pub targets: Vec<u32>,
     pub census: CensusReview,
+    /// `None` if no earlier release is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Changes>,
     pub signatures: SignatureReview,
     pub warnings: Vec<String>,
 }
@@ -133,10 +142,13 @@ impl SignatureReview {
         let release = (!self.has_release_keys())
             .then(|| format!("{has} of the {needs} signatures that policy {} requires", self.policy));
         let short = |one: &ApprovalReview, whose: String| {
-            (!one.is_enough()).then(|| format!("{} of the {} signatures {whose}", one.valid.len(), one.threshold))
+            (!one.is_enough())
+                .then(|| format!("{} of the {} signatures {whose}", one.valid.len(), one.threshold))
         };
-        let approvals = self.approvals.iter().filter_map(|one| short(one, format!("for the approval `{}`", one.name)));
-        let emergency = self.emergency.iter().filter_map(|one| short(one, "of the emergency role".to_owned()));
+        let approvals =
+            self.approvals.iter().filter_map(|one| short(one, format!("for the approval `{}`", one.name)));
+        let emergency =
+            self.emergency.iter().filter_map(|one| short(one, "of the emergency role".to_owned()));
         release.into_iter().chain(approvals).chain(emergency).collect()
     }
 
@@ -154,7 +166,8 @@ impl SignatureReview {
 
     /// Whether `key` has a valid signature for a role or an approval.
     pub fn counts(&self, key: &PublicKey) -> bool {
-        self.valid.contains(key) || self.approvals.iter().chain(&self.emergency).any(|one| one.valid.contains(key))
+        self.valid.contains(key)
+            || self.approvals.iter().chain(&self.emergency).any(|one| one.valid.contains(key))
     }
 
     /// Verifies the signatures against the release role of `policy`, and the approvals of both policies.
@@ -180,7 +193,10 @@ impl SignatureReview {
             worthless: Vec::new(),
             threshold: role.threshold,
             approvals: needed_approvals(policy, newest).map(approval).collect(),
-            emergency: needed_emergency(release.manifest().plan.lane, policy, newest).iter().map(approval).collect(),
+            emergency: needed_emergency(release.manifest().plan.lane, policy, newest)
+                .iter()
+                .map(approval)
+                .collect(),
         };
         let all = signatures.iter().map(|signature| signature.key);
         review.worthless = all.filter(|key| !review.counts(key)).collect();
@@ -218,10 +234,15 @@ pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> 
     let signatures = SignatureReview::of(release, policy, bundle.newest_policy());
     let pinned = pinned_census(release, bundle)?;
     let members = pinned.as_ref().map(|census| members_of(census, &manifest.select, &manifest.left_out));
-    let targets = members.map(|members| manifest.plan.targets(members)).unwrap_or_default();
+    let targets = pinned.as_ref().map(|census| Roster::draw(release.rollout(), manifest, census).targets);
+    let targets = targets.unwrap_or_default();
+    let before = release.manifest_before().and_then(|signed| PastRelease::of(signed, bundle));
+    let before = before
+        .filter(|one| one.manifest.component == manifest.component && one.manifest.order < manifest.order);
     let mut warnings = Vec::new();
     warn_of_policy(manifest, bundle, now, &mut warnings);
     warnings.extend(crate::rollback::check_original(release, bundle)?);
+    warnings.extend(warn_of_time_zones(manifest, now));
     warn_of_census(pinned.as_deref(), bundle, &mut warnings);
     if let Some(census) = &pinned
         && let Err(problem) = limits::check(bundle.newest_policy(), manifest, census, "")
@@ -242,6 +263,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> 
         members,
         targets,
         census: census_review(release, pinned.as_deref(), bundle)?,
+        changes: before.map(|before| Changes::between(&before.manifest, manifest)),
         signatures,
         warnings,
     })
@@ -252,7 +274,7 @@ fn count(number: usize) -> u32 {
 }
 
 /// How many members a release targets.
-pub(super) fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
+pub fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
     let takes_part =
         |(index, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*index);
     count(census.members.iter().enumerate().filter(takes_part).count())
@@ -322,6 +344,15 @@ fn warn_of_policy(manifest: &Manifest, bundle: &Bundle, now: UnixSeconds, warnin
         warnings
             .push(format!("its epoch is {}, the newest policy's is {}", manifest.order.epoch, newest.epoch));
     }
+    let has_windows =
+        !manifest.plan.schedule.windows.is_empty() || !manifest.plan.schedule.blackout.is_empty();
+    if manifest.plan.lane == Lane::Critical
+        && has_windows
+        && newest.emergency().is_some_and(|role| role.outside_windows)
+    {
+        warnings
+            .push("it is critical, so the policy lets it ignore its windows and blackout days".to_owned());
+    }
     if newest.expires <= now {
         warnings.push(
             "the policy has expired: nothing stops, but rotate it with `swell fleet rotate --socket SOCKET`"
@@ -331,6 +362,19 @@ fn warn_of_policy(manifest: &Manifest, bundle: &Bundle, now: UnixSeconds, warnin
     if manifest.expires <= now {
         warnings.push("it has expired: no juror will open it; build it again".to_owned());
     }
+}
+
+/// Machines go by the signed offsets, and signers read the names.
+fn warn_of_time_zones(manifest: &Manifest, now: UnixSeconds) -> impl Iterator<Item = String> {
+    let differs = move |signed: &&TimeZone| {
+        let Ok(known) = time_zones::find(&signed.name) else { return false };
+        let changes = signed.offsets.iter().chain(&known.offsets).map(|(from, _)| *from);
+        let mut moments = changes.filter(|at| (now..manifest.expires).contains(at)).chain([now]);
+        moments.any(|at| signed.offset_at(at) != known.offset_at(at))
+    };
+    manifest.plan.schedule.time_zones.iter().filter(differs).map(|zone| {
+        format!("its {} differs from this machine's: one of the two has outdated time zone files", zone.name)
+    })
 }
 
 fn warn_of_census(pinned: Option<&Census>, bundle: &Bundle, warnings: &mut Vec<String>) {
@@ -356,7 +400,7 @@ fn warn_of_census(pinned: Option<&Census>, bundle: &Bundle, warnings: &mut Vec<S
     }
 }
 
-fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> Vec<String> {
+pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> Vec<String> {
     let plan = &manifest.plan;
     let mut lines = Vec::new();
     if let Some(members) = members {
@@ -367,6 +411,7 @@ fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> 
             sizes.join(", ")
         ));
     }
+    lines.extend(crate::plan_file::gates::describe(plan));
     lines.push(format!(
         "a node tries it for {}, then must stay healthy for {} before it counts",
         format_seconds(plan.trial_s),
@@ -432,6 +477,17 @@ mod tests {
         {
             assert_eq!(format_seconds(number), expected);
         }
+    }
+
+    #[test]
+    fn offsets_that_do_not_fit_their_name_are_pointed_out() {
+        let (keys, fleet) = crate::testing::small_fleet();
+        let signed = crate::testing::released(&fleet, "web", &keys.release).1;
+        let mut manifest = Manifest::clone(&PastRelease::of(signed, &fleet).unwrap().manifest);
+        let [paris, tokyo] = ["Europe/Paris", "Asia/Tokyo"].map(|name| time_zones::find(name).unwrap());
+        manifest.plan.schedule.time_zones = vec![paris.clone(), TimeZone { offsets: paris.offsets, ..tokyo }];
+        let warnings: Vec<String> = warn_of_time_zones(&manifest, 1_800_000_000).collect();
+        assert!(matches!(&warnings[..], [one] if one.contains("Asia/Tokyo")), "{warnings:?}");
     }
 
     #[test]

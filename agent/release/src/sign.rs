@@ -32,7 +32,9 @@ pub fn sign<S: Signer>(
     let policy = policy_of(release, bundle)?;
     let emergency = needed_emergency(release.manifest().plan.lane, policy, bundle.newest_policy());
     let approves = |key: &PublicKey| {
-        needed_approvals(policy, bundle.newest_policy()).chain(&emergency).any(|approval| approval.keys.contains(key))
+        needed_approvals(policy, bundle.newest_policy())
+            .chain(&emergency)
+            .any(|approval| approval.keys.contains(key))
     };
     for key in keys.iter().filter(|key| !approves(&key.public())) {
         if emergency.is_empty() && policy.emergency().is_some_and(|role| role.keys.contains(&key.public())) {

@@ -23,19 +23,19 @@ use crate::review::review;
 use crate::sign::sign;
 use crate::testing::{Keys, enrolment, small_fleet};
 
-struct Fixture {
+pub(crate) struct Fixture {
     dir: tempfile::TempDir,
-    keys: Keys,
-    fleet: Bundle,
+    pub(crate) keys: Keys,
+    pub(crate) fleet: Bundle,
 }
 
 impl Fixture {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let (keys, fleet) = small_fleet();
         Self { dir: tempfile::tempdir().expect("temp dir"), keys, fleet }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
@@ -51,7 +51,12 @@ impl Fixture {
         path
     }
 
-    fn request<'a>(&'a self, tree: &'a Path, from: &'a [PathBuf], out: &'a Path) -> BuildRequest<'a> {
+    pub(crate) fn request<'a>(
+        &'a self,
+        tree: &'a Path,
+        from: &'a [PathBuf],
+        out: &'a Path,
+    ) -> BuildRequest<'a> {
         BuildRequest {
             delta_time: std::time::Duration::MAX,
             fleet: &self.fleet,

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use groundswell_protocol::trust::manifest::ComponentKind;
-use groundswell_protocol::trust::names::{ComponentName, is_label};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-use serde::Deserialize;
+use serde::{Deserialize, de};
 use toml::{Spanned, Value};
 
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::model::*;
+use super::needs::{HOW_TO_WRITE, least_version};
 use super::rules::Mistake;
 use super::values::{
     Capability, Count, ResourcesFile, Time, address, command_line, name_or_number, unit_name,
@@ -46,7 +47,7 @@ pub(super) struct DefinitionFile {
     watchdog: Option<Time>,
     grace: Option<Time>,
     switch: Option<SwitchMode>,
-    needs: BTreeMap<ComponentName, NeedFile>,
+    needs: NeedsFile,
     config: Vec<ComponentName>,
     secrets: Vec<String>,
     state: Option<StateFile>,
@@ -91,19 +92,59 @@ impl TryFrom<Value> for NeedFile {
             .map_or(Some(false), Value::as_bool)
             .ok_or("`optional` is true or false, without quotes")?;
         let written = if value.is_table() { value.get("min_version") } else { Some(&value) };
-        match written.map_or(Some("*"), Value::as_str).map(|text| text.trim().trim_start_matches(">=").trim())
-        {
-            Some("*" | "") => Ok(Self { min_version: None, optional }),
-            Some(least)
-                if is_label(least)
-                    && least.contains(char::is_numeric)
-                    && least.starts_with(char::is_alphanumeric)
-                    && !least.contains(['*', ',']) =>
-            {
-                Ok(Self { min_version: Some(least.to_owned()), optional })
+        let min_version = match written {
+            None => None,
+            Some(Value::String(text)) => least_version(text)?,
+            // Not a float: 1.10 would become 1.1.
+            Some(Value::Integer(number)) => least_version(&number.to_string())?,
+            Some(_) => return Err(HOW_TO_WRITE.to_owned()),
+        };
+        Ok(Self { min_version, optional })
+    }
+}
+
+/// A table, or lines like `"schema >= 12"`.
+#[derive(Default)]
+struct NeedsFile(BTreeMap<ComponentName, NeedFile>);
+
+impl NeedsFile {
+    fn add<E: de::Error>(&mut self, line: &str) -> Result<(), E> {
+        for text in line.split([',', ';']).filter(|text| !text.trim().is_empty()) {
+            let Need { component, min_version, optional } = text.parse().map_err(E::custom)?;
+            if self.0.insert(component.clone(), NeedFile { min_version, optional }).is_some() {
+                return Err(E::custom(format!("{component} is needed twice: keep the higher version")));
             }
-            _ => Err("a need is the least version in quotes, like \"1.4\", or \"*\" for any".to_owned()),
         }
+        Ok(())
+    }
+}
+
+impl<'de> Deserialize<'de> for NeedsFile {
+    fn deserialize<D: de::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(Self::default())
+    }
+}
+
+impl<'de> de::Visitor<'de> for NeedsFile {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a table, or a list like [\"db >= 1.4\"]")
+    }
+
+    fn visit_str<E: de::Error>(mut self, line: &str) -> Result<Self, E> {
+        self.add(line).map(|()| self)
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(mut self, mut lines: A) -> Result<Self, A::Error> {
+        while let Some(line) = lines.next_element::<String>()? {
+            self.add::<A::Error>(&line)?;
+        }
+        Ok(self)
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, table: A) -> Result<Self, A::Error> {
+        Deserialize::deserialize(de::value::MapAccessDeserializer::new(table)).map(Self)
     }
 }
 
@@ -227,6 +268,7 @@ impl DefinitionFile {
             switch: self.switch,
             needs: self
                 .needs
+                .0
                 .into_iter()
                 .map(|(component, NeedFile { min_version, optional })| Need {
                     component,

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use model::*;
-pub use needs::find_cycle;
+pub use needs::{find_cycle, needs_of};
 pub use rules::{Mistake, variable_name};
 
 use crate::diagnostics::{Diagnostic, Diagnostics};

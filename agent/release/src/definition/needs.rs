@@ -1,11 +1,13 @@
-//! The order of versions, and cycles of needs.
+//! How needs are written, the order of versions, and cycles of needs.
 
 use std::collections::BTreeSet;
 
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::{ComponentName, is_label};
 
-use super::Need;
+use super::{Definition, Need};
 
+pub(super) const HOW_TO_WRITE: &str = "a need is the least version in quotes, like \"1.4\", or \"*\" for any";
 const PRE_RELEASES: [&str; 9] = ["~", "a", "alpha", "b", "beta", "dev", "pre", "rc", "snapshot"];
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +18,49 @@ enum Part {
     Number(u128),
 }
 
+/// Empty if there is no definition that this program can read.
+pub fn needs_of(manifest: &Manifest) -> Vec<Need> {
+    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+    definition.as_ref().map(Definition::all_needs).unwrap_or_default()
+}
+
+/// Reads `1.4`, `>= 1.4` or `≥ 1.4`; `None` for `*` or nothing.
+pub(super) fn least_version(text: &str) -> Result<Option<String>, String> {
+    match text.trim().trim_start_matches(">=").trim_start_matches('≥').trim() {
+        "*" | "" => Ok(None),
+        least
+            if is_label(least)
+                && least.contains(char::is_numeric)
+                && least.starts_with(char::is_alphanumeric)
+                && !least.contains(['*', ',']) =>
+        {
+            Ok(Some(least.to_owned()))
+        }
+        other if other.starts_with(['<', '>', '=', '≤', '^', '~', '!']) => {
+            Err("a need names only the least version: write \">= 1.4\", or \"*\" for any".to_owned())
+        }
+        _ => Err(HOW_TO_WRITE.to_owned()),
+    }
+}
+
+/// Reads `schema >= 12`, `schema 12` or `schema`.
+impl std::str::FromStr for Need {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let end = text.find(|letter: char| letter.is_whitespace() || "<>=≥≤!".contains(letter));
+        let (name, least) = text.split_at(end.unwrap_or(text.len()));
+        let component = ComponentName::new(name).map_err(|error| error.to_string())?;
+        Ok(Self { component, min_version: least_version(least)?, optional: false })
+    }
+}
+
 impl Need {
+    pub fn at_least(component: &ComponentName, version: &str) -> Self {
+        Self { component: component.clone(), min_version: Some(version.to_owned()), optional: false }
+    }
+
     /// Numbers compare as numbers, a missing one is 0, and `2.0-rc1` comes before `2.0`.
     pub fn accepts(&self, version: &str) -> bool {
         let Some(least) = &self.min_version else { return true };

@@ -48,6 +48,8 @@ fn each_mistake_has_its_line_and_a_way_out() {
         ("capabilities = ['NET_RWA']", "CAP_NET_RAW"),
         ("needs.db = 1.10", "in quotes"),
         ("needs.db = 'latest'", "for any"),
+        ("needs = ['db < 2']", "only the least version"),
+        ("needs = ['db >= 1', 'db >= 2']", "needed twice"),
         ("ready.http = '/'", "needs a port"),
         ("state.folders = ['../other']", "inside $STATE_DIRECTORY"),
         ("environment.SWELL_CONFIG_X = '/'", "set by the agent"),
@@ -74,6 +76,21 @@ fn each_mistake_has_its_line_and_a_way_out() {
         );
     }
     assert_eq!(Definition::parse("rnu = 's'\ngrace = 'x'\n[ports]\na = 0\nb = 'x'").unwrap_err().len(), 4);
+}
+
+#[test]
+fn a_need_is_written_in_several_ways() {
+    let expected = Definition::parse("needs.schema = '12'").unwrap().needs;
+    for text in [
+        "needs.schema = 12",
+        "needs.schema = '≥ 12'",
+        "needs = ['schema >= 12']",
+        "needs = [' schema>=12 ', '']",
+        "needs = 'schema ≥ 12,'",
+        "needs = ['schema 12']",
+    ] {
+        assert_eq!(Definition::parse(text).expect(text).needs, expected, "{text}");
+    }
 }
 
 #[test]

@@ -15,11 +15,13 @@ use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Metric;
 use groundswell_protocol::time::UnixSeconds;
+use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
 use groundswell_protocol::trust::plan::{Plan, Rung};
-use groundswell_protocol::trust::probe::Probe;
+use groundswell_protocol::trust::rings::Ring;
+use groundswell_protocol::trust::schedule::Schedule;
 use groundswell_protocol::trust::traffic::TrafficBy;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
@@ -27,6 +29,7 @@ use groundswell_protocol::wire::codec;
 use crate::bundle::Bundle;
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
+use crate::lanes::short_trial_s;
 use crate::limits;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
@@ -52,6 +55,8 @@ pub struct Rollback<'a> {
     pub waves: bool,
     /// A member may run an agent that cannot read the mark of a rollback.
     pub has_old_agents: bool,
+    /// It will be a part of a bundle, whose parts must agree on rings and lane.
+    pub for_bundle: bool,
     pub expires: UnixSeconds,
 }
 
@@ -65,6 +70,7 @@ impl Rollback<'_> {
     /// Without a definition there are no hooks and no state, so the mark is not worth excluding old agents.
     fn rolls_back(&self) -> bool {
         !self.has_old_agents
+            || self.for_bundle
             || self.leaving.iter().chain([&self.target]).any(|one| one.manifest.definition.is_some())
     }
 
@@ -95,7 +101,11 @@ impl Rollback<'_> {
             return Err(nobody());
         }
         let plan = if self.target.completed && !self.waves { at_once(&old.plan) } else { old.plan.clone() };
-        let plan = without_comparisons(plan);
+        let mut plan = without_waits(without_comparisons(plan));
+        plan.lane = if self.needs_agent().is_first() { Lane::Normal } else { Lane::High };
+        if self.for_bundle {
+            plan.rings.clear();
+        }
         let manifest = Manifest {
             order: self.next_order()?,
             policy: policy.version,
@@ -108,6 +118,7 @@ impl Rollback<'_> {
             needs_agent: self.needs_agent(),
             left_out,
             rolls_back: self.rolls_back(),
+            bundle: None,
             ..old.clone()
         };
         limits::check(policy, &manifest, census, WHAT)?;
@@ -138,14 +149,10 @@ impl Rollback<'_> {
 
 /// One wave, with a trial that is just long enough for the probes to give their verdict.
 fn at_once(own: &Plan) -> Plan {
-    let verdict_s = |probe: &Probe| {
-        let tries = probe.success_threshold.max(probe.failure_threshold);
-        let time_ms = tries.saturating_mul(probe.period_ms.max(probe.timeout_ms));
-        time_ms.saturating_add(probe.initial_delay_ms).div_ceil(1_000)
-    };
     Plan {
         ladder: vec![Rung::Permille(1_000)],
-        trial_s: own.probes.iter().map(verdict_s).fold(SHORT_TRIAL_S, u32::max).min(own.trial_s),
+        trial_s: short_trial_s(own, SHORT_TRIAL_S),
+        rings: Vec::new(),
         bake_s: 0,
         traffic: Vec::new(),
         traffic_by: TrafficBy::Random,
@@ -161,10 +168,17 @@ fn without_comparisons(mut plan: Plan) -> Plan {
     plan
 }
 
-/// Rules can run commands, so a rollback must bring none of its own.
+/// The order of the rings stays, and so does the budget of machines that may be down.
+fn without_waits(plan: Plan) -> Plan {
+    let rings = plan.rings.into_iter().map(|ring| Ring { name: ring.name, ..Ring::default() }).collect();
+    Plan { schedule: Schedule::default(), rings, ..plan }
+}
+
+/// Rules and rings can run commands, so a rollback must bring none of its own.
 fn measures_no_more(new: &Plan, old: &Plan) -> bool {
     let known: Vec<Metric> = old.all_rules().into_iter().map(|rule| rule.metric).collect();
     new.all_rules().iter().all(|rule| known.contains(&rule.metric))
+        && new.rings.iter().all(|ring| ring.check.is_none())
 }
 
 /// Slows a plan down as far as the policy asks.

@@ -31,7 +31,7 @@ pub struct ArchivedRelease {
 pub struct PastRelease {
     pub rollout: RolloutId,
     pub manifest: Arc<Manifest>,
-    pub(super) signed: SignedFact,
+    pub signed: SignedFact,
     /// Its keys were removed since, and no policy lists it as done. Whoever has those keys could have made it today.
     pub withdrawn: bool,
     /// The agent's word.
@@ -42,7 +42,16 @@ pub struct PastRelease {
 
 impl PastRelease {
     pub(super) fn verify(archived: &ArchivedRelease, bundle: &Bundle) -> Option<Self> {
-        let fact = Fact::read(bundle.fleet(), codec::decode(&archived.signed).ok()?).ok()?;
+        Self::with_claims(codec::decode(&archived.signed).ok()?, archived, bundle)
+    }
+
+    /// Verifies a manifest that no agent says anything about.
+    pub fn of(signed: SignedFact, bundle: &Bundle) -> Option<Self> {
+        Self::with_claims(signed, &ArchivedRelease::default(), bundle)
+    }
+
+    fn with_claims(signed: SignedFact, archived: &ArchivedRelease, bundle: &Bundle) -> Option<Self> {
+        let fact = Fact::read(bundle.fleet(), signed).ok()?;
         let Statement::Manifest(manifest) = &fact.statement else { return None };
         let (policy, newest) = (bundle.policy(manifest.policy)?, bundle.newest_policy());
         let is_approved = policy.approvals().iter().all(|approval| fact.role_signed(&approval.role()));

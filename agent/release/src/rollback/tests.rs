@@ -4,7 +4,9 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::Fact;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::trust::probe::ProbeAction;
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_protocol::trust::rings::Check;
+use groundswell_protocol::trust::unavailable::Unavailable;
 
 use super::*;
 use crate::testing::{Keys, next_policy, released, small_fleet};
@@ -62,6 +64,7 @@ impl Fleet {
             known_orders: &[],
             waves: false,
             has_old_agents: true,
+            for_bundle: false,
             expires: 1,
         })
     }
@@ -111,6 +114,32 @@ fn the_quick_plan_respects_slow_probes_and_the_policy() {
     let limits = ReleaseLimits { ladder: vec![Rung::Nodes(2)], bake_s: 9_000, ..ReleaseLimits::default() };
     let slowed = within(&limits, &Fleet::with(&[]).draft("1"), quick, 5);
     assert_eq!((slowed.targets(5), slowed.bake_s, slowed.check()), (vec![2, 5], 9_000, Ok(())));
+}
+
+#[test]
+fn a_rollback_inherits_no_wait_and_no_critical_lane() {
+    let check = Some(Check { command: vec!["./smoke".to_owned()], timeout_s: 9 });
+    let ring = |name: &str| Ring { name: name.to_owned(), approve: true, soak_s: 600, check: check.clone() };
+    let plan = Plan {
+        schedule: Schedule { start: Some(4_000_000_000), ..Schedule::default() },
+        rings: vec![ring("staging"), ring("production")],
+        unavailable: Unavailable { zone: Some(Rung::Nodes(1)), fleet: None },
+        lane: Lane::Critical,
+        ..Plan::default()
+    };
+    let mut fleet = Fleet::with(&[]);
+    fleet.add(Manifest { plan: plan.clone(), needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
+    fleet.add(fleet.draft("2"));
+    let [quick, careful] = [false, true].map(|waves| fleet.back_to("1", waves).plan);
+    for back in [&quick, &careful] {
+        assert_eq!(
+            (back.schedule.is_empty(), back.lane, back.unavailable),
+            (true, Lane::High, plan.unavailable)
+        );
+    }
+    let plain = ["staging", "production"].map(|name| Ring { name: name.to_owned(), ..Ring::default() });
+    assert_eq!((&quick.rings[..], &careful.rings[..]), (&[][..], &plain[..]));
+    assert!(!measures_no_more(&plan, &careful), "a ring's check is a command");
 }
 
 #[test]

@@ -130,9 +130,8 @@ impl InitArgs {
     }
 
     fn role(&self, role: KeyRole, thresholds: &[(KeyRole, u8)]) -> NewRole<KeyRole> {
-        let given = |list: &[(KeyRole, u8)]| {
-            list.iter().rev().find(|(of, _)| *of == role).map(|(_, number)| *number)
-        };
+        let given =
+            |list: &[(KeyRole, u8)]| list.iter().rev().find(|(of, _)| *of == role).map(|(_, number)| *number);
         let trusted: Vec<PublicKey> =
             self.trust.iter().filter(|(of, _)| *of == role).map(|(_, key)| *key).collect();
         let threshold = given(thresholds).unwrap_or(1);

@@ -1,10 +1,12 @@
 //! Warnings for the operator after a policy or census change.
 
+use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 
+use crate::cli::formatting::{count, truncated_list};
 use groundswell_release::bundle::Bundle;
 
 /// Members named in one note.
@@ -43,6 +45,25 @@ pub(super) fn of_emergency(was_there: bool, policy: &Policy) -> Option<String> {
     Some(note.to_owned())
 }
 
+/// Counts the pins that end early, because too few of their signatures count under the new policy.
+pub(super) fn of_pins(status: &Status, policy: &Policy) -> Option<String> {
+    let role = &policy.roles.operator;
+    let is_lost = |pin: &&PinStatus| {
+        let signers = pin.signed_by.iter().filter(|signer| role.keys.contains(&signer.key));
+        pin.in_force && signers.count() < usize::from(role.threshold)
+    };
+    let reasons: Vec<String> =
+        status.pins.iter().filter(is_lost).map(|one| format!("{:?}", one.pin.reason)).collect();
+    (!reasons.is_empty()).then(|| {
+        format!(
+            "too few operator signatures count now for {} ({}), so releases may reach those machines: sign again with \
+             `swell pin`",
+            count(reasons.len() as u64, "pin"),
+            truncated_list(&reasons, NAMED_MAX)
+        )
+    })
+}
+
 /// Lists running rollouts that the new policy stops or holds.
 pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
     let note = |rollout: &RolloutStatus| {
@@ -64,8 +85,13 @@ pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
         }
         let limits = policy.limits.as_ref()?;
         let ladder = rollout.targets.iter().copied().map(Rung::Nodes).collect();
-        let plan =
-            Plan { ladder, trial_s: rollout.plan.trial_s, bake_s: rollout.plan.bake_s, lane, ..Plan::default() };
+        let plan = Plan {
+            ladder,
+            trial_s: rollout.plan.trial_s,
+            bake_s: rollout.plan.bake_s,
+            lane,
+            ..Plan::default()
+        };
         let why = limits
             .check(rollout.kind, &plan, rollout.members)
             .and_then(|()| limits.check_approvals(is_signed))

@@ -41,7 +41,8 @@ pub(super) fn prompt_for_missing(
         return Ok(InitChoices { thresholds, storage });
     }
     let given: Vec<KeyRole> = thresholds.iter().map(|(role, _)| *role).collect();
-    let open: Vec<RoleName> = PROMPT_ORDER.into_iter().filter(|role| !given.contains(&(*role).into())).collect();
+    let open: Vec<RoleName> =
+        PROMPT_ORDER.into_iter().filter(|role| !given.contains(&(*role).into())).collect();
     if !open.is_empty() {
         prompt::print_note(
             "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\

@@ -123,9 +123,11 @@ fn describe_limits(limits: &ReleaseLimits) -> String {
 }
 
 fn describe_emergency(emergency: &Emergency) -> String {
-    let times = ReleaseLimits { trial_s: emergency.trial_s, bake_s: emergency.bake_s, ..ReleaseLimits::default() };
+    let times =
+        ReleaseLimits { trial_s: emergency.trial_s, bake_s: emergency.bake_s, ..ReleaseLimits::default() };
     let times = Some(describe_limits(&times)).filter(|text| !text.is_empty());
-    let windows = if emergency.outside_windows { "also outside their windows" } else { "only inside their windows" };
+    let windows =
+        if emergency.outside_windows { "also outside their windows" } else { "only inside their windows" };
     format!("any waves; {}; {windows}", times.as_deref().unwrap_or("any times"))
 }
 

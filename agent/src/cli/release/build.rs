@@ -9,6 +9,8 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement, Select};
 use groundswell_protocol::trust::names::{ComponentName, is_label, is_note};
 use groundswell_protocol::trust::plan::Plan;
@@ -19,21 +21,27 @@ use crate::cli::agents::{OutdatedAgents, describe_members, parse_agent};
 use crate::cli::clock;
 use crate::cli::daemon::{Daemon, named_agent};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::{KINDS, bytes, count};
+use crate::cli::formatting::{KINDS, bytes, count, seconds};
 use crate::cli::identity::parse_node;
 use crate::cli::progress::ProgressDisplay;
-use crate::cli::release::component_checks::{check_component, check_required, check_written};
-use crate::cli::release::{check_agent_knows_all_releases, known_releases};
+use crate::cli::release::component_checks::{check_component, check_needed, check_required, check_written};
+use crate::cli::release::surroundings::Surroundings;
+use crate::cli::release::{
+    check_agent_knows_all_releases, known_releases, newest_documents, render_warnings,
+};
 use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
 };
 use groundswell_release::bundle::Bundle;
-use groundswell_release::definition::{DefinitionSource, is_foreign};
+use groundswell_release::definition::{Definition, DefinitionSource, Need, is_foreign};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::nearest::nearest;
-use groundswell_release::plan_file;
+use groundswell_release::plan_file::{self, PlanFile};
+use groundswell_release::review::members_of;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_release::{lanes, limits};
 
 /// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
 #[derive(Args, Debug)]
@@ -45,7 +53,9 @@ use groundswell_release::tree_files::DEFINITION_FILE;
   swell release build --component web --release-version 1.1.1 --tree ./build \\
       --from web-1.1.0.release --plan plan.toml --note 'fixes the login page'
   swell release build --component web --release-version 2.0.0 --tree ./build \\
-      --needs-agent 0.2.0 --socket data/agent.sock")]
+      --needs-agent 0.2.0 --requires 'schema >= 12' --socket data/agent.sock
+  swell release build --component web --release-version 2.0.1 --tree ./build \\
+      --lane critical --kind security-patch --plan plan.toml")]
 pub(in crate::cli) struct BuildArgs {
     /// The component to update
     #[arg(long, value_parser = parse_component)]
@@ -68,7 +78,7 @@ pub(in crate::cli) struct BuildArgs {
     /// An earlier version to make a delta from: a release directory, or a directory of its files
     #[arg(long, value_name = "DIR")]
     from: Vec<PathBuf>,
-    /// The rollout plan [default: the one that `swell release plan` prints; without a definition, with judge = 1]
+    /// The rollout plan [default: one that fits the fleet's size and the policy's limits]
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// service, application, ai-model, config, kernel or security-patch [default: the definition's, else service]
@@ -89,12 +99,16 @@ pub(in crate::cli) struct BuildArgs {
     /// Only for nodes of this class; may be repeated
     #[arg(long, value_name = "CLASS")]
     class: Vec<String>,
-    /// Another component that must be done with at least this sequence
-    #[arg(long, value_name = "COMPONENT=SEQUENCE", value_parser = parse_requirement)]
-    requires: Vec<Requirement>,
-    /// Days until jurors stop opening the release
-    #[arg(long, value_name = "DAYS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=3_650))]
-    expires_days: u32,
+    /// Another component that must be done on the fleet first: 'schema >= 12' for a version, schema=7 for a sequence
+    #[arg(long, value_name = "RELEASE", value_parser = parse_requirement)]
+    requires: Vec<Required>,
+    /// critical, high, normal or low. Critical takes the emergency preset's pace, and needs the emergency role's
+    /// signature [default: the plan's]
+    #[arg(long, value_parser = parse_lane)]
+    lane: Option<Lane>,
+    /// Days until jurors stop opening the release [default: 30, or more if its plan needs them]
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    expires_days: Option<u32>,
     /// Where to put it [default: COMPONENT-VERSION.release]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -144,17 +158,53 @@ fn parse_kind(text: &str) -> Result<ComponentKind, String> {
     })
 }
 
-fn parse_requirement(text: &str) -> Result<Requirement, String> {
-    let (component, sequence) =
-        text.split_once('=').ok_or("expected COMPONENT=SEQUENCE, such as database=7")?;
-    Ok(Requirement {
-        component: parse_component(component)?,
-        min_sequence: sequence.parse().map_err(|_| format!("{sequence:?} is not a sequence number"))?,
+fn parse_lane(text: &str) -> Result<Lane, String> {
+    let names = Lane::ALL.map(Lane::as_str);
+    Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
+        let near =
+            if text.eq_ignore_ascii_case("emergency") { Some("critical") } else { nearest(text, &names) };
+        let hint = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
+        format!("the lanes are {}{hint}", names.join(", "))
     })
 }
 
+/// What `--requires` names.
+#[derive(Clone, Debug, PartialEq)]
+enum Required {
+    Sequence(Requirement),
+    Version(Need),
+}
+
+impl Required {
+    fn component(&self) -> &ComponentName {
+        match self {
+            Self::Sequence(required) => &required.component,
+            Self::Version(need) => &need.component,
+        }
+    }
+}
+
+fn parse_requirement(text: &str) -> Result<Required, String> {
+    const FORMS: &str = "write 'database >= 1.4' for a version, in quotes, or database=7 for a sequence";
+    match text.split_once('=').filter(|_| !text.contains(['>', '<', '≥'])) {
+        Some((component, sequence)) => Ok(Required::Sequence(Requirement {
+            component: parse_component(component.trim())?,
+            min_sequence: sequence
+                .trim()
+                .parse()
+                .map_err(|_| format!("{sequence:?} is not a sequence number: {FORMS}"))?,
+        })),
+        None => text
+            .parse()
+            .ok()
+            .filter(|need: &Need| need.min_version.is_some())
+            .map(Required::Version)
+            .ok_or_else(|| FORMS.to_owned()),
+    }
+}
+
 /// Describes the minimum agent version and the members that it excludes.
-fn describe_min_agent(
+pub(super) fn describe_min_agent(
     needs: AgentVersion,
     left_out: usize,
     agents: Option<&OutdatedAgents>,
@@ -185,6 +235,9 @@ struct BuildReport {
     left_out: usize,
     /// Members with an unknown agent version. `None` if no agent was queried.
     unknown_agents: Option<usize>,
+    lane: Lane,
+    expires: u64,
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -195,59 +248,38 @@ struct DeltaReport {
 }
 
 pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let written = args.plan.as_deref().map(super::plan::read_file).transpose()?.map(|file| file.plan);
+    let written = args.plan.as_deref().map(super::plan::read_file).transpose()?;
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
-    let definition = read_definition(args, written.as_ref(), &mut warnings)?;
-    // The usual rules alone are no reason to leave out old agents.
-    let default = || if definition.is_some() { plan_file::measured_plan() } else { Plan::default() };
-    let plan = written.unwrap_or_else(default);
-    warnings.extend(plan_file::rules::warnings(&plan));
+    let definition = read_definition(args, written.as_ref().map(|file| &file.plan), &mut warnings)?;
     let defined = definition.as_ref().map(|source| &source.definition);
-    warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
     warnings.extend(defined.iter().flat_map(|definition| definition.warnings()).map(str::to_owned));
-    if let Some(client) = named_agent(args.socket.as_deref())? {
-        let daemon = Daemon::new(client)?;
-        fleet = fleet.newer_of(&daemon.bundle()?).map_err(|why| {
-            CliError::new(
-                Code::Refused,
-                "the fleet directory and the agent disagree",
-                why,
-                "name the fleet directory and the socket of one fleet",
-            )
-        })?;
+    let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
+    if let Some(daemon) = &daemon {
+        fleet = newest_documents(fleet, daemon)?;
         let status = daemon.status()?;
-        if args.sequence.is_none() {
-            check_agent_knows_all_releases(&status, "cannot number the release")?;
-        }
-        warnings.extend(check_component(
-            &status.node,
-            &args.component,
-            "the release was not built",
-            args.force,
-        )?);
-        for required in &args.requires {
-            warnings.extend(check_required(&status.node, required, "the release was not built", args.force)?);
-        }
-        warnings.extend(check_written(&status, &args.component));
+        warnings.extend(check_against_agent(args, defined, &status)?);
         node = Some(status.node);
     }
+    let out = args.out.clone().unwrap_or_else(|| {
+        PathBuf::from(format!("{}-{}.release", args.component, args.release_version.replace('/', "_")))
+    });
+    let mut surroundings = Surroundings::new(&fleet, daemon.as_ref().zip(node.as_ref())).beside(&out);
+    args.from.iter().for_each(|path| surroundings.add(path));
+    let resolve = |required: &Required| match required {
+        Required::Sequence(requirement) => Ok(requirement.clone()),
+        Required::Version(need) => surroundings.requirement_for(need),
+    };
+    let requires = args.requires.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
     let releases = node.iter().flat_map(|node| known_releases(node, &args.component));
     let known_sequence = releases.map(|(order, _)| order.sequence).max();
-    let required =
-        node.as_ref().map(|node| min_agent_for_requirements(node, &args.requires)).unwrap_or_default();
-    let extended = (definition.is_some() || needs_extensions(&plan)).then_some(AgentVersion::EXTENSIBLE);
+    let required = node.as_ref().map(|node| min_agent_for_requirements(node, &requires)).unwrap_or_default();
+    let mut asked = written.as_ref().map(|file| file.plan.clone()).unwrap_or_default();
+    asked.lane = args.lane.unwrap_or(asked.lane);
+    let extended = (definition.is_some() || needs_extensions(&asked)).then_some(AgentVersion::EXTENSIBLE);
     let needs_agent =
         min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
-    let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
-    if let Some(stranger) = args.leave_out.iter().find(|node| !is_member(node)) {
-        return Err(CliError::new(
-            Code::NotFound,
-            format!("cannot leave out {}", stranger.short()),
-            "it is not a member of the fleet",
-            "see who is enrolled with `swell fleet show`",
-        ));
-    }
+    check_members(&fleet, &args.leave_out)?;
     if needs_agent.is_first() && !args.leave_out.is_empty() {
         return Err(CliError::new(
             Code::Usage,
@@ -262,9 +294,11 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     }
     let mut left_out = args.leave_out.clone();
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
-    let out = args.out.clone().unwrap_or_else(|| {
-        PathBuf::from(format!("{}-{}.release", args.component, args.release_version.replace('/', "_")))
-    });
+    let select = Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() };
+    let (plan, expires) =
+        choose_plan(args, written, definition.is_some(), (&fleet, &select, &left_out), &mut warnings)?;
+    warnings.extend(plan_file::rules::warnings(&plan));
+    warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
     let request = BuildRequest {
         fleet: &fleet,
         component: args.component.clone(),
@@ -275,12 +309,12 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
         from: &args.from,
         sequence: args.sequence,
         known_sequence,
-        requires: args.requires.clone(),
-        select: Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() },
+        requires,
+        select,
         plan,
         needs_agent,
         left_out: &left_out,
-        expires: clock::in_days(args.expires_days),
+        expires,
         note: args.note.clone(),
         delta_time: std::time::Duration::from_secs(args.delta_seconds.into()),
         out: &out,
@@ -292,7 +326,77 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
         let (from, why) = (delta.from.display(), delta.why_quick.as_ref()?);
         Some(format!("the smallest delta from {from} was not made, so a quicker one was tried: {why}"))
     }));
+    let manifest = built.release.manifest().as_ref();
+    warnings.extend(surroundings.check([manifest].into_iter()).iter().map(ToString::to_string));
+    if let Some(before) = surroundings.release_before(manifest) {
+        let written = built.release.write_manifest_before(&before.signed);
+        warnings.extend(written.err().map(|problem| format!("signers may not see what changed: {problem}")));
+    }
     Ok(build_output(&out, &built, agents.as_ref(), &warnings, screen))
+}
+
+/// Returns warnings.
+fn check_against_agent(
+    args: &BuildArgs,
+    definition: Option<&Definition>,
+    status: &AgentStatus,
+) -> Result<Vec<String>, CliError> {
+    const WHAT: &str = "the release was not built";
+    if args.sequence.is_none() {
+        check_agent_knows_all_releases(status, "cannot number the release")?;
+    }
+    let unknown = check_component(&status.node, &args.component, WHAT, args.force)?;
+    for required in args.requires.iter().filter(|_| !args.force) {
+        check_required(&status.node, required.component(), WHAT)?;
+    }
+    let needs = definition.map(Definition::all_needs).unwrap_or_default();
+    let typos = needs.iter().filter_map(|need| check_needed(&status.node, &need.component));
+    Ok(unknown.into_iter().chain(typos).chain(check_written(status, &args.component)).collect())
+}
+
+/// The plan in its lane, checked against the members that it is for, and the time when the release expires.
+fn choose_plan(
+    args: &BuildArgs,
+    written: Option<PlanFile>,
+    has_definition: bool,
+    (fleet, select, left_out): (&Bundle, &Select, &[NodeId]),
+    warnings: &mut Vec<String>,
+) -> Result<(Plan, u64), CliError> {
+    let (policy, now) = (fleet.newest_policy(), clock::now());
+    // A release for nobody is refused when it is built.
+    let for_nobody = Ok((Plan::default(), now));
+    let Some(census) = fleet.census() else { return for_nobody };
+    let left_out: LeftOut = left_out.iter().filter_map(|node| census.index_of(node)).collect();
+    let count = members_of(census, select, &left_out);
+    if count == 0 {
+        return for_nobody;
+    }
+    let members = plan_file::Fleet::of(census, select, &left_out, policy.limits.as_ref());
+    // The usual rules alone are no reason to leave out old agents.
+    let default = || plan_file::default_plan(&members, has_definition);
+    let mut plan = written.as_ref().map_or_else(default, |file| file.plan.clone());
+    if let Some(lane) = args.lane {
+        limits::check_lane(policy, lane, "cannot build the release")?;
+        lanes::move_to(&mut plan, lane, policy, count);
+    }
+    let expires =
+        args.expires_days.map_or_else(|| plan_file::fitting_expiry(&plan, &members, now), clock::in_days);
+    if let Some(mut file) = written {
+        file.plan = plan.clone();
+        warnings.extend(file.check(&members, now, expires)?);
+    }
+    Ok((plan, expires))
+}
+
+pub(super) fn check_members(fleet: &Bundle, leave_out: &[NodeId]) -> Result<(), CliError> {
+    let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
+    let Some(stranger) = leave_out.iter().find(|node| !is_member(node)) else { return Ok(()) };
+    Err(CliError::new(
+        Code::NotFound,
+        format!("cannot leave out {}", stranger.short()),
+        "it is not a member of the fleet",
+        "see who is enrolled with `swell fleet show`",
+    ))
 }
 
 fn read_definition(
@@ -414,6 +518,9 @@ fn build_output(
         needs_agent: manifest.needs_agent,
         left_out: manifest.left_out.indexes().count(),
         unknown_agents: agents.map(|agents| agents.unknown.len()),
+        lane: manifest.plan.lane,
+        expires: manifest.expires,
+        warnings: warnings.to_vec(),
     };
     let mut text = String::new();
     let name = format!("{} {}", manifest.component, manifest.version);
@@ -431,9 +538,16 @@ fn build_output(
         };
         let _ = writeln!(text, "delta   from {}: {size}", delta.from.display());
     }
-    for warning in warnings {
-        let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
+    for required in &manifest.requires {
+        let _ =
+            writeln!(text, "after   {} with sequence {} or later", required.component, required.min_sequence);
     }
+    let Plan { lane, trial_s, bake_s, .. } = manifest.plan;
+    if !lane.is_normal() {
+        let _ =
+            writeln!(text, "lane    {}: trial {}, bake {}", lane.as_str(), seconds(trial_s), seconds(bake_s));
+    }
+    text += &render_warnings(warnings, screen);
     if built.private > 0 {
         let what = count(built.private as u64, "path");
         let _ =
@@ -442,7 +556,8 @@ fn build_output(
     if !manifest.needs_agent.is_first() {
         text.push_str(&describe_min_agent(answer.needs_agent, answer.left_out, agents, screen));
     }
-    let next = format!("next: swell release sign {} --key FILE", out.display());
+    let emergency = if lane == Lane::Critical { " --key EMERGENCY_KEY_FILE" } else { "" };
+    let next = format!("next: swell release sign {} --key FILE{emergency}", out.display());
     let _ = writeln!(text, "{}", screen.faint(&next));
     CommandOutput::new(text, &answer)
 }
@@ -450,6 +565,21 @@ fn build_output(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_requirement_names_a_version_or_a_sequence() {
+        let component = ComponentName::new("schema").unwrap();
+        for text in ["schema >= 12", "schema>=12", " schema ≥ 12 "] {
+            assert_eq!(parse_requirement(text), Ok(Required::Version(Need::at_least(&component, "12"))));
+        }
+        assert_eq!(
+            parse_requirement("schema = 7"),
+            Ok(Required::Sequence(Requirement { component, min_sequence: 7 }))
+        );
+        for text in ["schema", "schema=1.4", "schema < 12", "schema <= 12", ">= 12"] {
+            assert!(parse_requirement(text).expect_err(text).contains("in quotes"), "{text}");
+        }
+    }
 
     #[test]
     fn the_fallback_has_its_own_label() {

@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use groundswell_protocol::node::Status;
-use groundswell_protocol::trust::manifest::Requirement;
 use groundswell_protocol::trust::names::ComponentName;
 
-use super::known_releases;
 use crate::cli::failure::{CliError, Code};
 use crate::cli::status::describe_written_files;
 use groundswell_agent::control::api::AgentStatus;
@@ -31,32 +29,20 @@ pub(super) fn check_component(
     }
 }
 
-/// Checks a requirement as [`check_component`] checks a name, and warns if no known release meets it.
-pub(super) fn check_required(
-    node: &Status,
-    required: &Requirement,
-    what: &str,
-    force: bool,
-) -> Result<Option<String>, CliError> {
-    let Requirement { component, min_sequence } = required;
-    let waits = "no machine takes this release until that requirement is met";
-    let Some(unknown) = UnknownComponent::of(node, component) else {
-        let highest = known_releases(node, component).map(|(order, _)| order.sequence).max();
-        return Ok((highest.unwrap_or_default() < *min_sequence).then(|| {
-            format!(
-                "agent {} knows no release of {component} with sequence {min_sequence} or later: {waits}",
-                node.node.short()
-            )
-        }));
+/// Rejects a requirement on an unknown component that looks like a typo.
+pub(super) fn check_required(node: &Status, component: &ComponentName, what: &str) -> Result<(), CliError> {
+    let unknown = UnknownComponent::of(node, component);
+    let Some((unknown, near)) = unknown.as_ref().and_then(|one| Some((one, one.near.as_ref()?))) else {
+        return Ok(());
     };
-    match unknown.near.as_ref().filter(|_| !force) {
-        None => Ok(Some(format!("{unknown}: {waits}"))),
-        Some(near) => {
-            let todo =
-                format!("use --requires {near}={min_sequence}, or --force if {component} is a new one");
-            Err(unknown.refuse(what, todo))
-        }
-    }
+    Err(unknown
+        .refuse(what, format!("write {near} in --requires, or use --force if {component} is a new one")))
+}
+
+/// Warns of a need on an unknown component that looks like a typo.
+pub(super) fn check_needed(node: &Status, component: &ComponentName) -> Option<String> {
+    let near = UnknownComponent::of(node, component)?.near?;
+    Some(format!("the definition needs {component}, which the agent does not know; did you mean {near}?"))
 }
 
 struct UnknownComponent<'a> {
@@ -135,21 +121,15 @@ mod tests {
             assert!(check(name, force).expect("accepted").expect("a warning").contains("agent.toml"));
         }
     }
+
     #[test]
-    fn unknown_requirement_is_reported() {
+    fn a_mistyped_dependency_is_reported() {
         let status = sample::status(vec![sample::rollout("web", 3)]);
-        let check = |name: &str, min_sequence| {
-            let component = ComponentName::new(name).expect("a name");
-            check_required(
-                &status,
-                &Requirement { component, min_sequence },
-                "the release was not built",
-                false,
-            )
-        };
-        assert_eq!(check("web", 3), Ok(None));
-        assert!(check("web", 4).expect("accepted").expect("a warning").contains("sequence 4"));
-        assert!(check("nosuch", 1).expect("accepted").expect("a warning").contains("no component nosuch"));
-        assert!(check("wbe", 1).expect_err("refused").todo.contains("--requires web=1"));
+        let [web, new, typo] = ["web", "nosuch", "wbe"].map(|name| ComponentName::new(name).expect("a name"));
+        for fine in [&web, &new] {
+            assert_eq!((check_required(&status, fine, ""), check_needed(&status, fine)), (Ok(()), None));
+        }
+        assert!(check_required(&status, &typo, "").expect_err("refused").todo.contains("write web"));
+        assert!(check_needed(&status, &typo).expect("a warning").contains("did you mean web?"));
     }
 }

@@ -1,12 +1,15 @@
 //! `swell release`: builds, reviews, signs and publishes releases.
 
 pub(super) mod build;
+pub(super) mod bundle;
 mod component_checks;
+pub(super) mod obstacles;
 mod plan;
 mod publish;
 pub(super) mod review;
 mod show;
 mod sign;
+pub(super) mod surroundings;
 
 use std::collections::BTreeSet;
 
@@ -18,14 +21,17 @@ use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 
+use super::daemon::Daemon;
 use super::failure::{CliError, Code};
 use super::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
+use groundswell_release::bundle::Bundle;
 
 /// Builds, shows, signs and publishes releases
 #[derive(Subcommand, Debug)]
 pub(super) enum ReleaseVerb {
     Build(Box<build::BuildArgs>),
+    Bundle(bundle::BundleArgs),
     Show(show::ShowArgs),
     Sign(sign::SignArgs),
     Publish(publish::PublishArgs),
@@ -35,11 +41,24 @@ pub(super) enum ReleaseVerb {
 pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         ReleaseVerb::Build(args) => build::run(&args, screen),
+        ReleaseVerb::Bundle(args) => bundle::run(&args, screen),
         ReleaseVerb::Show(args) => show::run(&args, screen),
         ReleaseVerb::Sign(args) => sign::run(&args, screen),
         ReleaseVerb::Publish(args) => publish::run(&args, screen),
         ReleaseVerb::Plan(args) => plan::run(&args, screen),
     }
+}
+
+/// The newer of the fleet directory's documents and the agent's.
+fn newest_documents(own: Bundle, daemon: &Daemon) -> Result<Bundle, CliError> {
+    own.newer_of(&daemon.bundle()?).map_err(|why| {
+        let todo = "name the fleet directory and the socket of one fleet";
+        CliError::new(Code::Refused, "the fleet directory and the agent disagree", why, todo)
+    })
+}
+
+fn render_warnings(warnings: &[String], screen: Screen) -> String {
+    warnings.iter().map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect()
 }
 
 /// All releases of a component that the agent knows, including retired ones.

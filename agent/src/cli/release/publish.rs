@@ -6,6 +6,7 @@ use clap::Args;
 use groundswell_protocol::facts::{RolloutId, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::transfer::egress::{PERMILLE_MAX, PERMILLE_MIN};
+use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
@@ -14,13 +15,18 @@ use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{bytes, count};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::release::component_checks::{check_component, check_written};
-use crate::cli::release::{check_agent_knows_all_releases, known_releases};
+use crate::cli::release::review::output;
+use crate::cli::release::surroundings::{Surroundings, refuse_fatal};
+use crate::cli::release::{check_agent_knows_all_releases, known_releases, obstacles, render_warnings};
 use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_agent::control::api::AgentStatus;
+use groundswell_release::bundle::Bundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::limits;
-use groundswell_release::publish::{PublishSummary, publish};
+use groundswell_release::publish::{PublishSummary, publish_set};
+use groundswell_release::release_set::ReleaseSet;
 
-/// Uploads a signed release to an agent, which spreads it; this machine may then go offline
+/// Uploads a signed release or bundle to an agent, which spreads it; this machine may then go offline
 #[derive(Args, Debug)]
 #[command(after_help = "May be repeated: what has arrived is not sent again.
 
@@ -35,13 +41,13 @@ BUDGETS:
   `swell status` says how much that was. Publishing again with another multiple changes the budget; \
   what was sent stays counted, even across restarts.")]
 pub(in crate::cli) struct PublishArgs {
-    /// The release directory
+    /// The directory of the release or bundle
     #[arg(value_name = "DIR")]
     release: PathBuf,
     /// Let the agent send at most this many copies of the payload while others can serve it
     #[arg(long, value_name = "MULTIPLE", value_parser = parse_multiple)]
     egress: Option<u32>,
-    /// Publish even if the component's name looks like a typo
+    /// Publish even if the component's name looks like a typo, or it waits for a release that waits for it
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -69,43 +75,77 @@ struct PublishReport {
     rollout: RolloutId,
     #[serde(flatten)]
     published: PublishSummary,
+    /// Those that keep it from some of its machines.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pins: Vec<Pin>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
+const UNPUBLISHED: &str = "the release was not published";
+
 pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let release = ReleaseDirectory::open(&args.release)?;
+    let set = ReleaseSet::open(&args.release)?;
+    reject_single_part(&set, args.force)?;
     let mut daemon = args.socket.daemon()?;
-    let status = daemon.status()?;
-    reject_old_agent(&release, &status.version)?;
-    check_agent_knows_all_releases(&status, "the release was not published")?;
-    reject_duplicate_sequence(&release, &status.node)?;
-    if let Statement::Census(census) = &release.pinned_census()?.statement {
-        let what = "the release was not published";
-        limits::check(daemon.bundle()?.newest_policy(), release.manifest(), census, what)?;
-    }
-    let component = &release.manifest().component;
-    let unknown = check_component(&status.node, component, "the release was not published", args.force)?;
-    let warnings = unknown.into_iter().chain(check_written(&status, component));
-    let warnings: String =
-        warnings.map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect();
+    let (status, fleet) = (daemon.status()?, daemon.bundle()?);
+    let check = |release| check_release(release, &status, &fleet, args.force);
+    let mut warnings = set.releases().iter().map(check).collect::<Result<Vec<_>, _>>()?;
+    let surroundings = Surroundings::new(&fleet, Some((&daemon, &status.node))).beside(set.path());
+    let of_needs = refuse_fatal(&surroundings.check(set.manifests()), UNPUBLISHED, args.force)?;
+    warnings.last_mut().into_iter().for_each(|last| last.extend_from_slice(&of_needs));
     let progress = ProgressDisplay::new(screen);
-    let published = publish(&release, &mut daemon, args.egress, &|done, total| {
+    let summaries = publish_set(&set, &mut daemon, args.egress, &|done, total| {
         progress.set_bytes("sending", done, Some(total));
     })?;
     drop(progress);
+    let (mut text, mut reports) = (String::new(), Vec::new());
+    for ((release, published), warnings) in set.releases().iter().zip(summaries).zip(warnings) {
+        let manifest = release.manifest();
+        text += &format!(
+            "{} {}: sent {} in {}; the agent already had {} of {}\n{}",
+            screen.strong(&format!("{} {}", manifest.component, manifest.version)),
+            if published.news { "published" } else { "was published already" },
+            bytes(published.uploaded_bytes),
+            count(published.uploaded_blobs as u64, "blob"),
+            published.blobs - published.uploaded_blobs,
+            published.blobs,
+            render_warnings(&warnings, screen),
+        );
+        let pins = obstacles::blocking_pins(&status.node, manifest).into_iter().cloned().collect();
+        reports.push(PublishReport { rollout: release.rollout(), published, pins, warnings });
+    }
+    let next = format!("next: swell rollout explain {}", set.releases()[0].rollout().0.short());
+    Ok(output(format!("{text}{}\n", screen.faint(&next)), &set, &reports))
+}
+
+/// Returns warnings.
+fn check_release(
+    release: &ReleaseDirectory,
+    status: &AgentStatus,
+    fleet: &Bundle,
+    force: bool,
+) -> Result<Vec<String>, CliError> {
     let manifest = release.manifest();
-    let what = format!("{} {}", manifest.component, manifest.version);
-    let news = if published.news { "published" } else { "was published already" };
-    let text = format!(
-        "{} {news}: sent {} in {}; the agent already had {} of {}\n{}{}\n",
-        screen.strong(&what),
-        bytes(published.uploaded_bytes),
-        count(published.uploaded_blobs as u64, "blob"),
-        published.blobs - published.uploaded_blobs,
-        published.blobs,
-        warnings,
-        screen.faint(&format!("next: swell rollout explain {}", release.rollout().0.short())),
-    );
-    Ok(CommandOutput::new(text, &PublishReport { rollout: release.rollout(), published }))
+    reject_old_agent(release, &status.version)?;
+    check_agent_knows_all_releases(status, UNPUBLISHED)?;
+    reject_duplicate_sequence(release, &status.node)?;
+    if let Statement::Census(census) = &release.pinned_census()?.statement {
+        limits::check(fleet.newest_policy(), manifest, census, UNPUBLISHED)?;
+    }
+    let unknown = check_component(&status.node, &manifest.component, UNPUBLISHED, force)?;
+    let warnings = unknown.into_iter().chain(check_written(status, &manifest.component));
+    Ok(warnings.chain(obstacles::warnings(&status.node, manifest)).collect())
+}
+
+/// It would wait for the other parts.
+fn reject_single_part(set: &ReleaseSet, force: bool) -> Result<(), CliError> {
+    if force || set.bundle().is_some() || set.manifests().all(|manifest| manifest.bundle.is_none()) {
+        return Ok(());
+    }
+    let why =
+        format!("{} is a part of a bundle, and nothing begins until all parts are published", set.name());
+    Err(CliError::new(Code::Refused, UNPUBLISHED, why, "name the bundle's directory, which holds `parts`"))
 }
 
 /// An agent that is too old for a release could not forward it.

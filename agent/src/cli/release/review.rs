@@ -1,17 +1,120 @@
-//! Formats a release's review for `swell release show` and `sign`.
+//! Makes and formats the review of a release or bundle, for `swell release show` and `sign`.
 
 use std::fmt::Write;
+use std::path::PathBuf;
 
+use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::manifest::Manifest;
+use serde::Serialize;
 
+use super::render_warnings;
+use super::surroundings::Surroundings;
 use crate::cli::agents::describe_members;
 use crate::cli::clock;
+use crate::cli::daemon::{Daemon, agent_of_options, named_agent};
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{bytes, count, when};
-use crate::cli::screen::Screen;
-use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview};
+use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_release::bundle::Bundle;
+use groundswell_release::changes::{Changes, describe_selection};
+use groundswell_release::dependencies::Finding;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::release_set::ReleaseSet;
+use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview, review};
 
-pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
+#[derive(Args, Debug)]
+pub(super) struct InspectionArgs {
+    /// The fleet directory; its bundle is enough
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    /// An agent to ask for the fleet's other releases, to check needs against them [default: $SWELL_SOCKET, else none is
+    /// asked]
+    #[arg(long, value_name = "PATH")]
+    socket: Option<PathBuf>,
+}
+
+/// What a review needs besides the release.
+pub(super) struct Inspection {
+    pub(super) fleet: Bundle,
+    pub(super) findings: Vec<Finding>,
+    /// For each release.
+    changes: Vec<Option<Changes>>,
+}
+
+impl Inspection {
+    pub(super) fn of(set: &ReleaseSet, args: &InspectionArgs) -> Result<Self, CliError> {
+        let fleet = FleetDirectory::at(&args.dir).read_bundle()?;
+        let ask = || -> Result<_, CliError> {
+            let Some(daemon) = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()? else {
+                return Ok(None);
+            };
+            let node = daemon.status()?.node;
+            if node.fleet != fleet.fleet() {
+                let (why, todo) = (
+                    "it belongs to another fleet than the fleet directory",
+                    "name another --socket or --dir",
+                );
+                return Err(CliError::new(Code::Refused, "cannot use this agent", why, todo));
+            }
+            Ok(Some((daemon, node)))
+        };
+        // Signing works offline, whatever the environment names.
+        let agent =
+            if agent_of_options(args.socket.as_deref())?.is_some() { ask()? } else { ask().ok().flatten() };
+        let surroundings =
+            Surroundings::new(&fleet, agent.as_ref().map(|(daemon, node)| (daemon, node))).beside(set.path());
+        let mut findings = surroundings.check(set.manifests());
+        let depends = set.manifests().any(|one| !one.requires.is_empty() || !one.uses.is_empty());
+        if depends && agent.is_none() && findings.is_empty() {
+            let why = "its needs were checked only against the releases beside it".to_owned();
+            findings.push(Finding { why, todo: "ask the fleet with --socket", is_fatal: false });
+        }
+        let changes =
+            |one: &Manifest| Some(Changes::between(&surroundings.release_before(one)?.manifest, one));
+        let changes = set.manifests().map(changes).collect();
+        Ok(Self { fleet, findings, changes })
+    }
+
+    /// The findings are among the warnings of the last.
+    pub(super) fn reviews(&self, set: &ReleaseSet) -> Result<Vec<Review>, CliError> {
+        let mut reviews = Vec::new();
+        for (release, found) in set.releases().iter().zip(&self.changes) {
+            let mut review = review(release, &self.fleet, clock::now())?;
+            // The builder chose the earlier release that comes along, so prefer one found here unless it is older.
+            review.changes =
+                review.changes.into_iter().chain(found.clone()).max_by_key(|changes| changes.sequence);
+            reviews.push(review);
+        }
+        if let Some(last) = reviews.last_mut() {
+            last.warnings.extend(self.findings.iter().map(Finding::to_string));
+        }
+        Ok(reviews)
+    }
+}
+
+/// `reports` has one for each release. A bundle's JSON lists them as `parts`.
+pub(super) fn output(text: String, set: &ReleaseSet, reports: &[impl Serialize]) -> CommandOutput {
+    match set.bundle() {
+        Some(bundle) => {
+            CommandOutput::new(text, &serde_json::json!({ "bundle": bundle.id, "parts": reports }))
+        }
+        None => CommandOutput::new(text, &reports.first()),
+    }
+}
+
+pub(in crate::cli) fn render_reviews(set: &ReleaseSet, reviews: &[Review], screen: Screen) -> String {
+    let heading = set.bundle().map(|_| {
+        format!(
+            "bundle    {}\n          if one part is stopped, all go back, the last one first\n",
+            screen.strong(&set.name())
+        )
+    });
+    let parts = reviews.iter().map(|review| render_review(review, screen));
+    heading.into_iter().chain(parts).collect::<Vec<_>>().join("\n")
+}
+
+fn render_review(review: &Review, screen: Screen) -> String {
     let manifest = &review.manifest;
     let mut text = String::new();
     let name = format!("{} {}", manifest.component, manifest.version);
@@ -23,6 +126,15 @@ pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
         manifest.order.epoch
     );
     let _ = writeln!(text, "rollout   {}", review.rollout);
+    if let Some(bundle) = &manifest.bundle {
+        let parts: Vec<String> = bundle
+            .parts
+            .iter()
+            .map(|part| format!("{} (sequence {})", part.component, part.order.sequence))
+            .collect();
+        let number = bundle.position(manifest).map_or(0, |index| index + 1);
+        let _ = writeln!(text, "part      {number} of bundle {}: {}", bundle.id.short(), parts.join(", "));
+    }
     if !manifest.note.is_empty() {
         let _ = writeln!(text, "note      {}", manifest.note);
     }
@@ -41,7 +153,7 @@ pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
     for (line, label) in lines.zip(["defined"].into_iter().chain(std::iter::repeat(""))) {
         let _ = writeln!(text, "{label:9} {line}");
     }
-    let _ = writeln!(text, "for       {}", selection(manifest));
+    let _ = writeln!(text, "for       {}", describe_selection(&manifest.select));
     if !manifest.needs_agent.is_first() || !review.left_out.is_empty() {
         let left_out = match review.left_out.as_slice() {
             [] => "leaves nobody out".to_owned(),
@@ -57,6 +169,7 @@ pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
         );
     }
     let _ = writeln!(text, "census    {}", census(&review.census));
+    text.extend(review.changes.iter().map(|changes| render_changes(changes, screen)));
     let _ = writeln!(text, "expires   {}", when(manifest.expires, clock::now()));
     let _ = writeln!(text, "signed    {}", describe_signatures(&review.signatures, screen));
     for approval in &review.signatures.approvals {
@@ -65,10 +178,15 @@ pub(in crate::cli) fn render_review(review: &Review, screen: Screen) -> String {
     for emergency in &review.signatures.emergency {
         let _ = writeln!(text, "critical  {}", describe_approval(emergency, screen));
     }
-    for warning in &review.warnings {
-        let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
-    }
-    text
+    text + &render_warnings(&review.warnings, screen)
+}
+
+fn render_changes(Changes { since, sequence, removed, added }: &Changes, screen: Screen) -> String {
+    let lines =
+        removed.iter().map(|line| format!("- {line}")).chain(added.iter().map(|line| format!("+ {line}")));
+    let lines: String = lines.map(|line| format!("{:9} {}\n", "", screen.warn(&line))).collect();
+    let same = if lines.is_empty() { " the same plan, definition and machines" } else { "" };
+    format!("changes   since {since} (sequence {sequence}):{same}\n{lines}")
 }
 
 fn sizes(manifest: &Manifest) -> String {
@@ -77,17 +195,6 @@ fn sizes(manifest: &Manifest) -> String {
         let _ = write!(text, "; {} from tree {}", bytes(delta.bytes), delta.from.short());
     }
     text
-}
-
-fn selection(manifest: &Manifest) -> String {
-    let select = &manifest.select;
-    let parts: Vec<String> =
-        [("zones", &select.zones), ("rings", &select.rings), ("classes", &select.classes)]
-            .into_iter()
-            .filter(|(_, labels)| !labels.is_empty())
-            .map(|(name, labels)| format!("{name} {}", labels.join(", ")))
-            .collect();
-    if parts.is_empty() { "all nodes of the census".to_owned() } else { parts.join("; ") }
 }
 
 fn census(census: &CensusReview) -> String {

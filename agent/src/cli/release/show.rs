@@ -3,32 +3,28 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_release::release_set::ReleaseSet;
 
-use super::review::render_review;
-use crate::cli::clock;
+use super::review::{Inspection, InspectionArgs, output, render_reviews};
 use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
-use groundswell_release::directory::ReleaseDirectory;
-use groundswell_release::fleet::FleetDirectory;
-use groundswell_release::review::review;
 
-/// Shows a release: bytes, plan, census, who has signed
+/// Shows a release or a bundle: bytes, plan, census, what changed, who has signed
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell release show web-1.2.0.release
+  swell release show web-1.2.0.release --socket data/agent.sock
   swell release show web-1.2.0.release --json")]
 pub(in crate::cli) struct ShowArgs {
-    /// The release directory
+    /// The directory of the release or bundle
     #[arg(value_name = "DIR")]
     release: PathBuf,
-    /// The fleet directory; its bundle is enough
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
+    #[command(flatten)]
+    inspection: InspectionArgs,
 }
 
 pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let release = ReleaseDirectory::open(&args.release)?;
-    let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
-    let review = review(&release, &bundle, clock::now())?;
-    Ok(CommandOutput::new(render_review(&review, screen), &review))
+    let set = ReleaseSet::open(&args.release)?;
+    let reviews = Inspection::of(&set, &args.inspection)?.reviews(&set)?;
+    Ok(output(render_reviews(&set, &reviews, screen), &set, &reviews))
 }

@@ -7,21 +7,21 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use serde::Serialize;
 
-use super::review::render_review;
-use crate::cli::clock;
+use super::review::{Inspection, InspectionArgs, output, render_reviews};
+use super::surroundings::refuse_fatal;
 use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::SignerArgs;
-use groundswell_release::directory::ReleaseDirectory;
-use groundswell_release::fleet::FleetDirectory;
-use groundswell_release::review::{Review, review};
+use groundswell_release::release_set::ReleaseSet;
+use groundswell_release::review::Review;
 use groundswell_release::sign::sign;
 
-/// Shows what a release changes, and adds signatures to it
+/// Shows what a release or a bundle changes, and adds signatures to it
 #[derive(Args, Debug)]
 #[command(
     after_help = "Needs no network. Where several must sign, they do so one after the other on one copy of the directory.
-Look first without signing with `swell release show`.
+Look first without signing with `swell release show`. Needs are checked against the releases in the same folder, and against the \
+fleet's if an agent is named.
 
 EXAMPLES:
   swell release sign web-1.2.0.release --key fleet/keys/release.key
@@ -29,7 +29,7 @@ EXAMPLES:
   swell release sign web-1.2.0.release --signer ./token-signer"
 )]
 pub(in crate::cli) struct SignArgs {
-    /// The release directory
+    /// The directory of the release or bundle
     #[arg(value_name = "DIR")]
     release: PathBuf,
     /// Key files of the release role, of an approval, or of the emergency role
@@ -37,9 +37,11 @@ pub(in crate::cli) struct SignArgs {
     key: Vec<PathBuf>,
     #[command(flatten)]
     signers: SignerArgs,
-    /// The fleet directory; its bundle is enough
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
+    #[command(flatten)]
+    inspection: InspectionArgs,
+    /// Sign even if it and other releases wait for each other
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Serialize)]
@@ -50,22 +52,31 @@ struct SignReport {
 }
 
 pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let mut release = ReleaseDirectory::open(&args.release)?;
-    let bundle = FleetDirectory::at(&args.dir).read_bundle()?;
+    let mut set = ReleaseSet::open(&args.release)?;
+    let inspection = Inspection::of(&set, &args.inspection)?;
     // Do not sign a release whose census or index is damaged.
-    review(&release, &bundle, clock::now())?;
-    release.blobs()?;
+    inspection.reviews(&set)?;
+    set.releases().iter().try_for_each(|release| release.blobs().map(drop))?;
+    refuse_fatal(&inspection.findings, "the release was not signed", args.force)?;
     let keys = args.signers.read(&args.key, &[])?;
-    let signing = sign(&mut release, &bundle, &keys)?;
-    let review = review(&release, &bundle, clock::now())?;
-    let mut text = render_review(&review, screen);
-    let next = if signing.signatures.is_enough() {
-        format!("next: swell release publish {}", args.release.display())
-    } else {
-        let (missing, command) = (signing.signatures.missing(), signing.signatures.next_command(&args.release));
-        format!("it has {}\nnext: another signer runs {command}", missing.join(", and "))
-    };
+    let mut added = Vec::new();
+    for release in set.releases_mut() {
+        added.push(sign(release, &inspection.fleet, &keys)?.added);
+    }
+    let reviews = inspection.reviews(&set)?;
+    let mut text = render_reviews(&set, &reviews, screen);
+    let next =
+        match reviews.iter().map(|review| &review.signatures).find(|signatures| !signatures.is_enough()) {
+            None => format!("next: swell release publish {}", args.release.display()),
+            Some(signatures) => format!(
+                "it has {}\nnext: another signer runs {}",
+                signatures.missing().join(", and "),
+                signatures.next_command(&args.release)
+            ),
+        };
     let _ = writeln!(text, "{}", screen.faint(&next));
-    let signed = SignReport { added: signing.added, enough: signing.signatures.is_enough(), review };
-    Ok(CommandOutput::new(text, &signed))
+    let report =
+        |(added, review): (_, Review)| SignReport { added, enough: review.signatures.is_enough(), review };
+    let reports: Vec<_> = added.into_iter().zip(reviews).map(report).collect();
+    Ok(output(text, &set, &reports))
 }

@@ -1,0 +1,67 @@
+//! Tells signers how a release's terms differ from those of the release before it.
+
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::schedule::Schedule;
+use serde::Serialize;
+
+use crate::dependencies::Dependency;
+use crate::review::describe_plan;
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Changes {
+    /// The earlier release's version.
+    pub since: String,
+    pub sequence: u64,
+    pub removed: Vec<String>,
+    pub added: Vec<String>,
+}
+
+impl Changes {
+    pub fn between(before: &Manifest, after: &Manifest) -> Self {
+        let (old, new) = (terms(before), terms(after));
+        let only_in = |one: &[String], other: &[String]| {
+            one.iter().filter(|line| !other.contains(line)).cloned().collect()
+        };
+        let mut changes = Self {
+            since: before.version.clone(),
+            sequence: before.order.sequence,
+            removed: only_in(&old, &new),
+            added: only_in(&new, &old),
+        };
+        // Tables of time zones depend on the day of the build, and a long probe is cut short.
+        let details = |plan: &Plan| Plan { schedule: Schedule::default(), ..plan.clone() };
+        let is_silent = changes.removed.is_empty() && changes.added.is_empty();
+        if is_silent && details(&before.plan) != details(&after.plan) {
+            changes.added.push("other details of the plan, which --json shows".to_owned());
+        }
+        if before.definition != after.definition {
+            changes.added.push(
+                if after.definition.is_some() { "another definition" } else { "no definition" }.to_owned(),
+            );
+        }
+        changes
+    }
+}
+
+fn terms(manifest: &Manifest) -> Vec<String> {
+    let plan = &manifest.plan;
+    let ladder: Vec<String> = plan.ladder.iter().map(Rung::to_string).collect();
+    let mut lines = vec![
+        format!("waves of {}", ladder.join(", ")),
+        format!("for {}", describe_selection(&manifest.select)),
+    ];
+    lines.extend(describe_plan(manifest, None, &[]).iter().map(|line| line.trim().to_owned()));
+    lines.extend(manifest.requires.iter().map(|required| Dependency::Done(required).to_string()));
+    lines
+}
+
+pub fn describe_selection(select: &Select) -> String {
+    let parts: Vec<String> =
+        [("zones", &select.zones), ("rings", &select.rings), ("classes", &select.classes)]
+            .into_iter()
+            .filter(|(_, labels)| !labels.is_empty())
+            .map(|(name, labels)| format!("{name} {}", labels.join(", ")))
+            .collect();
+    if parts.is_empty() { "all nodes of the census".to_owned() } else { parts.join("; ") }
+}

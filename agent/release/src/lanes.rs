@@ -1,0 +1,76 @@
+//! Moves a plan into a lane. The critical lane also changes its pace.
+
+use groundswell_protocol::trust::lane::{Emergency, Lane};
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::preset::Preset;
+use groundswell_protocol::trust::policy::Policy;
+use groundswell_protocol::trust::probe::Probe;
+
+pub fn move_to(plan: &mut Plan, lane: Lane, policy: &Policy, members: u32) {
+    plan.lane = lane;
+    if let Some(emergency) = policy.emergency().filter(|_| lane == Lane::Critical) {
+        hurry(plan, emergency, members);
+    }
+}
+
+/// Takes the emergency preset's pace wherever that is quicker. What the plan asks of a machine stays.
+fn hurry(plan: &mut Plan, emergency: &Emergency, members: u32) {
+    let preset = Preset::Emergency.plan();
+    let wave_before_s = plan.trial_s.saturating_add(plan.bake_s);
+    if preset.targets(members).len() < plan.targets(members).len() {
+        plan.ladder = preset.ladder;
+    }
+    plan.trial_s = short_trial_s(plan, preset.trial_s).max(emergency.trial_s);
+    plan.bake_s = plan.bake_s.min(preset.bake_s).max(emergency.bake_s);
+    plan.stage_s = plan.stage_s.min(preset.stage_s);
+    plan.revert_spread_s = plan.revert_spread_s.min(preset.revert_spread_s);
+    let longer_s = plan.trial_s.saturating_add(plan.bake_s).saturating_sub(wave_before_s);
+    plan.hold_s = plan.hold_s.saturating_add(longer_s);
+    plan.rings.iter_mut().for_each(|ring| ring.soak_s = 0);
+}
+
+/// `wanted_s`, or as long as the probes need to give their verdict; at most the plan's own trial.
+pub(crate) fn short_trial_s(plan: &Plan, wanted_s: u32) -> u32 {
+    let verdict_s = |probe: &Probe| {
+        let tries = probe.success_threshold.max(probe.failure_threshold);
+        let time_ms = tries.saturating_mul(probe.period_ms.max(probe.timeout_ms));
+        time_ms.saturating_add(probe.initial_delay_ms).div_ceil(1_000)
+    };
+    plan.probes.iter().map(verdict_s).fold(wanted_s, u32::max).min(plan.trial_s)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::trust::plan::Rung;
+    use groundswell_protocol::trust::probe::ProbeAction;
+    use groundswell_protocol::trust::rings::Ring;
+
+    use super::*;
+
+    fn hurried(mut plan: Plan, emergency: &Emergency) -> Plan {
+        hurry(&mut plan, emergency, 100);
+        assert_eq!(plan.check(), Ok(()));
+        plan
+    }
+
+    #[test]
+    fn a_critical_plan_is_quick_and_asks_for_the_same_evidence() {
+        let probes = vec![Probe { initial_delay_ms: 100_000, ..Probe::new(ProbeAction::Process) }];
+        let ring = Ring { name: "staging".to_owned(), approve: true, soak_s: 3_600, check: None };
+        let own = Plan { probes, rings: vec![ring.clone()], ..Preset::Slow.plan() };
+        let (quick, preset) = (hurried(own.clone(), &Emergency::default()), Preset::Emergency.plan());
+        assert_eq!((&quick.ladder, quick.trial_s, quick.bake_s), (&preset.ladder, 130, preset.bake_s));
+        assert_eq!((quick.all_rules(), &quick.probes), (own.all_rules(), &own.probes));
+        assert_eq!(quick.rings, [Ring { soak_s: 0, ..ring }]);
+    }
+
+    #[test]
+    fn only_the_emergency_role_slows_a_quick_plan_down() {
+        let own =
+            Plan { ladder: vec![Rung::Permille(1_000)], trial_s: 2, bake_s: 0, hold_s: 9, ..Plan::default() };
+        let same = hurried(own.clone(), &Emergency::default());
+        assert_eq!((&same.ladder, same.trial_s, same.bake_s), (&own.ladder, 2, 0));
+        let slowed = hurried(own, &Emergency { trial_s: 90, bake_s: 45, ..Emergency::default() });
+        assert_eq!((slowed.trial_s, slowed.bake_s), (90, 45));
+    }
+}

@@ -1,0 +1,213 @@
+//! Gathers the other releases that matter to one: those that an agent knows, and the directories beside it.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::manifest::{Manifest, Requirement};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::bundle::Bundle;
+use groundswell_release::definition::Need;
+use groundswell_release::dependencies::{self, Finding, KnownRelease, Standing};
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::disk::parent;
+use groundswell_release::release_set::ReleaseSet;
+use groundswell_release::rollback::{Past, PastRelease};
+
+use super::known_releases;
+use crate::cli::daemon::Daemon;
+use crate::cli::failure::{CliError, Code};
+
+/// Entries of a folder that are looked at.
+const ENTRIES_MAX: usize = 4_096;
+
+pub(in crate::cli) struct Surroundings<'a> {
+    fleet: &'a Bundle,
+    agent: Option<(&'a Daemon, &'a Status)>,
+    local: Vec<ReleaseDirectory>,
+}
+
+impl<'a> Surroundings<'a> {
+    pub(in crate::cli) fn new(fleet: &'a Bundle, agent: Option<(&'a Daemon, &'a Status)>) -> Self {
+        Self { fleet, agent, local: Vec::new() }
+    }
+
+    /// Adds the fleet's releases in the folder that holds `path`.
+    pub(super) fn beside(mut self, path: &Path) -> Self {
+        let entries = std::fs::read_dir(parent(path)).into_iter().flatten().take(ENTRIES_MAX).flatten();
+        let mut paths: Vec<_> = entries.map(|entry| path.with_file_name(entry.file_name())).collect();
+        paths.sort();
+        paths.iter().for_each(|path| self.add(path));
+        self
+    }
+
+    /// Ignores what is no release of the fleet.
+    pub(super) fn add(&mut self, path: &Path) {
+        let releases = ReleaseSet::open(path).map(|set| set.releases().to_vec()).unwrap_or_default();
+        self.local.extend(releases.into_iter().filter(|release| release.fleet() == self.fleet.fleet()));
+    }
+
+    pub(super) fn knows_fleet(&self) -> bool {
+        self.agent.is_some()
+    }
+
+    /// Old agents keep none.
+    fn archived(&self, component: &ComponentName) -> Vec<PastRelease> {
+        let archived = self
+            .agent
+            .and_then(|(daemon, _)| daemon.run(async |client| client.releases(component).await).ok());
+        Past::verify(component, &archived.unwrap_or_default(), self.fleet).releases
+    }
+
+    fn rollouts(&self) -> impl DoubleEndedIterator<Item = &RolloutStatus> {
+        self.agent.into_iter().flat_map(|(_, node)| &node.rollouts)
+    }
+
+    /// The last that is done, those under way, and later ones that are not published.
+    fn releases_of(&self, component: &ComponentName) -> Vec<KnownRelease> {
+        let kept = || self.rollouts().filter(|one| one.component == *component);
+        let done = kept().rfind(|one| one.ending == Some(Ending::Done));
+        let published: Vec<_> = done.into_iter().chain(kept().filter(|one| one.ending.is_none())).collect();
+        let may_have_needs = published.iter().any(|one| !one.needs_agent.is_first());
+        let archived = if may_have_needs { self.archived(component) } else { Vec::new() };
+        let of_agent = |rollout: &RolloutStatus| {
+            let standing = if rollout.ending.is_some() { Standing::Done } else { Standing::UnderWay };
+            match archived.iter().find(|one| one.rollout == rollout.rollout) {
+                Some(signed) => KnownRelease::of(&signed.manifest, standing),
+                None => without_manifest(rollout, standing),
+            }
+        };
+        let highest =
+            self.agent.and_then(|(_, node)| known_releases(node, component).map(|(order, _)| order).max());
+        let is_new = |one: &&ReleaseDirectory| {
+            one.manifest().component == *component && Some(one.manifest().order) > highest
+        };
+        let local =
+            |one: &ReleaseDirectory| KnownRelease::of(one.manifest(), Standing::Local(one.path().to_owned()));
+        published.into_iter().map(of_agent).chain(self.local.iter().filter(is_new).map(local)).collect()
+    }
+
+    /// Checks a release, or a bundle's parts in their order.
+    pub(in crate::cli) fn check<'m>(&self, manifests: impl Iterator<Item = &'m Manifest>) -> Vec<Finding> {
+        let checked: Vec<_> = manifests.map(|one| KnownRelease::of(one, Standing::Checked)).collect();
+        let is_published = |one: &KnownRelease| {
+            self.agent.is_some_and(|(_, node)| {
+                known_releases(node, &one.component).any(|(order, _)| order >= one.order)
+            })
+        };
+        if checked.iter().all(is_published) {
+            return Vec::new();
+        }
+        let depended_on =
+            |one: &KnownRelease| one.dependencies().map(|on| on.component().clone()).collect::<Vec<_>>();
+        let mut left: Vec<ComponentName> = checked.iter().flat_map(depended_on).collect();
+        // Only a lower version can break a need, so the others are rarely worth asking for.
+        if checked.iter().any(|one| self.lowers_version(one)) {
+            left.extend(self.rollouts().map(|rollout| rollout.component.clone()));
+        }
+        let (mut known, mut seen) = (checked.clone(), BTreeSet::new());
+        while let Some(component) = left.pop() {
+            if seen.insert(component.clone()) {
+                let mut releases = self.releases_of(&component);
+                releases.retain(|one| {
+                    checked.iter().all(|own| own.component != component || own.order > one.order)
+                });
+                left.extend(releases.iter().flat_map(depended_on));
+                let bundles = releases.iter().filter_map(|one| self.parts_with(one));
+                left.extend(bundles.flatten());
+                known.extend(releases);
+            }
+        }
+        dependencies::check(&known, self.knows_fleet())
+    }
+
+    fn parts_with(&self, release: &KnownRelease) -> Option<Vec<ComponentName>> {
+        let id = release.bundle?;
+        let mut local = self.local.iter().filter_map(|one| one.manifest().bundle.as_ref());
+        if let Some(bundle) = local.find(|bundle| bundle.id == id) {
+            return Some(bundle.parts.iter().map(|part| part.component.clone()).collect());
+        }
+        let rollout =
+            self.rollouts().find(|one| one.component == release.component && one.order == release.order)?;
+        Some(rollout.gates.bundle.iter().map(|part| part.component.clone()).collect())
+    }
+
+    fn lowers_version(&self, release: &KnownRelease) -> bool {
+        let is_above =
+            |one: &RolloutStatus| !Need::at_least(&one.component, &one.version).accepts(&release.version);
+        self.rollouts().any(|one| one.component == release.component && is_above(one))
+    }
+
+    /// The requirement that stands for this version or a later one.
+    pub(super) fn requirement_for(&self, need: &Need) -> Result<Requirement, CliError> {
+        let component = need.component.clone();
+        let mut releases = self.releases_of(&component);
+        releases.sort_by_key(|one| std::cmp::Reverse(one.order));
+        if let Some(first) = releases.iter().take_while(|one| need.accepts(&one.version)).last() {
+            return Ok(Requirement { component, min_sequence: first.order.sequence });
+        }
+        let why = match releases.first() {
+            Some(newest) => {
+                format!("the newest known release is {newest}, with sequence {}", newest.order.sequence)
+            }
+            None => "no release of it is known".to_owned(),
+        };
+        let ask = if self.knows_fleet() { "" } else { ", name an agent with --socket" };
+        Err(CliError::new(
+            Code::NotFound,
+            format!(
+                "cannot require {component} {} or later",
+                need.min_version.as_deref().unwrap_or_default()
+            ),
+            why,
+            format!(
+                "build that version first{ask}, or give its sequence with --requires {component}=SEQUENCE"
+            ),
+        ))
+    }
+
+    /// The last earlier release that completed, or else that was signed.
+    pub(super) fn release_before(&self, manifest: &Manifest) -> Option<PastRelease> {
+        let is_earlier =
+            |other: &Manifest| other.component == manifest.component && other.order < manifest.order;
+        let completed = self
+            .archived(&manifest.component)
+            .into_iter()
+            .find(|one| one.completed && is_earlier(&one.manifest));
+        completed.or_else(|| {
+            let earlier = self.local.iter().filter(|one| is_earlier(one.manifest()));
+            earlier
+                .filter_map(|one| PastRelease::of(one.signed().clone(), self.fleet))
+                .max_by_key(|one| one.manifest.order)
+        })
+    }
+}
+
+fn without_manifest(rollout: &RolloutStatus, standing: Standing) -> KnownRelease {
+    let requires = rollout.requires.iter();
+    KnownRelease {
+        component: rollout.component.clone(),
+        version: rollout.version.clone(),
+        order: rollout.order,
+        requires: requires
+            .map(|one| Requirement { component: one.component.clone(), min_sequence: one.min_sequence })
+            .collect(),
+        needs: Vec::new(),
+        bundle: None,
+        standing,
+    }
+}
+
+/// Refuses a release that cannot complete, unless `force` is set. Returns the other findings as warnings.
+pub(super) fn refuse_fatal(findings: &[Finding], what: &str, force: bool) -> Result<Vec<String>, CliError> {
+    match findings.iter().find(|finding| finding.is_fatal && !force) {
+        Some(fatal) => {
+            let todo =
+                format!("{}, or use --force if one of them will not be published as it is", fatal.todo);
+            Err(CliError::new(Code::Refused, what, &fatal.why, todo))
+        }
+        None => Ok(findings.iter().map(Finding::to_string).collect()),
+    }
+}
