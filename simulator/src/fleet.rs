@@ -11,27 +11,35 @@ use groundswell_protocol::node::record::{Ending, Installed, SlotRecord};
 use groundswell_protocol::node::{Config, Record};
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::search::index_of;
+use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::command::{Command, Instruction};
+use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{
     ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement, Select,
 };
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::{EndedRollout, FleetId, Policy, Role, Roles};
+use groundswell_protocol::trust::schedule::Schedule;
 use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
 use crate::generator::Generator;
 use crate::machine::service::HealthModel;
-use crate::scenario::Group;
+use crate::scenario::calendar::{Calendar, EmergencyRole, TEN_YEARS};
 use crate::scenario::load::Regression;
 use crate::scenario::notation::{Bytes, Maybe, Seconds, Written};
+use crate::scenario::{Group, Scenario};
 
-/// The wall clock when a run begins: 2026-12-01.
+/// The wall clock when a run begins, unless its scenario says otherwise: Tuesday, 2026-12-01, 00:00 UTC.
 pub const WALL_START: u64 = 1_796_083_200;
-const DOCUMENT_EXPIRY: u64 = WALL_START + 10 * 365 * 24 * 3600;
+
+/// Where waits are skipped, so many seconds of a soak are played.
+pub const SOAK_PLAYED_S: u32 = 60;
 
 /// A release as specified in a scenario.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -66,6 +74,52 @@ pub struct ReleaseSpec {
     /// Minimum agent version. All simulated machines satisfy it.
     #[serde(default, skip_serializing_if = "AgentVersion::is_first")]
     pub needs_agent: AgentVersion,
+    /// Replaces the scenario's plan.
+    #[serde(default, with = "crate::scenario::pace::own", skip_serializing_if = "Option::is_none")]
+    pub plan: Option<Plan>,
+    /// Whether it runs everywhere at the start. For the first release, the scenario says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub installed: bool,
+    /// So many more releases like it, of components `NAME-1`, `NAME-2` and so on. They are published with it.
+    #[serde(default, skip_serializing_if = "is_none")]
+    pub copies: u16,
+    /// Components that it is not tried at the same time as.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uses: Vec<ComponentName>,
+    /// Releases with the same name here are the parts of a bundle, in the order of the scenario.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle: Option<String>,
+    /// By ring; other checks pass.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub checks: BTreeMap<String, CheckModel>,
+    /// How it must end, as the goal's release must.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expect: Option<Expect>,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_none(copies: &u16) -> bool {
+    *copies == 0
+}
+
+/// What the check of a ring does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CheckModel {
+    #[default]
+    Passes,
+    Fails,
+    /// It runs until its timeout.
+    Hangs,
+}
+
+/// As in [`crate::scenario::Goal`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Expect {
+    Completes,
+    Stops,
+    Ends,
 }
 
 /// The keys available to an attacker who publishes a release.
@@ -81,6 +135,8 @@ pub enum Thief {
     OtherRoles,
     /// Only node keys.
     Machines,
+    /// Both release keys, but not the emergency key that a critical release needs.
+    ReleaseKeys,
 }
 
 impl Thief {
@@ -127,6 +183,16 @@ pub struct Release {
     /// Rank order and jury.
     pub roster: Roster,
     pub spec: ReleaseSpec,
+    /// The plan's, without what the policy lets it ignore.
+    pub schedule: Schedule,
+    /// The release that it is a copy of.
+    pub copy_of: Option<usize>,
+}
+
+impl Release {
+    pub fn is_bundled_with(&self, other: &Self) -> bool {
+        self.spec.bundle.is_some() && self.spec.bundle == other.spec.bundle
+    }
 }
 
 /// A fleet's secrets and documents.
@@ -153,17 +219,25 @@ pub struct Fleet {
     release_keys: [KeyPair; 2],
     operator_key: KeyPair,
     root_key: KeyPair,
+    emergency_key: KeyPair,
+    calendar: Calendar,
+    bundles: BTreeMap<String, Bundle>,
 }
 
 impl Fleet {
     /// Creates a fleet of `nodes` machines with default labels. Releases need two signatures.
     pub fn new(nodes: u32, root: &Generator) -> Self {
         let labels: Vec<Group> = (0..nodes).map(Group::default_for).collect();
-        Self::with_labels(labels, &BTreeSet::new(), root)
+        Self::with_labels(labels, &BTreeSet::new(), (Calendar::default(), None), root)
     }
 
     /// Creates one machine per entry of `labels`. `latecomers` are left out of the first census.
-    pub fn with_labels(labels: Vec<Group>, latecomers: &BTreeSet<u32>, root: &Generator) -> Self {
+    pub fn with_labels(
+        labels: Vec<Group>,
+        latecomers: &BTreeSet<u32>,
+        (calendar, emergency): (Calendar, Option<EmergencyRole>),
+        root: &Generator,
+    ) -> Self {
         let nodes = u32::try_from(labels.len()).unwrap_or(u32::MAX);
         let pair = |subject: &str, number: u32| {
             KeyPair::from_seed(&root.split(subject, u64::from(number)).bytes32())
@@ -173,6 +247,12 @@ impl Fleet {
         let release_keys = [pair("release key", 0), pair("release key", 1)];
         let (root_key, enrol_key, operator_key) =
             (pair("root key", 0), pair("enrol key", 0), pair("operator key", 0));
+        let emergency_key = pair("emergency key", 0);
+        let limits = emergency.map(|EmergencyRole { outside_windows }| {
+            let role =
+                Emergency { keys: vec![emergency_key.public()], outside_windows, ..Emergency::default() };
+            ReleaseLimits { emergency: Some(role), ..ReleaseLimits::default() }
+        });
         let policy = Policy {
             version: 1,
             epoch: 1,
@@ -184,10 +264,10 @@ impl Fleet {
                 enrol: Role::new(vec![enrol_key.public()], 1),
             },
             previous: Digest([0; 32]),
-            expires: DOCUMENT_EXPIRY,
+            expires: calendar.begins + TEN_YEARS,
             needs_agent: AgentVersion::FIRST,
             ended: None,
-            limits: None,
+            limits,
         };
         let id = policy.founds();
         let enrolled: BTreeSet<u32> = (0..nodes).filter(|index| !latecomers.contains(index)).collect();
@@ -213,6 +293,9 @@ impl Fleet {
             release_keys,
             operator_key,
             root_key,
+            emergency_key,
+            calendar,
+            bundles: BTreeMap::new(),
         }
     }
 
@@ -270,10 +353,39 @@ impl Fleet {
         index.and_then(|index| u32::try_from(index).ok())
     }
 
+    /// Builds and signs a scenario's releases, then their copies, and gives every machine their components.
+    pub fn releases(&mut self, scenario: &Scenario) -> Vec<Release> {
+        let mut specs: Vec<_> = scenario.releases.iter().map(|spec| (spec.clone(), None)).collect();
+        for (index, spec) in scenario.releases.iter().enumerate() {
+            if let Some(name) = &spec.bundle {
+                let id = Digest::of_parts("simulated bundle", &[&self.id.0.0, name.as_bytes()]);
+                let bundle = self.bundles.entry(name.clone()).or_insert(Bundle { id, parts: Vec::new() });
+                let order = ReleaseOrder { epoch: 1, sequence: spec.sequence };
+                bundle.parts.push(Part { component: spec.component.clone(), order });
+            }
+            for copy in 1..=spec.copies {
+                let name = ComponentName::new(&format!("{}-{copy}", spec.component));
+                let component = name.expect("BUG: the scenario was checked");
+                let version = format!("{}-{copy}", spec.version);
+                specs.push((ReleaseSpec { component, version, ..spec.clone() }, Some(index)));
+            }
+        }
+        let mut releases = Vec::new();
+        for (spec, copy_of) in specs {
+            self.components.insert(spec.component.clone());
+            releases.push(Release { copy_of, ..self.release(&spec, &scenario.plan, &releases) });
+        }
+        releases
+    }
+
     /// Builds and signs a release. Its delta starts from the first release of the same component in `earlier`.
     pub fn release(&self, spec: &ReleaseSpec, plan: &Plan, earlier: &[Release]) -> Release {
         let older = earlier.iter().find(|release| release.spec.component == spec.component);
-        let plan = &Plan { trial_s: spec.trial_s.unwrap_or(plan.trial_s), ..plan.clone() };
+        let plan = spec.plan.as_ref().unwrap_or(plan);
+        let mut plan = Plan { trial_s: spec.trial_s.unwrap_or(plan.trial_s), ..plan.clone() };
+        if self.calendar.skip_waits {
+            plan.rings.iter_mut().for_each(|ring| ring.soak_s = ring.soak_s.min(SOAK_PLAYED_S));
+        }
         let tree = Digest::of(format!("tree of {}{}", component_prefix(spec), spec.version).as_bytes());
         let order = ReleaseOrder { epoch: 1, sequence: spec.sequence };
         let delta = |older: &Release, bytes| DeltaOffer {
@@ -299,32 +411,39 @@ impl Fleet {
             requires: spec.requires.iter().map(required).collect(),
             select: Select::default(),
             plan: plan.clone(),
-            expires: DOCUMENT_EXPIRY,
+            expires: self.calendar.expires_at(),
             note: String::new(),
             needs_agent: spec.needs_agent,
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
-            uses: Vec::new(),
-            bundle: None,
+            uses: spec.uses.clone(),
+            bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
         };
-        let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec);
+        let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec, plan.lane);
         let rollout = RolloutId(fact.id);
+        let ignores_windows = plan.lane == Lane::Critical
+            && self.policy_document.emergency().is_some_and(|role| role.outside_windows);
+        let start_only = Schedule { start: plan.schedule.start, ..Schedule::default() };
         Release {
+            schedule: if ignores_windows { start_only } else { plan.schedule.clone() },
+            copy_of: None,
             roster: Roster::draw(rollout, &manifest, &self.census_document),
             rollout,
             order,
             tree,
-            plan: plan.clone(),
+            plan,
             fact: fact.signed,
             spec: spec.clone(),
         }
     }
 
-    fn sign_manifest(&self, statement: &Statement, spec: &ReleaseSpec) -> Fact {
+    fn sign_manifest(&self, statement: &Statement, spec: &ReleaseSpec, lane: Lane) -> Fact {
         let [first, second] = &self.release_keys;
         let signers: Vec<&KeyPair> = match spec.thief {
+            _ if spec.signed && lane == Lane::Critical => vec![first, second, &self.emergency_key],
             _ if spec.signed => vec![first, second],
+            Thief::ReleaseKeys => vec![first, second],
             Thief::OneKey | Thief::OneKeyTwice => vec![first],
             Thief::OtherRoles => vec![first, &self.root_key, &self.enrol_key, &self.operator_key],
             Thief::Machines => self.keys.iter().take(2).collect(),
@@ -348,25 +467,34 @@ impl Fleet {
         Fact::sign(self.id, Statement::Command(command), &[&self.operator_key]).signed
     }
 
-    /// A machine's records at the start of a run: policy, census and, optionally, the completed release it runs.
-    pub fn initial_records(&self, running: Option<(&Release, &Plan)>) -> Vec<Record> {
+    pub fn policy_version(&self) -> u32 {
+        self.policy_document.version
+    }
+
+    /// Signs a pin with the operator key.
+    pub fn pin(&self, pin: Pin) -> SignedFact {
+        Fact::sign(self.id, Statement::Pin(pin.into()), &[&self.operator_key]).signed
+    }
+
+    /// A machine's records at the start of a run: policy, census and the completed releases that it runs.
+    pub fn initial_records(&self, running: &[&Release]) -> Vec<Record> {
         let mut records = vec![Record::Fact(self.policy.clone()), Record::Fact(self.census.clone())];
-        if let Some((release, plan)) = running {
+        for release in running {
             let slot = SlotRecord {
                 rollout: release.rollout,
                 order: release.order,
                 version: release.spec.version.clone(),
                 tree: release.tree,
-                probes: plan.probes.clone(),
+                probes: release.plan.probes.clone(),
             };
             let installed =
                 Installed { active: Some(slot.clone()), anchor: Some(slot), ..Installed::default() };
             records.push(Record::Installed {
-                component: self.component.clone(),
+                component: release.spec.component.clone(),
                 installed: Box::new(installed),
             });
             records.push(Record::Tombstone {
-                component: self.component.clone(),
+                component: release.spec.component.clone(),
                 order: release.order,
                 rollout: release.rollout,
                 ending: Ending::Done,

@@ -5,8 +5,10 @@ use std::path::Path;
 use groundswell_protocol::marks::Mark;
 use groundswell_protocol::mutations::{Mutation, with};
 use groundswell_simulator::exam::coverage::{SEEDS, measure_coverage, unreached};
-use groundswell_simulator::exam::{ExamOptions, Finding, SEEDS_MAX, play, run_exam, scenarios, table};
-use groundswell_simulator::swarm::{self, RunResult, SeedBatch};
+use groundswell_simulator::exam::{
+    ExamOptions, Finding, SEEDS_MAX, play, run_exam, scenario_for, scenarios, table,
+};
+use groundswell_simulator::swarm::{self, Extras, RunResult, SeedBatch};
 
 #[test]
 fn a_mutation_applies_only_within_its_scope() {
@@ -34,7 +36,7 @@ fn stored_seed(mutation: Mutation) -> Option<u64> {
 }
 
 fn is_caught(mutation: Mutation, seed: u64) -> bool {
-    let (_, outcome) = play(Some(mutation), &scenarios::generate(seed), seed);
+    let (_, outcome) = play(Some(mutation), &scenario_for(mutation, seed, scenarios::SIZES), seed);
     let properties = outcome.map(|outcome| outcome.violations).unwrap_or_default();
     properties
         .iter()
@@ -118,8 +120,15 @@ const LARGE_FLEET_REGRESSIONS: [(u64, (u32, u32)); 9] = [
 
 /// Runs `seeds` seeds from `first` on, each twice.
 fn every_property_holds(first: u64, seeds: u64, (from, to): (u32, u32)) {
-    let batch =
-        SeedBatch { first, seeds, sizes: from..=to, rules: false, twice: true, keep_going: true, threads: 2 };
+    let batch = SeedBatch {
+        first,
+        seeds,
+        sizes: from..=to,
+        extras: Extras::default(),
+        twice: true,
+        keep_going: true,
+        threads: 2,
+    };
     let mut runs = batch.run(&mut |_| {});
     runs.retain(|run| run.end != RunResult::Held);
     assert!(runs.is_empty(), "{runs:#?}");

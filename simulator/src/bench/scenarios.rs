@@ -22,6 +22,8 @@ pub(super) fn rollout(nodes: u32) -> Scenario {
         nodes,
         nodes_min: 1,
         trials_at_once: 1,
+        calendar: Default::default(),
+        emergency: None,
         seed: None,
         limit_seconds: 3_600,
         goal: Goal::Completes(1),

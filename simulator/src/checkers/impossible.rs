@@ -25,6 +25,14 @@ pub enum Impossible {
     Paused { version: String },
     /// The fleet fails more requests than the plan's objective allows.
     BudgetUsedUp { version: String },
+    /// Nobody approves a ring that needs it.
+    NotApproved { version: String, ring: String },
+    /// A ring or the whole fleet is pinned until after the scenario's limit.
+    Pinned { version: String },
+    /// The window of a machine does not open before the scenario's limit.
+    WindowClosed { version: String },
+    /// Machines that are gone for good use up the budget of one that lacks a done release.
+    NoPlace { version: String },
     /// The condition of the publish step was never met.
     NeverPublished { version: String },
     /// A machine cannot reach enough electors to recover its signed facts.
@@ -47,6 +55,10 @@ impl fmt::Display for Impossible {
             Self::BudgetUsedUp { version } => {
                 write!(f, "{version} waits for an error budget that is used up")
             }
+            Self::NotApproved { version, ring } => write!(f, "nobody approves {version} for {ring}"),
+            Self::Pinned { version } => write!(f, "a pin keeps {version} from a whole ring"),
+            Self::WindowClosed { version } => write!(f, "the window of {version} stays closed"),
+            Self::NoPlace { version } => write!(f, "machines that are gone use up the budget of {version}"),
             Self::NeverPublished { version } => write!(f, "{version} was never published"),
             Self::CannotRecover { machine, needed } => {
                 write!(f, "node {machine} cannot reach the {needed} electors it needs to recover")

@@ -1,4 +1,4 @@
-//! Checks the safety (S1-S10) and liveness (L1-L6) properties defined in ARCHITECTURE.md.
+//! Checks the safety (S1-S14) and liveness (L1-L6) properties defined in ARCHITECTURE.md.
 //!
 //! The world shows each effect to the checkers before performing it. They keep their own state, independent of the
 //! nodes', and only record violations.
@@ -11,10 +11,13 @@
 //! | `shadow`, `forgotten` | contradictions between a node's signed statements |
 //! | `slots` | activation, revert and confirmation |
 //! | `freshness` | contact with jurors before an activation |
+//! | `windows`, `rings`, `budgets`, `bundles` | S11 to S14 |
 //! | `rotation` | key rotation |
 //! | `progress` | liveness deadlines |
 //! | `impossible` | reasons why a scenario cannot finish |
 
+mod budgets;
+mod bundles;
 mod forgotten;
 mod freshness;
 pub mod impossible;
@@ -22,11 +25,13 @@ pub mod progress;
 mod property;
 mod records;
 mod release;
+mod rings;
 mod rotation;
 pub mod shadow;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +46,7 @@ use groundswell_protocol::rollout::derived::Stop;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::Frame;
@@ -48,6 +54,7 @@ use groundswell_protocol::wire::frame::Frame;
 use crate::fleet::{Fleet, Release};
 use crate::machine::message::Payload;
 use crate::machine::reader::CachingReader;
+use crate::scenario::Group;
 use crate::world::queue::Moment;
 use freshness::JurorContact;
 pub use property::{Property, Violation};
@@ -102,11 +109,18 @@ impl NodeRollout {
 pub struct Checkers {
     releases: BTreeMap<RolloutId, ReleaseModel>,
     nodes: Vec<NodeId>,
+    labels: Vec<Group>,
+    electors: usize,
+    clocks: windows::WallClocks,
+    /// The pins that each machine knows, by register.
+    pins: BTreeMap<(u32, u16), Pin>,
+    /// Trials under way, on machines with or without power.
+    on_trial: BTreeSet<(u32, RolloutId)>,
     liars: BTreeSet<u32>,
     /// Machines whose monotonic clock has drifted or jumped.
     skewed_clocks: BTreeSet<u32>,
-    /// Machines without power.
-    off: BTreeSet<u32>,
+    /// Machines without power, and since when.
+    off: BTreeMap<u32, Moment>,
     /// When each machine last started.
     started: BTreeMap<u32, Moment>,
     /// When each machine last sent a new beacon.
@@ -153,11 +167,16 @@ impl Checkers {
         reader: Arc<CachingReader>,
     ) -> Self {
         Self {
-            releases: releases.iter().map(|r| (r.rollout, ReleaseModel::new(r))).collect(),
+            releases: releases.iter().map(|r| (r.rollout, ReleaseModel::new(fleet, r, releases))).collect(),
             nodes: fleet.nodes.clone(),
+            labels: fleet.labels.clone(),
+            electors: fleet.labels.iter().filter(|labels| labels.elector).count(),
+            clocks: windows::WallClocks::default(),
+            pins: BTreeMap::new(),
+            on_trial: BTreeSet::new(),
             liars,
             skewed_clocks: BTreeSet::new(),
-            off: BTreeSet::new(),
+            off: BTreeMap::new(),
             started: BTreeMap::new(),
             beacons: BTreeMap::new(),
             lost_disks: BTreeSet::new(),
@@ -197,7 +216,7 @@ impl Checkers {
     /// Whether some juror that runs holds the rollout for this reason.
     pub fn is_held(&self, rollout: RolloutId, hold: Hold) -> bool {
         let holds = |((machine, of), state): (&(u32, RolloutId), &NodeRollout)| {
-            *of == rollout && state.hold.0 == hold && !self.off.contains(machine)
+            *of == rollout && state.hold.0 == hold && !self.off.contains_key(machine)
         };
         self.node_rollouts.iter().any(holds)
     }
@@ -346,6 +365,18 @@ impl Checkers {
                 violations.push((Property::L3, what));
             }
             Statement::Ballot(ballot) => {
+                if let BallotValue::Open(open) = ballot.say
+                    && !self.skewed_clocks.contains(&machine)
+                {
+                    self.note_closed_windows(now);
+                    let model = self.releases.get(&ballot.rollout);
+                    let early =
+                        model.and_then(|model| model.opens_ring_early(now, open, |node| self.lies(node)));
+                    violations.extend(early.map(|what| (Property::S12, what)));
+                    violations.extend(
+                        self.opens_out_of_order(now, ballot.rollout, open).map(|what| (Property::S14, what)),
+                    );
+                }
                 if let (BallotValue::Open(open), Some(model)) =
                     (ballot.say, self.releases.get_mut(&ballot.rollout))
                 {
@@ -394,8 +425,10 @@ impl Checkers {
     }
 
     pub fn on_command(&mut self, now: Moment, rollout: RolloutId, instruction: Instruction) {
-        if let (Instruction::Promote(open), Some(model)) = (instruction, self.releases.get_mut(&rollout)) {
-            model.record_promotion(now, open);
+        match (instruction, self.releases.get_mut(&rollout)) {
+            (Instruction::Promote(open), Some(model)) => model.record_promotion(now, open),
+            (Instruction::Approve(ring), Some(model)) => model.approved = model.approved.max(Some(ring)),
+            _ => {}
         }
     }
 
@@ -417,7 +450,10 @@ impl Checkers {
             }
             Event::Policy { version } if *version > 1 => {
                 self.rotation.informed.insert(machine);
+                // Each new policy replaces the operator's key.
+                self.pins.retain(|(of, _), pin| *of != machine || pin.policy >= *version);
             }
+            Event::Pinned { pin } => self.learn_pin(machine, pin),
             Event::Stopped { rollout, why } => {
                 self.check_stop(now, machine, *rollout);
                 let state = self.node_rollout(now, machine, *rollout);
@@ -444,6 +480,7 @@ impl Checkers {
             }
             Event::Holding { rollout, hold } => self.node_rollout(now, machine, *rollout).hold = (*hold, now),
             Event::Stage { rollout, to, .. } => {
+                self.track_trial(machine, *rollout, *to);
                 let model = self.releases.get(rollout);
                 if model.is_some_and(|model| progress::stage_bound(*to, &model.plan).is_some()) {
                     self.timed_stages.insert((machine, *rollout), (*to, now));

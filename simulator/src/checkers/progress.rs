@@ -83,14 +83,19 @@ pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
 /// Whether the hold rests on a juror's own view of the machines, which others need not share.
 fn is_held_by_health(hold: Hold) -> bool {
     matches!(hold, Hold::Failures | Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp)
+        || matches!(
+            hold,
+            Hold::Window | Hold::Pinned | Hold::Soak | Hold::Check | Hold::NoGoodMachine | Hold::Bundle
+        )
 }
 
 /// How long a juror may wait for a proposal, allowing `fruitless` further terms to time out.
 fn leader_bound(model: &ReleaseModel, fruitless: usize) -> Span {
     let plan = &model.plan;
     let timeouts = (0..=fruitless.min(8)).map(|term| (LEADER_TIMEOUT.0 << term).min(LEADER_TIMEOUT_MAX.0));
-    // A restarted leader starts its silence and bake timers again.
-    let counts_again = SILENCE.0 + Span::seconds(u64::from(plan.trial_s) + u64::from(plan.bake_s)).0;
+    // A restarted leader starts its silence, bake and soak timers again.
+    let soak = plan.rings.iter().map(|ring| u64::from(ring.soak_s)).max().unwrap_or(0);
+    let counts_again = SILENCE.0 + Span::seconds(u64::from(plan.trial_s) + u64::from(plan.bake_s) + soak).0;
     let silent = model.juror_period.times(FRESH_PERIODS + 1).0;
     Span(timeouts.sum::<u64>() + counts_again + silent + SLACK.0)
 }
@@ -102,6 +107,7 @@ impl Checkers {
     }
 
     pub fn check_progress(&mut self, view: &WorldView<'_>) {
+        self.note_closed_windows(view.now);
         self.check_stage_deadlines(view);
         let mut violations = Vec::new();
         for model in self.releases.values_mut() {

@@ -15,6 +15,10 @@ pub enum Property {
     S8,
     S9,
     S10,
+    S11,
+    S12,
+    S13,
+    S14,
     L1,
     L2,
     L3,
@@ -24,7 +28,7 @@ pub enum Property {
 }
 
 impl Property {
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 20] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -35,6 +39,10 @@ impl Property {
         Self::S8,
         Self::S9,
         Self::S10,
+        Self::S11,
+        Self::S12,
+        Self::S13,
+        Self::S14,
         Self::L1,
         Self::L2,
         Self::L3,

@@ -113,11 +113,32 @@ impl Checkers {
         for (rollout, stored) in &mut stored {
             stored.stopped |= self.releases.get(rollout).is_some_and(|model| stored.stops >= model.stoppers);
         }
+        // A stop of one part is derived again for the others.
+        for model in self.releases.values() {
+            if model.bundle.iter().any(|part| stored.get(part).is_some_and(|part| part.stopped)) {
+                stored.entry(model.rollout).and_modify(|own| own.stopped |= own.manifest);
+            }
+        }
         stored
     }
 
-    pub fn on_crash(&mut self, machine: u32) {
-        self.off.insert(machine);
+    fn restore_pins(&mut self, machine: u32, records: &[Record]) {
+        // Most runs have none, and need not decode every record.
+        if self.pins.extract_if((machine, 0)..=(machine, u16::MAX), |_, _| true).count() == 0 {
+            return;
+        }
+        for record in records {
+            if let Record::Fact(signed) = record
+                && let Ok(fact) = self.reader.fact(self.fleet, signed)
+                && let Statement::Pin(pin) = &fact.statement
+            {
+                self.learn_pin(machine, pin);
+            }
+        }
+    }
+
+    pub fn on_crash(&mut self, now: Moment, machine: u32) {
+        self.off.insert(machine, now);
     }
 
     /// Resets a machine's tracked state to what its records contain.
@@ -147,6 +168,7 @@ impl Checkers {
             (state.knows_manifest, state.stopped, state.flow) =
                 (stored.manifest, stored.stopped, stored.flow);
         }
+        self.restore_pins(machine, records);
         self.trials.retain(|(of, _), _| *of != machine);
         for record in records {
             if let Record::Installed { component, installed } = record {

@@ -2,6 +2,7 @@
 //! is deliberately implemented a second time here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use groundswell_protocol::bounds::SILENCE;
 use groundswell_protocol::digest::Digest;
@@ -13,12 +14,14 @@ use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::schedule::Schedule;
 
-use crate::fleet::Release;
+use crate::fleet::{Fleet, Release, Thief};
+use crate::machine::service::HealthModel;
 use crate::world::queue::Moment;
 
 /// Tolerance for jurors whose clocks run slightly fast.
-const CLOCK_FAST_PERMILLE: u64 = 20;
+pub(super) const CLOCK_FAST_PERMILLE: u64 = 20;
 
 /// A summary of all votes by one node on one release.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,7 +42,26 @@ pub(super) struct ReleaseModel {
     pub(super) order: ReleaseOrder,
     pub(super) tree: Digest,
     pub(super) signed: bool,
+    /// It is critical, and only the emergency role has not signed it.
+    pub(super) lacks_emergency_role: bool,
+    /// It fails nowhere.
+    pub(super) is_good: bool,
     pub(super) plan: Plan,
+    /// The part of the plan's that applies.
+    pub(super) schedule: Schedule,
+    /// By zone, when some juror may last have taken its window for closed.
+    pub(super) closed_at: BTreeMap<String, Moment>,
+    /// By rank; empty without a schedule.
+    zones: Vec<String>,
+    /// Members that a pin has kept from it, and whether the rollout may go on without them.
+    pub(super) pinned: BTreeMap<NodeId, bool>,
+    pub(super) rings: Vec<Range<u32>>,
+    /// The last ring that an operator has approved.
+    pub(super) approved: Option<u32>,
+    /// Rings in which the check has passed.
+    pub(super) checked: BTreeSet<usize>,
+    /// The parts of its bundle, in order.
+    pub(super) bundle: Vec<RolloutId>,
     rules: Vec<Rule>,
     /// Interval between a juror's beacons.
     pub(super) juror_period: Span,
@@ -51,9 +73,8 @@ pub(super) struct ReleaseModel {
     pub(super) promoted: u32,
     /// Members that have activated the release.
     begun: BTreeSet<NodeId>,
-    by_rank: Vec<NodeId>,
+    pub(super) by_rank: Vec<NodeId>,
     ranks: BTreeMap<NodeId, u32>,
-    targets: Vec<u32>,
     everybody_judges: bool,
     opens: BTreeMap<NodeId, u32>,
     /// Each increase in open ranks, with its time.
@@ -68,11 +89,28 @@ pub(super) struct ReleaseModel {
 }
 
 impl ReleaseModel {
-    pub(super) fn new(release: &Release) -> Self {
+    pub(super) fn new(fleet: &Fleet, release: &Release, all: &[Release]) -> Self {
         let roster = &release.roster;
         let jurors = roster.jury.len().max(1);
         let faulty = (jurors - 1) / 3;
+        let machines = roster.members.iter().filter_map(|node| fleet.index_of(*node));
+        let zones = machines.map(|machine| fleet.labels[machine as usize].zone.clone());
+        let zones: Vec<String> = if release.schedule.is_empty() { Vec::new() } else { zones.collect() };
         Self {
+            lacks_emergency_role: !release.spec.signed && release.spec.thief == Thief::ReleaseKeys,
+            is_good: release.spec.health == HealthModel::Good && release.spec.worse.is_none(),
+            schedule: release.schedule.clone(),
+            closed_at: zones.iter().map(|zone| (zone.clone(), Moment::default())).collect(),
+            zones,
+            pinned: BTreeMap::new(),
+            rings: super::rings::ranks_by_ring(fleet, release),
+            approved: None,
+            checked: BTreeSet::new(),
+            bundle: all
+                .iter()
+                .filter(|part| part.is_bundled_with(release))
+                .map(|part| part.rollout)
+                .collect(),
             rollout: release.rollout,
             component: release.spec.component.clone(),
             order: release.order,
@@ -90,7 +128,6 @@ impl ReleaseModel {
             begun: BTreeSet::new(),
             ranks: (0..).zip(&roster.members).map(|(rank, node)| (*node, rank)).collect(),
             by_rank: roster.members.clone(),
-            targets: release.plan.targets(roster.count()),
             everybody_judges: roster.everybody_judges,
             opens: BTreeMap::new(),
             opened: Vec::new(),
@@ -218,15 +255,24 @@ impl ReleaseModel {
     pub(super) fn max_open(&self, now: Moment, lies: impl Fn(&NodeId) -> bool) -> u32 {
         let count = self.members();
         let open = self.open().min(count);
-        let counted = self.classify(now, open, false, lies);
-        let either = counted.good_only + counted.good_or_lost + counted.lost_only;
         if self.open() >= count {
-            let done = either >= u64::from(count) && counted.good_only + counted.good_or_lost >= 1;
+            let done = self.classify(now, 0..count, Counting::Settled, lies).is_complete(count);
             return if done { count + 1 } else { count };
         }
-        let most = self.max_in_wave(&counted);
-        let most = if self.everybody_judges { most.min(either + self.max_on_trial()) } else { most };
-        u32::try_from(most).unwrap_or(u32::MAX).min(count)
+        // The ladder begins anew in each ring. Whether the next may open at all is a matter of S12.
+        let ring = self.rings[self.ring_at(open)].clone();
+        let counted = self.classify(now, ring.start..open, Counting::Replaced, lies);
+        let most = self.max_in_wave(&counted, &ring);
+        let most =
+            if self.everybody_judges { most.min(counted.either() + self.max_on_trial()) } else { most };
+        u32::try_from(most).unwrap_or(u32::MAX).saturating_add(ring.start).min(ring.end)
+    }
+
+    /// Whether a juror may have seen all members of a ring settled by then, and one of them good.
+    pub(super) fn may_be_complete(&self, at: Moment, ring: usize, lies: impl Fn(&NodeId) -> bool) -> bool {
+        let ranks = self.rings[ring].clone();
+        self.opened.iter().any(|(open, since)| *open >= ranks.end && *since <= at)
+            && self.classify(at, ranks.clone(), Counting::Settled, lies).is_complete(ranks.end - ranks.start)
     }
 
     /// Records a member's first activation. Returns the number of activated members if it exceeds the current wave plus
@@ -246,6 +292,10 @@ impl ReleaseModel {
         {
             return None;
         }
+        // A late member of an earlier ring takes a place in the wave of the current one.
+        let ring = self.rings[self.ring_at(self.open().min(count).saturating_sub(1))].clone();
+        let is_in_ring = |node: &&NodeId| self.ranks.get(*node).is_none_or(|rank| *rank >= ring.start);
+        let begun = self.begun.iter().filter(is_in_ring).count();
         let forgotten = |node: &&NodeId| {
             let history = self.votes.get(*node).copied().unwrap_or_default();
             !history.failed
@@ -253,9 +303,10 @@ impl ReleaseModel {
                 && history.tried.is_some_and(|at| at < last_off(node))
         };
         let forgotten = self.begun.iter().filter(forgotten).count() as u64;
-        let most = forgotten + self.max_in_wave(&self.classify(now, count, true, lies));
-        let most = most.max(u64::from(self.promoted));
-        (self.begun.len() as u64 > most).then_some(self.begun.len())
+        let counted = self.classify(now, ring.clone(), Counting::Begun, lies);
+        let most = (forgotten + self.max_in_wave(&counted, &ring))
+            .max(self.promoted.saturating_sub(ring.start).into());
+        (is_in_ring(&&node) && begun as u64 > most).then_some(begun)
     }
 
     /// When all members are jurors, a quorum of them must stay off trial.
@@ -263,30 +314,40 @@ impl ReleaseModel {
         self.jury.len().saturating_sub(self.quorum).max(1) as u64
     }
 
-    fn max_in_wave(&self, counted: &MemberCounts) -> u64 {
+    fn max_in_wave(&self, counted: &MemberCounts, ring: &Range<u32>) -> u64 {
+        let size = ring.end - ring.start;
+        let targets = self.plan.targets(size);
         let good = counted.good_only + counted.good_or_lost;
         let mut most = 0;
-        for reached in 0..=self.targets.iter().filter(|target| u64::from(**target) <= good).count() {
+        for reached in 0..=targets.iter().filter(|target| u64::from(**target) <= good).count() {
             // Reaching this target means counting some of the ambiguous nodes as good.
-            let needed = reached.checked_sub(1).map_or(0, |before| u64::from(self.targets[before]));
+            let needed = reached.checked_sub(1).map_or(0, |before| u64::from(targets[before]));
             let spent = needed.saturating_sub(counted.good_only);
             let lost = counted.lost_only + counted.good_or_lost.saturating_sub(spent);
-            let target = u64::from(self.targets.get(reached).copied().unwrap_or_else(|| self.members()));
+            let target = u64::from(targets.get(reached).copied().unwrap_or(size));
             most = most.max(target + lost);
         }
         most
     }
 
-    /// Classifies the open members; with `begun`, only those that have activated.
-    fn classify(&self, now: Moment, open: u32, begun: bool, lies: impl Fn(&NodeId) -> bool) -> MemberCounts {
+    fn classify(
+        &self,
+        now: Moment,
+        ranks: Range<u32>,
+        counting: Counting,
+        lies: impl Fn(&NodeId) -> bool,
+    ) -> MemberCounts {
+        let (open, begun) = (ranks.end, counting == Counting::Begun);
         let passed = |since: Moment, seconds: u64| {
-            now.milliseconds_since(since) + 10 >= seconds * (1000 - CLOCK_FAST_PERMILLE)
+            since <= now && now.milliseconds_since(since) + 10 >= seconds * (1000 - CLOCK_FAST_PERMILLE)
         };
         let silent = u64::from(self.plan.trial_s) + SILENCE.0 / 1000;
         let mut counted = MemberCounts::default();
         let (mut failed_alone, mut failed_or_good) = (0, 0);
         let is_counted = |node: &NodeId| !begun || self.begun.contains(node) || lies(node);
-        for (rank, node) in (0..open).zip(&self.by_rank).filter(|(_, node)| is_counted(node)) {
+        for (rank, node) in
+            ranks.map(|rank| (rank, &self.by_rank[rank as usize])).filter(|(_, node)| is_counted(node))
+        {
             let history = self.votes.get(node).copied().unwrap_or_default();
             let since = self.opened.iter().find(|(open, _)| *open > rank).map(|(_, at)| *at);
             let late = !begun && since.is_some_and(|since| passed(since, u64::from(self.plan.stage_s)));
@@ -294,7 +355,16 @@ impl ReleaseModel {
             let good = history.cleared
                 && history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)))
                 || lies(node);
-            let lost = history.skipped && !begun || late || gone(history.healthy) || lies(node);
+            let closed_at = self.zones.get(rank as usize).and_then(|zone| self.closed_at.get(zone));
+            let deferred = match counting {
+                Counting::Replaced => {
+                    self.pinned.contains_key(node)
+                        || closed_at.zip(since).is_some_and(|(at, since)| *at >= since)
+                }
+                Counting::Settled => self.pinned.get(node) == Some(&true),
+                Counting::Begun => false,
+            };
+            let lost = history.skipped && !begun || late || deferred || gone(history.healthy) || lies(node);
             let failed = history.failed || history.doubted || gone(history.tried);
             match (good, lost, failed) {
                 (true, true, _) => counted.good_or_lost += 1,
@@ -323,6 +393,27 @@ struct MemberCounts {
     good_only: u64,
     good_or_lost: u64,
     lost_only: u64,
+}
+
+impl MemberCounts {
+    fn either(&self) -> u64 {
+        self.good_only + self.good_or_lost + self.lost_only
+    }
+
+    fn is_complete(&self, members: u32) -> bool {
+        self.either() >= u64::from(members) && self.good_only + self.good_or_lost >= 1
+    }
+}
+
+/// What members are counted for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Counting {
+    /// To open others in their place, also while they wait for a window or a pin.
+    Replaced,
+    /// To go on without them for good.
+    Settled,
+    /// Only those that have activated.
+    Begun,
 }
 
 pub(super) fn juror_indices(nodes: &[NodeId], jury: &[NodeId]) -> BTreeSet<u32> {

@@ -9,6 +9,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::small_map::SmallSet;
 use groundswell_protocol::trust::names::ComponentName;
 
+use super::bundles::Runs;
 use super::{Checkers, Property};
 use crate::world::queue::Moment;
 
@@ -41,6 +42,30 @@ impl Checkers {
         }
     }
 
+    /// S11 to S14, before a machine switches to `tree`. They apply where a trial begins, not where it is resumed.
+    pub fn check_gates(&mut self, now: Moment, machine: u32, tree: Digest, runs: Runs<'_>) {
+        let Some(model) = self.releases.values().find(|model| model.tree == tree) else { return };
+        let trial =
+            self.trials.get(&(machine, model.component.clone())).filter(|(on_trial, _)| *on_trial == tree);
+        if trial.is_none_or(|(_, boots)| *boots != 1) || self.liars.contains(&machine) {
+            return;
+        }
+        let (id, is_first_install) =
+            (model.rollout, runs(&model.component).is_none() && model.open() > model.members());
+        let misplaced =
+            self.has_rank_of_other_ring(machine, model).then(|| "has a rank of another ring".to_owned());
+        let violations = [
+            (Property::S11, self.barred(now, machine, id, is_first_install)),
+            (Property::S12, misplaced),
+            (Property::S13, self.budget_overrun(now, machine, id).filter(|_| !is_first_install)),
+            (Property::S14, self.begins_out_of_order(machine, id, runs)),
+        ];
+        self.on_trial.extend((!is_first_install).then_some((machine, id)));
+        for (property, what) in violations {
+            what.into_iter().for_each(|what| self.record_violation(now, property, Some(machine), what));
+        }
+    }
+
     /// Checks that apply to every activation, including a resumed trial.
     fn activation_violations(
         &mut self,
@@ -50,7 +75,10 @@ impl Checkers {
     ) -> Vec<(Property, String)> {
         let mut violations = Vec::new();
         let Some(model) = self.releases.get(&id) else { return violations };
-        if !model.signed {
+        if model.lacks_emergency_role {
+            violations
+                .push((Property::S1, "activates a critical release without the emergency role".to_owned()));
+        } else if !model.signed {
             violations.push((Property::S1, "activates a release that too few keys signed".to_owned()));
         }
         let running = current.and_then(|tree| self.releases.values().find(|model| model.tree == tree));
@@ -97,7 +125,7 @@ impl Checkers {
         let lies = |node: &NodeId| !liars.is_empty() && super::is_liar(nodes, liars, node);
         // A node that vanished during its trial is forgotten once all other machines have restarted.
         let last_off = |node: &NodeId| {
-            let running = started.iter().filter(|(other, _)| !self.off.contains(other));
+            let running = started.iter().filter(|(other, _)| !self.off.contains_key(other));
             let others = running.filter(|(other, _)| nodes.get(**other as usize) != Some(node));
             others.map(|(_, at)| *at).min().unwrap_or_default()
         };

@@ -1,6 +1,7 @@
 //! The `swell-sim` subcommands, one per file, and their shared helpers.
 
 pub(crate) mod bench;
+mod extras;
 pub(crate) mod health;
 pub(crate) mod list;
 mod recording;
@@ -12,6 +13,7 @@ mod runner;
 pub(crate) mod shrink;
 pub(crate) mod spread;
 pub(crate) mod swarm;
+mod time_zones;
 pub(crate) mod whatif;
 
 use std::io::Write as _;
@@ -34,6 +36,7 @@ EXAMPLES
   swell-sim run my-scenario.toml --json
   swell-sim swarm --seeds 1000                     # prints the seeds that break a rule
   swell-sim swarm --seeds 100 --rules              # the same, judged by measurements
+  swell-sim swarm --seeds 100 --gates              # the same, with windows, rings, budgets and pins
   swell-sim replay 17
   swell-sim replay recordings/swell-1234abcd-0001764367200.rec
   swell-sim report split-brain -o out.html

@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::Args;
 use groundswell_simulator::swarm;
 
+use super::extras::ExtrasArgs;
 use super::{CliError, recording, runner, sizes};
 
 #[derive(Args)]
@@ -16,9 +17,8 @@ pub(crate) struct Replay {
     /// The range of fleet sizes that was given to `swarm`.
     #[arg(long, value_name = "A..B", value_parser = sizes, default_value = swarm::SIZES)]
     nodes: RangeInclusive<u32>,
-    /// For a seed that `swarm --rules` named.
-    #[arg(long)]
-    rules: bool,
+    #[command(flatten)]
+    extras: ExtrasArgs,
     /// Prints one JSON object instead of the event log.
     #[arg(long)]
     json: bool,
@@ -38,9 +38,9 @@ impl Replay {
         if let Some(bytes) = recording::read(Path::new(&self.what))? {
             return recording::play(&bytes, runner::OutputMode::new(self.json, self.quiet), self.inputs);
         }
-        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes, self.rules)?;
+        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes, self.extras.into())?;
         let again = match self.what.parse() {
-            Ok(seed) => swarm::command(seed, &self.nodes, self.rules),
+            Ok(seed) => swarm::command(seed, &self.nodes, self.extras.into()),
             Err(_) => format!("swell-sim replay {}", self.what),
         };
         if self.toml {

@@ -8,6 +8,7 @@ use groundswell_simulator::report::{EXIT_USAGE, page};
 use groundswell_simulator::scenario::Scenario;
 use groundswell_simulator::swarm;
 
+use super::extras::ExtrasArgs;
 use super::{CliError, runner, sizes};
 
 #[derive(Args)]
@@ -24,9 +25,8 @@ pub(crate) struct ReportArgs {
     /// The seed to play a scenario with. [default: the scenario's, or 1]
     #[arg(long)]
     seed: Option<u64>,
-    /// For a seed that `swarm --rules` named.
-    #[arg(long)]
-    rules: bool,
+    #[command(flatten)]
+    extras: ExtrasArgs,
 }
 
 impl ReportArgs {
@@ -35,8 +35,8 @@ impl ReportArgs {
         if self.what.parse::<u64>().is_ok() {
             let drawn = sizes(swarm::SIZES).map_err(|what| CliError::new(what, ""))?;
             let sizes = self.nodes.clone().unwrap_or(drawn);
-            let (scenario, seed) = runner::generate_or_load(&self.what, &sizes, self.rules)?;
-            let again = swarm::command(seed, &sizes, self.rules);
+            let (scenario, seed) = runner::generate_or_load(&self.what, &sizes, self.extras.into())?;
+            let again = swarm::command(seed, &sizes, self.extras.into());
             return play(scenario, seed, again, runner::OutputMode::Summary, &self.out);
         }
         let scenario = runner::load(&self.what, self.nodes.as_ref().map(|nodes| *nodes.end()))?;

@@ -36,10 +36,10 @@ pub(super) fn load(word: &str, nodes: Option<u32>) -> Result<Scenario, CliError>
 pub(super) fn generate_or_load(
     word: &str,
     sizes: &RangeInclusive<u32>,
-    rules: bool,
+    extras: swarm::Extras,
 ) -> Result<(Scenario, u64), CliError> {
     if let Ok(seed) = word.parse() {
-        return Ok((swarm::generate(seed, sizes, rules), seed));
+        return Ok((swarm::generate(seed, sizes, extras), seed));
     }
     let scenario = load(word, None)?;
     let seed = scenario.seed.unwrap_or(1);

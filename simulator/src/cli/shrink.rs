@@ -11,6 +11,7 @@ use groundswell_simulator::shrink::{Failing, Settings, ShrinkProgress, shrink};
 use groundswell_simulator::swarm::{self, RunResult};
 use groundswell_simulator::world::World;
 
+use super::extras::ExtrasArgs;
 use super::{CliError, print_line, runner, sizes};
 
 #[derive(Args)]
@@ -27,9 +28,8 @@ pub(crate) struct Shrink {
     /// The range of fleet sizes that was given to `swarm`.
     #[arg(long, value_name = "A..B", value_parser = sizes, default_value = swarm::SIZES)]
     nodes: RangeInclusive<u32>,
-    /// For a seed that `swarm --rules` named.
-    #[arg(long)]
-    rules: bool,
+    #[command(flatten)]
+    extras: ExtrasArgs,
     /// Parallel runs. [default: one for each core]
     #[arg(long)]
     threads: Option<usize>,
@@ -47,7 +47,7 @@ fn budget(text: &str) -> Result<Duration, String> {
 
 impl Shrink {
     pub(crate) fn shrink(&self) -> Result<u8, CliError> {
-        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes, self.rules)?;
+        let (scenario, seed) = runner::generate_or_load(&self.what, &self.nodes, self.extras.into())?;
         let (mut end, _) = swarm::play(&scenario, seed, false);
         if end == RunResult::Held {
             end = swarm::play(&scenario, seed, true).0;

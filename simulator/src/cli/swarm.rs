@@ -9,6 +9,7 @@ use clap::Args;
 use groundswell_simulator::swarm::{self, SeedBatch, SeedRun};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::extras::ExtrasArgs;
 use super::{CliError, print_json, print_line, sizes};
 
 /// Hex digits of a commit hash used for the first seed: 48 bits, short enough to type.
@@ -28,9 +29,8 @@ pub(crate) struct Swarm {
     /// Derives the first seed from a commit hash, so each commit gets its own repeatable seeds.
     #[arg(long, value_name = "COMMIT")]
     from: Option<String>,
-    /// Adds rules, load, releases that are up but worse, and machines that lie about their numbers.
-    #[arg(long)]
-    rules: bool,
+    #[command(flatten)]
+    extras: ExtrasArgs,
     /// Continues after a failure.
     #[arg(long)]
     keep_going: bool,
@@ -56,7 +56,7 @@ impl Swarm {
             first,
             seeds: self.seeds,
             sizes: self.nodes.clone(),
-            rules: self.rules,
+            extras: self.extras.into(),
             twice: self.twice,
             keep_going: self.keep_going,
             threads: self.threads.unwrap_or(cores),
@@ -68,7 +68,7 @@ impl Swarm {
             if run.end.exit_code() != 0 {
                 failed += 1;
                 if !self.json {
-                    bar.suspend(|| print_line(&describe_failure(run, &self.nodes, self.rules)));
+                    bar.suspend(|| print_line(&describe_failure(run, &self.nodes, self.extras.into())));
                 }
                 bar.set_message(format!("{failed} failed"));
             }
@@ -92,7 +92,7 @@ impl Swarm {
             .map(|run| {
                 serde_json::json!({
                     "seed": run.seed, "nodes": run.nodes, "end": run.end,
-                    "again": swarm::command(run.seed, &self.nodes, self.rules),
+                    "again": swarm::command(run.seed, &self.nodes, self.extras.into()),
                 })
             })
             .collect();
@@ -119,8 +119,8 @@ fn bar(seeds: u64, json: bool) -> ProgressBar {
     ProgressBar::with_draw_target(Some(seeds), ProgressDrawTarget::stderr()).with_style(style)
 }
 
-fn describe_failure(run: &SeedRun, sizes: &RangeInclusive<u32>, rules: bool) -> String {
-    let again = swarm::command(run.seed, sizes, rules);
+fn describe_failure(run: &SeedRun, sizes: &RangeInclusive<u32>, extras: swarm::Extras) -> String {
+    let again = swarm::command(run.seed, sizes, extras);
     format!("seed {} ({} machines): {}\n  again: {again}", run.seed, run.nodes, run.end)
 }
 

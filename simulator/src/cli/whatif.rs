@@ -4,14 +4,19 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use groundswell_protocol::measure::{Metric, Rule};
+use groundswell_protocol::measure::Rule;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::written::WrittenPlan;
+use groundswell_protocol::trust::rings;
+use groundswell_simulator::fleet::WALL_START;
 use groundswell_simulator::scenario::load::{LATENCY_MAX, LoadSpec, REQUESTS_MAX, Share};
-use groundswell_simulator::scenario::{Group, NODES_MAX, file, notation};
-use groundswell_simulator::whatif::{Answer, Percentiles, Question, Situation, predict, read_roster};
+use groundswell_simulator::scenario::{Group, NODES_MAX, calendar, file, notation};
+use groundswell_simulator::whatif::{
+    Answer, PUBLISH_AT_MS, Percentiles, Question, Situation, leave_out_own_metrics, predict, read_roster,
+};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::{CliError, print_json, print_line, roster};
+use super::{CliError, print_json, print_line, roster, time_zones};
 
 /// Size limit for a plan or roster file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -20,6 +25,7 @@ const EXAMPLES: &str = "\
 EXAMPLES
   swell-sim what-if --plan plan.toml --fleet roster.json
   swell-sim what-if --plan plan.toml --nodes 40 --slower 40%
+  swell-sim what-if --plan plan.toml --fleet roster.json --at 2026-12-04T15:00:00+01:00
   swell-sim what-if --plan plan.toml --fleet roster.json --base-errors 0.5% --errors 1% --requests 20
   swell-sim what-if --plan plan.toml --fleet roster.json --spread 25% --seeds 300 --json";
 
@@ -38,6 +44,9 @@ pub(crate) struct WhatIf {
     /// Seeds per situation. With fewer than 20, the middle 90 % covers all runs.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds: u64,
+    /// When the release is published, such as 2026-12-04T15:00:00+01:00. It matters to windows. [default: now]
+    #[arg(long, value_name = "MOMENT", value_parser = calendar::moment)]
+    at: Option<u64>,
     /// Size of the new version.
     #[arg(long, default_value = "20MB", value_parser = notation::size)]
     bytes: u64,
@@ -81,14 +90,21 @@ fn latency(text: &str) -> Result<u64, String> {
 
 impl WhatIf {
     pub(crate) fn answer(&self) -> Result<u8, CliError> {
-        let mut plan = read_plan(&self.plan)?;
+        let now = std::time::UNIX_EPOCH.elapsed().map_or(WALL_START, |since| since.as_secs());
+        let mut plan = read_plan(&self.plan, self.at.unwrap_or(now))?;
         let left_out = leave_out_own_metrics(&mut plan);
         let groups = match &self.fleet {
             Some(path) => read_fleet(path)?,
             None => Group::spread(self.nodes.unwrap_or(1)),
         };
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        // The time goes into the manifest and so into the ranks. Where it does not matter, the answer repeats.
+        let start =
+            self.at.unwrap_or(if plan.schedule.is_empty() { WALL_START + PUBLISH_AT_MS / 1000 } else { now });
+        check_rings(&plan, &groups)?;
         let question = Question {
+            start,
+            expires: start.saturating_sub(PUBLISH_AT_MS / 1000) + calendar::TEN_YEARS,
             plan,
             groups,
             bytes: self.bytes,
@@ -114,7 +130,7 @@ impl WhatIf {
                 "nodes": nodes, "seeds": self.seeds, "targets": question.plan.targets(nodes),
                 "interval": "5th to 95th percentile of the runs, by nearest rank", "answers": answers,
                 "rules": question.plan.all_rules(), "left_out": left_out, "load": question.load,
-                "slower": self.slower, "errors": self.errors,
+                "at": calendar::moment_text(start), "slower": self.slower, "errors": self.errors,
             }));
         } else {
             print_line(&describe(&question, &left_out, nodes, &answers));
@@ -153,20 +169,24 @@ fn read_fleet(path: &Path) -> Result<Vec<Group>, CliError> {
     })
 }
 
-/// Takes out the rules whose values only the real component knows, and returns them.
-fn leave_out_own_metrics(plan: &mut Plan) -> Vec<Rule> {
-    let is_own = |rule: &mut Rule| {
-        matches!(rule.metric, Metric::Exposed { .. } | Metric::Command { .. } | Metric::Query { .. })
-    };
-    plan.rules.extract_if(.., is_own).collect()
+fn check_rings(plan: &Plan, groups: &[Group]) -> Result<(), CliError> {
+    match plan.rings.iter().find(|ring| groups.iter().all(|group| group.ring != ring.name)) {
+        None => Ok(()),
+        Some(ring) => Err(CliError::new(
+            format!("no machine is in the plan's ring {:?}", ring.name),
+            "give a fleet with these rings: `swell fleet show --json > roster.json`, then --fleet roster.json",
+        )),
+    }
 }
 
-fn read_plan(path: &Path) -> Result<Plan, CliError> {
-    let plan: Plan = file::read_as(&read(path)?, &path.display().to_string())
+fn read_plan(path: &Path, from: u64) -> Result<Plan, CliError> {
+    let written: WrittenPlan = file::read_as(&read(path)?, &path.display().to_string())
         .map_err(|fault| CliError::new(fault.to_string(), "see every field with `swell release plan`"))?;
-    plan.check().map_err(|bad| {
+    let invalid = |bad: &dyn std::fmt::Display| {
         CliError::new(format!("the plan {} is not valid: {bad}", path.display()), "see `swell release plan`")
-    })?;
+    };
+    let plan = written.into_plan(&|name| time_zones::find(name, from)).map_err(|bad| invalid(&bad))?;
+    plan.check().map_err(|bad| invalid(&bad))?;
     Ok(plan)
 }
 
@@ -197,8 +217,22 @@ fn title(question: &Question, situation: Situation) -> String {
 
 fn describe(question: &Question, left_out: &[Rule], nodes: u32, answers: &[Answer]) -> String {
     let plan = &question.plan;
-    let targets: Vec<String> = plan.targets(nodes).iter().map(u32::to_string).collect();
-    let mut text = format!("{nodes} machines, waves up to {}\n", targets.join(", "));
+    let waves = |nodes: u32| {
+        let targets: Vec<String> = plan.targets(nodes).iter().map(u32::to_string).collect();
+        format!("{nodes} machines, waves up to {}\n", targets.join(", "))
+    };
+    let mut text = if plan.rings.is_empty() { waves(nodes) } else { String::new() };
+    for (index, ring) in plan.rings.iter().enumerate() {
+        let groups =
+            question.groups.iter().filter(|group| rings::position(&plan.rings, &group.ring) == index);
+        text.push_str(&format!("{}: {}", ring.name, waves(groups.map(|group| group.nodes).sum())));
+    }
+    if plan.rings.iter().any(|ring| ring.approve || ring.check.is_some()) {
+        text.push_str("approvals are given at once, and checks pass\n");
+    }
+    if !plan.schedule.is_empty() {
+        text.push_str(&format!("published at {}\n", calendar::moment_text(question.start)));
+    }
     text.push_str(&describe_rules(question));
     for rule in left_out {
         text.push_str(&format!("  left out   {rule}: commands, queries and own metrics are not simulated\n"));
@@ -224,11 +258,14 @@ fn describe(question: &Question, left_out: &[Rule], nodes: u32, answers: &[Answe
         ));
         for (name, spread, unit) in [
             ("settled", &answer.milliseconds, duration as fn(u64) -> String),
+            ("skipped", &answer.skipped_ms, duration),
             ("exposed", &answer.exposed, |machines| format!("{machines} machines")),
             ("payload", &answer.payload_bytes, bytes),
             ("talk", &answer.talk_bytes, bytes),
         ] {
-            text.push_str(&format!("  {name:<10} {}\n", format_percentiles(spread, unit)));
+            if name != "skipped" || spread.worst > 0 {
+                text.push_str(&format!("  {name:<10} {}\n", format_percentiles(spread, unit)));
+            }
         }
     }
     text.push_str("\nmedian, [5th to 95th percentile of the runs] by nearest rank, worst of all runs");

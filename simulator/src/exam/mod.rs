@@ -6,6 +6,7 @@
 //! Built only with the `exam` feature, which no shipped build enables.
 
 pub mod coverage;
+pub mod gates;
 pub mod scenarios;
 mod table;
 
@@ -68,6 +69,15 @@ pub fn play(mutation: Option<Mutation>, scenario: &Scenario, seed: u64) -> (RunR
     mutations::with(mutation, || swarm::play(scenario, seed, false))
 }
 
+/// The scenario in which a seed looks for a mutation.
+pub fn scenario_for(mutation: Mutation, seed: u64, (fewest, most): (u32, u32)) -> Scenario {
+    if gates::MUTATIONS.contains(&mutation) {
+        gates::generate(seed, &(fewest..=most))
+    } else {
+        scenarios::generate_sized(seed, &(fewest..=most))
+    }
+}
+
 /// Counts liars and all steps other than publishing.
 pub fn fault_count(scenario: &Scenario) -> usize {
     let is_publish = |act: &Act| matches!(act, Act::Publish { .. });
@@ -80,7 +90,7 @@ fn examine(mutation: Mutation, options: ExamOptions, threads: usize) -> Finding 
         |violation: &&Violation| mutation.caught_by().contains(&format!("{:?}", violation.property).as_str());
     let mut first_sign = None;
     let detection = (1..=options.seeds).find_map(|seed| {
-        let scenario = scenarios::generate_sized(seed, &(options.nodes.0..=options.nodes.1));
+        let scenario = scenario_for(mutation, seed, options.nodes);
         let (end, outcome) = play(Some(mutation), &scenario, seed);
         if end != RunResult::Held {
             first_sign.get_or_insert(seed);

@@ -17,11 +17,13 @@ pub struct SimClock {
     rate: u64,
     /// Wall clock offset in milliseconds.
     wall_ahead: i64,
+    /// What a right wall clock showed at virtual time 0, in Unix seconds. Skipping a wait raises it.
+    pub wall_start: u64,
 }
 
 impl Default for SimClock {
     fn default() -> Self {
-        Self { anchor: Moment::default(), anchor_ms: 0, rate: MILLION, wall_ahead: 0 }
+        Self { anchor: Moment::default(), anchor_ms: 0, rate: MILLION, wall_ahead: 0, wall_start: WALL_START }
     }
 }
 
@@ -64,7 +66,7 @@ impl SimClock {
 
     /// Wall clock time in Unix seconds.
     pub fn wall(&self, now: Moment) -> u64 {
-        let right = (WALL_START * 1000).saturating_add(now.as_milliseconds());
+        let right = (self.wall_start * 1000).saturating_add(now.as_milliseconds());
         right.saturating_add_signed(self.wall_ahead) / 1000
     }
 }

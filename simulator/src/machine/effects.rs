@@ -7,6 +7,7 @@ use groundswell_protocol::node::input::WriteId;
 use groundswell_protocol::node::{Event, InputVerdict, Outbox, Record, Work};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
+use groundswell_protocol::trust::rings::Check;
 
 use super::message::{Message, Payload};
 
@@ -115,6 +116,10 @@ impl Outbox for EffectBuffer {
 
     fn probe(&mut self, component: &ComponentName, tree: Digest, probes: &[Probe]) {
         self.all.push(Effect::Probe { component: component.clone(), tree, probes: probes.to_vec() });
+    }
+
+    fn run_check(&mut self, rollout: RolloutId, component: &ComponentName, tree: Digest, check: &Check) {
+        self.all.push(Effect::RunCheck { rollout, component: component.clone(), tree, check: check.clone() });
     }
 
     // Simulated links need no addresses and admit every machine, so that the core has to cope with adversaries.

@@ -165,19 +165,22 @@ impl Machine {
         }
     }
 
-    /// Reinstalls the machine with these records and one active tree. The machine must be off.
-    pub fn wipe(
-        &mut self,
-        fleet: FleetId,
-        records: Vec<Record>,
-        component: &ComponentName,
-        tree: Option<Digest>,
-    ) {
+    /// Reinstalls the machine with these records and active trees. The machine must be off.
+    pub fn wipe(&mut self, fleet: FleetId, records: Vec<Record>, trees: &[(ComponentName, Digest)]) {
         self.disk.replace(records.into_iter().map(|record| (record.key(fleet).into(), record)));
         self.state_corrupted = false;
-        let slots = SimSlots { active: tree, trees: tree.into_iter().collect(), ..SimSlots::default() };
-        self.slots = std::iter::once((component.clone(), slots)).collect();
+        self.slots.clear();
+        self.install(trees);
         self.slots_before_fault = None;
+    }
+
+    /// Puts each tree into a slot, and makes it active.
+    pub fn install(&mut self, trees: &[(ComponentName, Digest)]) {
+        for (component, tree) in trees {
+            let slots = self.slots_of(component);
+            slots.trees.insert(*tree);
+            slots.active = Some(*tree);
+        }
     }
 
     /// Passes an input to the core. Does nothing while the machine is off.

@@ -86,6 +86,17 @@ pub struct ReleaseTimes {
     pub last_back_ms: Option<u64>,
 }
 
+/// What became of a published release.
+#[derive(Clone, Debug, Serialize)]
+pub struct ReleaseOutcome {
+    pub version: String,
+    pub ending: Option<String>,
+    /// Virtual time at which some machine first knew that.
+    pub ended_ms: Option<u64>,
+    /// Machines that ever ran it.
+    pub exposed: usize,
+}
+
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
     /// The scenario's name.
@@ -101,6 +112,9 @@ pub struct Outcome {
     /// Virtual time at which all machines had settled.
     pub settled_ms: Option<u64>,
     pub times: ReleaseTimes,
+    pub releases: Vec<ReleaseOutcome>,
+    /// Waits that wall clocks jumped over. No virtual time includes them.
+    pub skipped_ms: u64,
     /// The reason that most jurors gave for stopping it.
     pub stop_reason: Option<StopReason>,
     /// Machines that ever ran the release.
@@ -193,6 +207,21 @@ impl Outcome {
             self.counters.commits / nodes,
             self.counters.idle_bytes_per_second
         );
+        if self.skipped_ms > 0 {
+            let _ =
+                writeln!(text, "  skipped    {} of waits for windows and soaks", seconds(self.skipped_ms));
+        }
+        if let (2.., Some(last)) =
+            (self.releases.len(), self.releases.iter().filter_map(|one| one.ended_ms).max())
+        {
+            let count = |how| self.releases.iter().filter(|one| one.ending.as_deref() == Some(how)).count();
+            let (all, done, stopped) = (self.releases.len(), count("done"), count("stopped"));
+            let _ = writeln!(
+                text,
+                "  releases   {all}: {done} done, {stopped} stopped, the last at {}",
+                seconds(last)
+            );
+        }
         let _ = writeln!(text, "  checks     {}", self.check_results());
         if let Some(why) = &self.impossible {
             let _ = writeln!(text, "  impossible {why}");

@@ -11,6 +11,7 @@ use groundswell_protocol::node::event::Hold;
 use super::Wave;
 use super::trace::describe_hold;
 use crate::fleet::{Fleet, Release};
+use crate::scenario::calendar::moment_text;
 use crate::world::queue::Moment;
 
 /// Only the first few stop ballots are logged; the rest add nothing.
@@ -24,10 +25,12 @@ pub struct Narrator {
     opened: BTreeMap<RolloutId, Vec<(Moment, u32)>>,
     terms: BTreeMap<RolloutId, u32>,
     stops: BTreeMap<RolloutId, BTreeMap<u32, StopReason>>,
-    /// The holds by rules and the verdicts that have been logged since the last opening.
+    /// The lasting holds and the verdicts that have been logged since the last opening.
     said: Vec<(RolloutId, Result<Verdict, Hold>)>,
     ended: BTreeSet<RolloutId>,
     reverts: u32,
+    /// After a jump every machine takes its clock for wrong until it hears the others.
+    has_jumped: bool,
 }
 
 impl Narrator {
@@ -42,6 +45,7 @@ impl Narrator {
             said: Vec::new(),
             ended: BTreeSet::new(),
             reverts: 0,
+            has_jumped: false,
         }
     }
 
@@ -58,6 +62,11 @@ impl Narrator {
     /// The machine on which the release was published.
     pub fn publisher(&self, rollout: RolloutId) -> Option<u32> {
         self.publishers.get(&rollout).copied()
+    }
+
+    pub fn jumped(&mut self, now: Moment, seconds: u64, to: u64) {
+        self.has_jumped = true;
+        self.log(now, &format!("all wall clocks jump {seconds} s, to {}", moment_text(to)));
     }
 
     pub fn crashed(&mut self, now: Moment, node: u32, back_after: Option<u64>) {
@@ -106,6 +115,10 @@ impl Narrator {
                 let count = self.reverts;
                 self.log(now, &format!("machine {node} is back on its old version ({count})"));
             }
+            Event::Clock { ahead_s } if *ahead_s != 0 && !self.has_jumped => {
+                let how = if *ahead_s > 0 { "ahead" } else { "behind" };
+                self.log(now, &format!("machine {node} finds its clock {} s {how}", ahead_s.unsigned_abs()));
+            }
             Event::Alert { rule, firing, value, .. } => {
                 self.log(now, &format!("machine {node}: {}", words::alert(rule, *firing, *value)));
             }
@@ -114,7 +127,19 @@ impl Narrator {
             }
             Event::Holding {
                 rollout,
-                hold: hold @ (Hold::Rule | Hold::Comparison | Hold::NotKnown | Hold::BudgetUsedUp),
+                hold:
+                    hold @ (Hold::Rule
+                    | Hold::Comparison
+                    | Hold::NotKnown
+                    | Hold::BudgetUsedUp
+                    | Hold::Window
+                    | Hold::Pinned
+                    | Hold::Approval
+                    | Hold::Soak
+                    | Hold::Check
+                    | Hold::CheckFailed
+                    | Hold::NoGoodMachine
+                    | Hold::Bundle),
             } if self.is_news(*rollout, Err(*hold)) => {
                 self.log(
                     now,

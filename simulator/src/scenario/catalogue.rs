@@ -59,6 +59,18 @@ shipped![
     "budget-used-up",
     "first-compared",
     "drawn-jury",
+    "window-closes",
+    "window-by-zone",
+    "wrong-clock",
+    "split-budgets",
+    "approval",
+    "dead-ring",
+    "failed-check",
+    "emergency",
+    "pinned-machine",
+    "pinned-ring",
+    "bad-bundle",
+    "hundred-components",
 ];
 
 pub fn names() -> Vec<&'static str> {
@@ -97,5 +109,12 @@ pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
         requires: None,
         trial_s: None,
         needs_agent: AgentVersion::FIRST,
+        plan: None,
+        installed: false,
+        copies: 0,
+        uses: Vec::new(),
+        bundle: None,
+        checks: std::collections::BTreeMap::new(),
+        expect: None,
     }
 }

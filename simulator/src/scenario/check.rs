@@ -1,12 +1,15 @@
 //! Validates a scenario's limits and references before it runs.
 
-use groundswell_protocol::trust::names::is_label;
+use groundswell_protocol::bounds::{COMPONENTS_MAX, MANIFEST_LIST_MAX};
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::trust::plan::Plan;
 
 use super::groups::GROUPS_MAX;
 use super::load::{Share, TOO_MUCH};
 use super::notation::nearest;
-use super::{Act, Scenario, Selector, When};
+use super::{Act, Keep, Scenario, Selector, When};
+use crate::fleet::{ReleaseSpec, Thief};
 
 pub const NODES_MAX: u32 = 200_000;
 pub const STEPS_MAX: usize = 10_000;
@@ -59,7 +62,68 @@ impl Scenario {
         let plan = |bad: groundswell_protocol::trust::plan::BadPlan| {
             invalid(("plan", 0), &"plan", format!("the plan is not valid: {bad}"), None)
         };
-        self.plan.check().map_err(plan)
+        self.plan.check().map_err(plan)?;
+        self.check_labels(("plan", 0), &self.plan)
+    }
+
+    /// A release's own plan, or the scenario's.
+    pub fn plan_of<'a>(&'a self, release: &'a ReleaseSpec) -> &'a Plan {
+        release.plan.as_ref().unwrap_or(&self.plan)
+    }
+
+    /// The rings and zones that a plan names must exist.
+    fn check_labels(&self, part: (&'static str, usize), plan: &Plan) -> Result<(), InvalidScenario> {
+        plan.rings.iter().try_for_each(|ring| check_label(part, "ring", &ring.name, &self.rings()))?;
+        plan.schedule
+            .zone_times
+            .iter()
+            .try_for_each(|(zone, _)| check_label(part, "zone", zone, &self.zones()))
+    }
+
+    fn check_gates(&self, index: usize, release: &ReleaseSpec) -> Result<(), InvalidScenario> {
+        let (part, plan) = (("release", index), self.plan_of(release));
+        let refuse = |word: &str, what: &str| Err(invalid(part, &word, what.to_owned(), None));
+        if let Some(own) = &release.plan {
+            own.check().or_else(|bad| refuse("plan", &format!("the plan is not valid: {bad}")))?;
+            self.check_labels(part, own)?;
+        }
+        let is_checked =
+            |name: &String| plan.rings.iter().any(|ring| ring.name == *name && ring.check.is_some());
+        if let Some(ring) = release.checks.keys().find(|ring| !is_checked(ring)) {
+            return refuse(ring, "its plan has no check after this ring");
+        }
+        let is_critical = plan.lane == Lane::Critical;
+        if is_critical && release.signed && self.emergency.is_none() {
+            return refuse(
+                "critical",
+                "a critical release needs `emergency = { outside-windows = true }`, or false",
+            );
+        }
+        if release.thief == Thief::ReleaseKeys && !is_critical {
+            return refuse("thief", "the release keys are enough unless the lane is critical");
+        }
+        if release.uses.len() > MANIFEST_LIST_MAX {
+            return refuse("uses", &format!("a release uses at most {MANIFEST_LIST_MAX} components"));
+        }
+        let copies: usize = self.releases.iter().map(|one| usize::from(one.copies)).sum();
+        let last_copy = ComponentName::new(&format!("{}-{}", release.component, release.copies));
+        if release.copies > 0
+            && (copies > 2 * COMPONENTS_MAX || release.bundle.is_some() || last_copy.is_err())
+        {
+            let what =
+                format!("copies need a short name and no bundle; there are at most {}", 2 * COMPONENTS_MAX);
+            return refuse("copies", &what);
+        }
+        let Some(name) = &release.bundle else { return Ok(()) };
+        let parts = || self.releases.iter().filter(|other| other.bundle == release.bundle);
+        let rings = |of| self.plan_of(of).rings.iter().map(|ring| &ring.name);
+        let fits = (2..=MANIFEST_LIST_MAX).contains(&parts().count())
+            && parts().filter(|other| other.component == release.component).count() == 1
+            && parts().all(|other| rings(other).eq(rings(release)));
+        let what = format!(
+            "a bundle has 2 to {MANIFEST_LIST_MAX} parts, of different components and with the same rings"
+        );
+        if fits { Ok(()) } else { refuse(name, &what) }
     }
 
     fn check_size(&self) -> Result<(), InvalidScenario> {
@@ -163,8 +227,9 @@ impl Scenario {
             if release.worse.errors > Some(Share::ALL) {
                 return Err(invalid(part, &"errors", TOO_MUCH.to_owned(), Some("100%".to_owned())));
             }
-            let trial_s = release.trial_s.unwrap_or(self.plan.trial_s);
-            if let Err(bad) = (Plan { trial_s, ..self.plan.clone() }).check() {
+            self.check_gates(index, release)?;
+            let trial_s = release.trial_s.unwrap_or(self.plan_of(release).trial_s);
+            if let Err(bad) = (Plan { trial_s, ..self.plan_of(release).clone() }).check() {
                 return Err(invalid(part, &trial_s, format!("its trial does not fit the plan: {bad}"), None));
             }
         }
@@ -194,6 +259,11 @@ impl Scenario {
                 let what = format!("there is no zone {zone}: the {count} are numbered 0 to {last}");
                 Err(invalid(part, &who, what, Some(format!("zone {last}"))))
             }
+            Selector::Ring(ring) if ring as usize >= self.rings().len() => {
+                let (count, last) = (self.rings().len(), self.rings().len() - 1);
+                let what = format!("there is no ring {ring}: the {count} are numbered 0 to {last}");
+                Err(invalid(part, &who, what, Some(format!("ring {last}"))))
+            }
             _ => Ok(()),
         }
     }
@@ -216,6 +286,18 @@ impl Scenario {
                 self.check_selector(part, on)
             }
             Act::Command { release, .. } => self.check_release(part, release),
+            Act::Approve { release, ref ring } => {
+                self.check_release(part, release)?;
+                let rings = self.plan_of(&self.releases[release]).rings.iter().map(|ring| ring.name.clone());
+                check_label(part, "ring in its plan", ring, &rings.collect::<Vec<_>>())
+            }
+            Act::Pin(pin) if pin.keeps != Keep::Running && pin.release.is_none() => {
+                Err(invalid(part, &"keeps", "this pin needs a `release`".to_owned(), None))
+            }
+            Act::Pin(pin) => {
+                self.check_release(part, pin.release.unwrap_or(0))?;
+                self.check_selector(part, pin.who)
+            }
             Act::Crash { who, .. }
             | Act::Disk { who, .. }
             | Act::Snapshot { who }
@@ -235,6 +317,20 @@ impl Scenario {
             }
         }
     }
+}
+
+fn check_label(
+    part: (&'static str, usize),
+    kind: &str,
+    label: &str,
+    known: &[String],
+) -> Result<(), InvalidScenario> {
+    let known: Vec<&str> = known.iter().map(String::as_str).collect();
+    if known.contains(&label) {
+        return Ok(());
+    }
+    let what = format!("there is no such {kind}; there are [{}]", known.join(", "));
+    Err(invalid(part, &label, what, nearest(label, &known).map(str::to_owned)))
 }
 
 /// The version that was probably meant.

@@ -82,12 +82,19 @@ impl Scenario {
         if self.groups.is_empty() {
             return (0..DEFAULT_ZONES).map(|zone| format!("zone-{zone}")).collect();
         }
-        let mut zones: Vec<String> = Vec::new();
-        for group in &self.groups {
-            if !zones.contains(&group.zone) {
-                zones.push(group.zone.clone());
-            }
-        }
-        zones
+        distinct(self.groups.iter().map(|group| &group.zone))
     }
+
+    /// Ring names, in order of first appearance.
+    pub fn rings(&self) -> Vec<String> {
+        if self.groups.is_empty() {
+            return vec![usual_ring()];
+        }
+        distinct(self.groups.iter().map(|group| &group.ring))
+    }
+}
+
+fn distinct<'a>(labels: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut seen = std::collections::BTreeSet::new();
+    labels.filter(|label| seen.insert(*label)).cloned().collect()
 }

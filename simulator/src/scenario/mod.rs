@@ -6,15 +6,19 @@
 //! Scenarios scale with the fleet: machines are selected by index, share or role ([`Selector`]), and a number of
 //! machines may be a share ([`Count`]).
 
+pub mod calendar;
 pub mod catalogue;
 mod check;
 pub mod families;
 pub mod fault;
 pub mod file;
+pub mod gates;
+#[cfg(test)]
+mod gates_tests;
 mod groups;
 pub mod load;
 pub mod notation;
-mod pace;
+pub(crate) mod pace;
 pub mod random;
 pub mod rules;
 #[cfg(test)]
@@ -31,6 +35,7 @@ pub use pace::plan;
 
 use crate::fleet::ReleaseSpec;
 use crate::world::links::{ClassSpec, LinkSpec};
+use calendar::{Calendar, EmergencyRole};
 use load::LoadSpec;
 use notation::{Maybe, Milliseconds, Permille, Seconds, Written};
 
@@ -65,6 +70,11 @@ pub struct Scenario {
     /// How many components a machine may have on trial at once.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub trials_at_once: u32,
+    #[serde(default, skip_serializing_if = "Calendar::is_usual")]
+    pub calendar: Calendar,
+    /// Without it, the policy allows no critical releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub emergency: Option<EmergencyRole>,
     #[serde(default)]
     pub links: LinkSpec,
     #[serde(default, skip_serializing_if = "LoadSpec::is_usual")]
@@ -72,7 +82,7 @@ pub struct Scenario {
     /// Settings per machine class; `groups` assigns the classes.
     #[serde(rename = "class", default, skip_serializing_if = "Vec::is_empty")]
     pub classes: Vec<ClassSpec>,
-    /// The plan of every release.
+    /// The plan of every release that has none of its own.
     #[serde(default = "plan", with = "pace")]
     pub plan: Plan,
     /// If empty, the fleet has one class and four zones.
@@ -163,8 +173,46 @@ pub enum Act {
     Core,
     /// An operator signs a command.
     Command { release: usize, order: Order },
+    /// An operator approves a ring of the release's plan, and those before it.
+    Approve { release: usize, ring: String },
+    /// An operator pins machines, or lifts their pin.
+    Pin(PinSpec),
     /// A temporary fault. Files use the fault's own name as the key.
     Fault(Fault),
+}
+
+/// `who` is a ring, everybody, or machines that get a pin each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub struct PinSpec {
+    pub who: Selector,
+    /// Limits the pin to this release's component.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub release: Option<usize>,
+    #[serde(default)]
+    pub keeps: Keep,
+    /// In seconds; 0 lifts the pin of these machines and this component.
+    #[serde(with = "Written::<Seconds>")]
+    pub lasts: u64,
+}
+
+impl PinSpec {
+    pub fn whom(&self) -> Whom {
+        self.who.into()
+    }
+}
+
+/// Which releases a pin keeps from its machines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Keep {
+    /// All.
+    #[default]
+    Running,
+    /// Those after the pin's release.
+    AtMost,
+    /// The pin's release.
+    Skip,
 }
 
 /// An operator's command to a rollout.

@@ -381,10 +381,12 @@ pub enum Selector {
     OfJury(u32),
     /// All machines in a zone: `"zone 2"`.
     Zone(u32),
+    /// All machines in a ring: `"ring 0"`.
+    Ring(u32),
 }
 
 /// One example of each selector, for suggestions.
-const SELECTORS: [&str; 9] = [
+const SELECTORS: [&str; 10] = [
     "leader",
     "on-trial",
     "publisher",
@@ -394,6 +396,7 @@ const SELECTORS: [&str; 9] = [
     "10% of fleet",
     "33% of jury",
     "zone 2",
+    "ring 0",
 ];
 
 impl Selector {
@@ -409,6 +412,7 @@ impl Selector {
             [share, "of", "fleet"] => permille(share).map(Self::OfFleet),
             [share, "of", "jury"] => permille(share).map(Self::OfJury),
             ["zone", zone] if zone.parse::<u32>().is_ok() => Ok(Self::Zone(zone.parse().unwrap_or(0))),
+            ["ring", ring] if ring.parse::<u32>().is_ok() => Ok(Self::Ring(ring.parse().unwrap_or(0))),
             _ => Err(error_message("unknown machine selector", nearest(text, &SELECTORS))),
         }
     }
@@ -442,6 +446,7 @@ impl std::fmt::Display for Selector {
             Self::OfFleet(permille) => write!(f, "{} of fleet", share(permille)),
             Self::OfJury(permille) => write!(f, "{} of jury", share(permille)),
             Self::Zone(zone) => write!(f, "zone {zone}"),
+            Self::Ring(ring) => write!(f, "ring {ring}"),
         }
     }
 }
@@ -544,6 +549,7 @@ mod tests {
             "5‰ of fleet",
             "33% of jury",
             "zone 2",
+            "ring 0",
         ] {
             assert_eq!(Selector::read(text).map(|who| who.to_string()).as_deref(), Ok(text));
         }

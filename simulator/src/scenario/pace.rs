@@ -3,7 +3,9 @@
 use groundswell_protocol::measure::{Objective, Rule};
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use toml::{Table, Value};
 
 use super::notation::{Count, Milliseconds, Permille, Seconds, Written};
 
@@ -68,6 +70,57 @@ struct PlanTable {
     without: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     objective: Option<Objective>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    window: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    start: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blackout: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none", alias = "time_zone")]
+    time_zone: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none", alias = "zone_times")]
+    zone_times: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rings: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    approve: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    soak: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ring: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unavailable: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lane: Option<Value>,
+}
+
+impl PlanTable {
+    /// Leaves windows, rings, budgets and the lane to the reader of plan files.
+    fn read_gates(&self) -> Result<Plan, toml::de::Error> {
+        let words = [
+            ("window", &self.window),
+            ("start", &self.start),
+            ("blackout", &self.blackout),
+            ("time_zone", &self.time_zone),
+            ("zone_times", &self.zone_times),
+            ("schedule", &self.schedule),
+            ("rings", &self.rings),
+            ("approve", &self.approve),
+            ("soak", &self.soak),
+            ("ring", &self.ring),
+            ("unavailable", &self.unavailable),
+            ("lane", &self.lane),
+        ];
+        let written = words.into_iter().filter_map(|(word, value)| Some((word.to_owned(), value.clone()?)));
+        written.collect::<Table>().try_into()
+    }
+}
+
+/// `None` for the default.
+fn unusual<T: Serialize + Default + PartialEq>(field: &T) -> Option<Value> {
+    Value::try_from(field).ok().filter(|_| *field != T::default())
 }
 
 #[derive(Serialize, Deserialize)]
@@ -128,6 +181,18 @@ impl From<&Plan> for PlanTable {
             rules: plan.rules.clone(),
             without: plan.without.clone(),
             objective: plan.objective,
+            schedule: unusual(&plan.schedule),
+            rings: unusual(&plan.rings),
+            unavailable: unusual(&plan.unavailable),
+            lane: unusual(&plan.lane),
+            window: None,
+            start: None,
+            blackout: None,
+            time_zone: None,
+            zone_times: None,
+            approve: None,
+            soak: None,
+            ring: None,
         }
     }
 }
@@ -172,5 +237,22 @@ pub(super) fn serialize<S: Serializer>(plan: &Plan, serializer: S) -> Result<S::
 }
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Plan, D::Error> {
-    PlanTable::deserialize(deserializer).map(Plan::from)
+    let table = PlanTable::deserialize(deserializer)?;
+    let Plan { schedule, rings, unavailable, lane, .. } =
+        table.read_gates().map_err(|error| D::Error::custom(error.message()))?;
+    Ok(Plan { schedule, rings, unavailable, lane, ..table.into() })
+}
+
+/// A release's own plan.
+pub(crate) mod own {
+    use super::{Deserializer, Plan, PlanTable, Serialize as _, Serializer};
+
+    #[allow(clippy::ref_option, reason = "serde passes a reference")]
+    pub(crate) fn serialize<S: Serializer>(plan: &Option<Plan>, serializer: S) -> Result<S::Ok, S::Error> {
+        plan.as_ref().map(PlanTable::from).serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Plan>, D::Error> {
+        super::deserialize(deserializer).map(Some)
+    }
 }

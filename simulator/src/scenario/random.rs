@@ -36,6 +36,8 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
         nodes,
         nodes_min: 1,
         trials_at_once: 1,
+        calendar: Default::default(),
+        emergency: None,
         seed: Some(seed),
         limit_seconds: 3_600,
         goal: Goal::Completes(1),

@@ -85,8 +85,9 @@ fn restoring_an_old_disk_image_violates_no_property() {
 
 /// Runs every second shipped scenario on a small fleet, starting at index `first`.
 fn check_shipped_scenarios(first: usize) {
-    // The slowest of them has a test of its own.
-    let names = catalogue::names().into_iter().filter(|name| *name != "slow-leak");
+    // The slowest of them has a test of its own, and so has each from `window-closes` on.
+    let names = catalogue::names().into_iter().take_while(|name| *name != "window-closes");
+    let names = names.filter(|name| *name != "slow-leak");
     for name in names.skip(first).step_by(2) {
         let nodes =
             catalogue::find(name, None).and_then(Result::ok).map_or(1, |scenario| scenario.nodes_min.max(5));
@@ -245,7 +246,8 @@ fn a_release_waits_for_the_error_budget() {
 #[test]
 fn properties_hold_under_rules_for_seeds_1_to_6() {
     for seed in 1..=6 {
-        let scenario = crate::swarm::generate(seed, &(4..=12), true);
+        let scenario =
+            crate::swarm::generate(seed, &(4..=12), crate::swarm::Extras { rules: true, gates: false });
         let outcome = run_twice(&scenario, seed).unwrap_or_else(|parting| panic!("{parting}"));
         assert!(outcome.violations.is_empty(), "{}", outcome.summary());
     }

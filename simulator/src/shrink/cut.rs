@@ -147,7 +147,10 @@ fn releases_of(step: &mut Step) -> Vec<&mut usize> {
         When::At(_) | When::After(_) => {}
     }
     match &mut step.act {
-        Act::Publish { release, .. } | Act::Command { release, .. } => releases.push(release),
+        Act::Publish { release, .. } | Act::Command { release, .. } | Act::Approve { release, .. } => {
+            releases.push(release)
+        }
+        Act::Pin(pin) => releases.extend(&mut pin.release),
         Act::Fault(_)
         | Act::Core
         | Act::Rotate

@@ -7,6 +7,14 @@ use crate::scenario::{Act, DiskFault, Fault, Order, Scenario, When};
 /// Obstacles to progress that remain at the end of the scenario.
 fn lasting_obstacles(scenario: &Scenario) -> BTreeSet<String> {
     let mut open = BTreeSet::from(["the goal's release is not published".to_owned()]);
+    let is_published = |index| {
+        scenario.steps.iter().any(|step| matches!(step.act, Act::Publish { release, .. } if release == index))
+    };
+    for (index, release) in scenario.releases.iter().enumerate() {
+        if (release.expect.is_some() || release.bundle.is_some()) && !is_published(index) {
+            open.insert(format!("{} is not published", release.version));
+        }
+    }
     let mut steps: Vec<(u64, &Act)> = Vec::new();
     let mut last = 0;
     for step in &scenario.steps {
@@ -49,6 +57,8 @@ fn lasting_obstacles(scenario: &Scenario) -> BTreeSet<String> {
                 open.insert("all but a core is cut off".to_owned());
             }
             Act::Publish { .. }
+            | Act::Approve { .. }
+            | Act::Pin(_)
             | Act::Enrol { .. }
             | Act::Rotate
             | Act::Crash { .. }

@@ -96,7 +96,13 @@ fn selectors_mut(step: &mut Step) -> Vec<&mut Selector> {
         | Act::Snapshot { who }
         | Act::Restore { who }
         | Act::Enrol { who } => vec![who],
+        Act::Pin(pin) => vec![&mut pin.who],
         Act::Fault(fault) => fault.groups_mut().into_iter().flat_map(|whom| whom.0.iter_mut()).collect(),
-        Act::Split { .. } | Act::Heal | Act::Core | Act::Rotate | Act::Command { .. } => Vec::new(),
+        Act::Split { .. }
+        | Act::Heal
+        | Act::Core
+        | Act::Rotate
+        | Act::Command { .. }
+        | Act::Approve { .. } => Vec::new(),
     }
 }

@@ -20,6 +20,15 @@ pub use result::{RunResult, worst_exit_code};
 /// The default range of fleet sizes.
 pub const SIZES: &str = "4..12";
 
+/// What is added to the scenario of a seed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Extras {
+    /// Rules and load, under `judge = 2`.
+    pub rules: bool,
+    /// Windows, rings, budgets, lanes, pins and bundles.
+    pub gates: bool,
+}
+
 /// A range of seeds to run.
 #[derive(Clone, Debug)]
 pub struct SeedBatch {
@@ -29,8 +38,7 @@ pub struct SeedBatch {
     pub seeds: u64,
     /// Range from which each scenario draws its fleet size.
     pub sizes: RangeInclusive<u32>,
-    /// Whether the scenarios get rules and load.
-    pub rules: bool,
+    pub extras: Extras,
     /// Whether each is played twice and compared.
     pub twice: bool,
     /// Whether to go on after a failure.
@@ -49,23 +57,27 @@ pub struct SeedRun {
     pub virtual_ms: u64,
 }
 
-/// The scenario of a seed; with `rules`, under `judge = 2`.
-pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, rules: bool) -> Scenario {
+/// The scenario of a seed.
+pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> Scenario {
     let mut scenario = random::generate(seed, sizes);
-    if rules {
+    if extras.rules {
         scenario::rules::add(&mut scenario, seed);
+    }
+    if extras.gates {
+        scenario::gates::add(&mut scenario, seed);
     }
     scenario
 }
 
 /// The command that reproduces a seed's run.
-pub fn command(seed: u64, sizes: &RangeInclusive<u32>, rules: bool) -> String {
-    let rules = if rules { " --rules" } else { "" };
+pub fn command(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> String {
+    let rules = if extras.rules { " --rules" } else { "" };
+    let gates = if extras.gates { " --gates" } else { "" };
     let range = format!("{}..{}", sizes.start(), sizes.end());
     if range == SIZES {
-        format!("swell-sim replay {seed}{rules}")
+        format!("swell-sim replay {seed}{rules}{gates}")
     } else {
-        format!("swell-sim replay {seed} --nodes {range}{rules}")
+        format!("swell-sim replay {seed} --nodes {range}{rules}{gates}")
     }
 }
 
@@ -126,7 +138,7 @@ impl SeedBatch {
     }
 
     fn run_seed(&self, seed: u64) -> SeedRun {
-        let scenario = generate(seed, &self.sizes, self.rules);
+        let scenario = generate(seed, &self.sizes, self.extras);
         let nodes = scenario.nodes;
         let (end, outcome) = play(&scenario, seed, self.twice);
         let (events, virtual_ms) =
@@ -140,7 +152,15 @@ mod tests {
     use super::*;
 
     fn batch(threads: usize) -> SeedBatch {
-        SeedBatch { first: 1, seeds: 4, sizes: 4..=5, rules: false, twice: true, keep_going: true, threads }
+        SeedBatch {
+            first: 1,
+            seeds: 4,
+            sizes: 4..=5,
+            extras: Extras::default(),
+            twice: true,
+            keep_going: true,
+            threads,
+        }
     }
 
     #[test]
@@ -156,7 +176,10 @@ mod tests {
 
     #[test]
     fn replay_command_omits_default_sizes() {
-        assert_eq!(command(7, &(4..=12), false), "swell-sim replay 7");
-        assert_eq!(command(7, &(4..=50), true), "swell-sim replay 7 --nodes 4..50 --rules");
+        assert_eq!(command(7, &(4..=12), Extras::default()), "swell-sim replay 7");
+        assert_eq!(
+            command(7, &(4..=50), Extras { rules: true, gates: true }),
+            "swell-sim replay 7 --nodes 4..50 --rules --gates"
+        );
     }
 }

@@ -1,19 +1,23 @@
 //! Predicts a plan's duration, exposure and traffic on a given fleet.
 //!
 //! The plan runs in each [`Situation`] with many seeds. Every figure is reported as its median, middle 90 % and maximum
-//! ([`Percentiles`]).
+//! ([`Percentiles`]). Approvals are given at once, checks pass, and waits for windows and soaks are jumped over.
 
 mod percentiles;
+mod rehearsal;
 mod roster;
 #[cfg(test)]
 mod tests;
 
 use groundswell_protocol::facts::StopReason;
+use groundswell_protocol::measure::{Metric, Rule};
+use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::plan::Plan;
 use serde::Serialize;
 
 use crate::fleet::ReleaseSpec;
 use crate::machine::service::HealthModel;
+use crate::scenario::calendar::{Calendar, EmergencyRole};
 use crate::scenario::catalogue::release;
 use crate::scenario::load::{LoadSpec, Regression, Share};
 use crate::scenario::{Act, Goal, Group, Scenario, Selector, Step, When};
@@ -21,9 +25,13 @@ use crate::swarm::{self, pool};
 use crate::world::links::LinkSpec;
 
 pub use percentiles::Percentiles;
-pub use roster::{BadRoster, read_roster};
+pub use rehearsal::{Durations, Rehearsal, Unplayable, durations};
+pub use roster::{BadRoster, groups_of, read_roster};
 
-const PUBLISH_AT_MS: u64 = 5_000;
+/// When in a run the release is published.
+pub const PUBLISH_AT_MS: u64 = 5_000;
+/// An upper bound on what is played of one wait for a window, a soak, a check or a lease.
+const WAIT_SECONDS: u64 = 1_200;
 /// Frame loss in [`Situation::GoodOnARoughDay`].
 const ROUGH_LOSS_PERMILLE: u32 = 10;
 
@@ -33,6 +41,10 @@ pub struct Question {
     pub plan: Plan,
     /// The fleet, by labels.
     pub groups: Vec<Group>,
+    /// When the release is published, in Unix seconds.
+    pub start: u64,
+    /// When its manifest expires.
+    pub expires: u64,
     /// Size of the new tree.
     pub bytes: u64,
     /// Size of the delta to it, if there is one.
@@ -115,6 +127,8 @@ pub struct Answer {
     pub breached: u64,
     /// Milliseconds from the publication until every machine had settled.
     pub milliseconds: Percentiles,
+    /// Of those, waits for windows and soaks that were jumped over.
+    pub skipped_ms: Percentiles,
     /// Machines that ran the release.
     pub exposed: Percentiles,
     /// Bytes of the release that were transferred, over the whole fleet.
@@ -129,9 +143,19 @@ struct SituationRun {
     stop_reason: Option<StopReason>,
     violated: bool,
     milliseconds: u64,
+    until_ended_ms: u64,
+    skipped_ms: u64,
     exposed: u64,
     payload_bytes: u64,
     talk_bytes: u64,
+}
+
+/// Takes out the rules whose values only the real component knows, and returns them.
+pub fn leave_out_own_metrics(plan: &mut Plan) -> Vec<Rule> {
+    let is_own = |rule: &mut Rule| {
+        matches!(rule.metric, Metric::Exposed { .. } | Metric::Command { .. } | Metric::Query { .. })
+    };
+    plan.rules.extract_if(.., is_own).collect()
 }
 
 /// Simulates every situation, calling `on_finish` after each run.
@@ -170,6 +194,7 @@ fn answer(situation: Situation, runs: &[&SituationRun]) -> Answer {
         expired: stopped_for(StopReason::Expired),
         breached: runs.iter().filter(|run| run.violated).count() as u64,
         milliseconds: spread(|run| run.milliseconds),
+        skipped_ms: spread(|run| run.skipped_ms),
         exposed: spread(|run| run.exposed),
         payload_bytes: spread(|run| run.payload_bytes),
         talk_bytes: spread(|run| run.talk_bytes),
@@ -181,11 +206,15 @@ fn play(question: &Question, situation: Situation, seed: u64) -> SituationRun {
     let (end, outcome) = swarm::play(&scenario, seed, false);
     let settled = outcome.as_ref().and_then(|outcome| outcome.settled_ms);
     let until = settled.unwrap_or(scenario.limit_seconds * 1000);
+    let skipped_ms = outcome.as_ref().map_or(0, |outcome| outcome.skipped_ms);
+    let ended = outcome.as_ref().and_then(|outcome| outcome.times.ended_ms).unwrap_or(until);
     SituationRun {
+        until_ended_ms: ended.saturating_sub(PUBLISH_AT_MS) + skipped_ms,
+        skipped_ms,
         ending: outcome.as_ref().and_then(|outcome| outcome.ending.clone()),
         stop_reason: outcome.as_ref().and_then(|outcome| outcome.stop_reason),
         violated: end.exit_code() != 0,
-        milliseconds: until.saturating_sub(PUBLISH_AT_MS),
+        milliseconds: until.saturating_sub(PUBLISH_AT_MS) + skipped_ms,
         exposed: outcome.as_ref().map_or(0, |outcome| u64::from(outcome.exposed)),
         payload_bytes: outcome.as_ref().map_or(0, |outcome| outcome.counters.payload_bytes),
         talk_bytes: outcome.as_ref().map_or(0, |outcome| outcome.counters.frame_bytes),
@@ -209,8 +238,9 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
         errors: question.errors.filter(|_| situation == Situation::MoreErrors),
         ..Regression::default()
     };
-    // Rules may stop a good release: that is a result, not a violation.
-    let must_complete = situation.is_good() && !plan.is_measured();
+    // Rules may stop a good release, and it may expire while it waits: those are results, not violations.
+    let has_waits = !(plan.schedule.is_empty() && plan.rings.is_empty() && plan.unavailable.is_empty());
+    let must_complete = situation.is_good() && !plan.is_measured() && !has_waits;
     let spec = |version: &str, sequence, health| ReleaseSpec {
         bytes: question.bytes,
         delta_bytes: question.delta_bytes,
@@ -221,6 +251,13 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
     let wave_seconds = u64::from(plan.trial_s) + u64::from(plan.bake_s) + u64::from(plan.stage_s);
     let at = |milliseconds, act| Step { when: When::At(milliseconds), act };
     let mut steps = vec![at(PUBLISH_AT_MS, Act::Publish { release: 1, on: Selector::Node(0) })];
+    if let Some(ring) = plan.rings.iter().rfind(|ring| ring.approve) {
+        steps.push(at(PUBLISH_AT_MS + 1, Act::Approve { release: 1, ring: ring.name.clone() }));
+    }
+    // At worst every machine is a wave of its own.
+    let most_waves =
+        if has_waits { waves * plan.rings.len().max(1) as u64 + u64::from(nodes) } else { waves };
+    let begins = question.start.saturating_sub(PUBLISH_AT_MS / 1000);
     let mut links = LinkSpec::default();
     if situation == Situation::GoodOnARoughDay {
         links.loss_permille = ROUGH_LOSS_PERMILLE;
@@ -232,8 +269,16 @@ fn scenario_for(question: &Question, situation: Situation) -> Scenario {
         nodes,
         nodes_min: 1,
         trials_at_once: 1,
+        calendar: Calendar {
+            begins,
+            expires: question.expires.saturating_sub(begins),
+            skip_waits: has_waits,
+        },
+        emergency: (plan.lane == Lane::Critical).then_some(EmergencyRole { outside_windows: true }),
         seed: None,
-        limit_seconds: waves * wave_seconds + u64::from(plan.hold_s) + 3_600,
+        limit_seconds: most_waves * (wave_seconds + if has_waits { WAIT_SECONDS } else { 0 })
+            + u64::from(plan.hold_s)
+            + 3_600,
         goal: if must_complete { Goal::Completes(1) } else { Goal::Ends(1) },
         back_to: 0,
         installed: true,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use groundswell_protocol::trust::census::Enrolment;
 use serde::Deserialize;
 
 use crate::scenario::{Group, NODES_MAX};
@@ -42,6 +43,16 @@ pub fn read_roster(text: &str) -> Result<Vec<Group>, BadRoster> {
     if !nodes.iter().any(|node| node.elector) {
         return Err(BadRoster::NoElector);
     }
+    Ok(grouped(nodes))
+}
+
+/// Groups the members of a census that have the same labels.
+pub fn groups_of(members: &[Enrolment]) -> Vec<Group> {
+    let labels = |Enrolment { zone, ring, class, elector, .. }| Enrolled { zone, ring, class, elector };
+    grouped(members.iter().cloned().map(labels))
+}
+
+fn grouped(nodes: impl IntoIterator<Item = Enrolled>) -> Vec<Group> {
     let mut groups: BTreeMap<Enrolled, u32> = BTreeMap::new();
     for node in nodes {
         *groups.entry(node).or_default() += 1;
@@ -53,5 +64,5 @@ pub fn read_roster(text: &str) -> Result<Vec<Group>, BadRoster> {
         class: node.class,
         elector: node.elector,
     };
-    Ok(groups.into_iter().map(group).collect())
+    groups.into_iter().map(group).collect()
 }

@@ -1,6 +1,11 @@
 //! Tests roster parsing and predictions for a small fleet.
 
-use super::{Question, Situation, predict, read_roster, scenario_for};
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::census::Enrolment;
+
+use super::{Question, Rehearsal, Situation, durations, predict, read_roster, scenario_for};
+use crate::fleet::WALL_START;
+use crate::scenario::calendar::moment;
 use crate::scenario::load::{LoadSpec, Share};
 use crate::scenario::{Group, plan};
 
@@ -17,6 +22,8 @@ fn question() -> Question {
     Question {
         plan: plan(),
         groups,
+        start: WALL_START,
+        expires: WALL_START + 86_400,
         load: LoadSpec::default(),
         slower: None,
         errors: None,
@@ -94,4 +101,42 @@ fn only_a_plan_with_rules_stops_a_release_that_fails_more_requests() {
     assert_eq!(stopped(&question), (0, 5));
     question.plan.judge = 2;
     assert_eq!(stopped(&question), (1, 2));
+}
+
+/// Two machines in staging and five in production, on a Friday at 15:58 UTC.
+fn rehearsal(plan: &str) -> Rehearsal {
+    let member = |index: u8| Enrolment {
+        node: PublicKey([index; 32]),
+        zone: format!("zone-{}", index % 2),
+        ring: if index < 2 { "staging" } else { "production" }.to_owned(),
+        class: "server".to_owned(),
+        elector: index != 6,
+    };
+    let plan = format!("trial = \"10 s\"\nbake = \"10 s\"\nrings = [\"staging\", \"production\"]\n{plan}");
+    let start = moment("2026-12-04T15:58:00Z").expect("a moment");
+    let (plan, members) = (toml::from_str(&plan).expect("a plan"), (0..7).map(member).collect());
+    Rehearsal { plan, members, start, expires: start + 30 * 86_400, bytes: 1_000_000, seeds: 2, threads: 2 }
+}
+
+#[test]
+fn durations_include_the_waits_that_are_jumped() {
+    for (plan, minutes) in [
+        ("approve = [\"production\"]\nring.staging.check = [\"smoke\"]", 1..3),
+        ("unavailable = { fleet = \"1\" }\nsoak = \"2 d\"", 48 * 60..48 * 60 + 4),
+        ("window = \"Mon-Fri 09:00-16:00 UTC\"\nsoak = \"1 h\"", 65 * 60 + 2..65 * 60 + 5),
+        ("start = \"2026-12-05 15:58 UTC\"", 24 * 60..24 * 60 + 3),
+    ] {
+        let found = durations(&rehearsal(plan), &mut || {}).expect("it can be played");
+        assert_eq!((found.completed, found.breached), (2, 0), "{plan}: {found:?}");
+        assert!(minutes.contains(&(found.milliseconds.median / 60_000)), "{plan}: {found:?}");
+        assert!(found.milliseconds.median - found.skipped_ms < 600_000, "{plan}: {found:?}");
+    }
+}
+
+#[test]
+fn a_release_that_expires_before_its_window_is_stopped() {
+    let late = rehearsal("window = \"Thu 09:00-16:00 UTC\"\nhold = \"1 min\"");
+    let found = durations(&Rehearsal { expires: late.start + 86_400, ..late.clone() }, &mut || {});
+    assert!(found.as_ref().is_ok_and(|found| (found.stopped, found.breached) == (2, 0)), "{found:?}");
+    assert!(durations(&Rehearsal { members: Vec::new(), ..late }, &mut || {}).is_err());
 }

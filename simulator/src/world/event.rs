@@ -9,6 +9,7 @@ use super::fetch::PartDelivery;
 use super::flows::FlowId;
 use super::overlay::cache::GossipMessage;
 use super::queue::WORLD;
+use crate::fleet::CheckModel;
 use crate::machine::message::Payload;
 use crate::report::kinds::EventKind;
 
@@ -100,6 +101,12 @@ pub(super) enum SimEvent {
         boot: u32,
         probing: Box<(u64, ComponentName)>,
     },
+    /// The check of a ring ends.
+    Checked {
+        node: u32,
+        boot: u32,
+        check: Box<(RolloutId, CheckModel)>,
+    },
     /// A component is due to be measured.
     Measure {
         node: u32,
@@ -164,6 +171,7 @@ impl SimEvent {
             Self::FaultTurn { .. } => (21, WORLD),
             Self::FaultEnds { .. } => (22, WORLD),
             Self::Measure { node, .. } => (23, *node),
+            Self::Checked { node, .. } => (24, *node),
         };
         kind << 32 | u64::from(node)
     }
@@ -182,7 +190,7 @@ impl SimEvent {
             | Self::Fetched { .. }
             | Self::Built { .. } => EventKind::Fetch,
             Self::Switched { .. } => EventKind::Switch,
-            Self::Probe { .. } | Self::Measure { .. } => EventKind::Probe,
+            Self::Probe { .. } | Self::Measure { .. } | Self::Checked { .. } => EventKind::Probe,
             Self::WallClock { .. } => EventKind::WallClock,
             Self::Lie { .. } => EventKind::Lie,
             Self::HostDies { .. }

@@ -53,6 +53,8 @@ impl World {
     pub(super) fn activate(&mut self, node: u32, component: ComponentName, tree: Digest) {
         let current = self.machines[node as usize].slots_of(&component).active;
         self.checkers.check_activation(self.now, node, current, tree);
+        let slots = &self.machines[node as usize].slots;
+        self.checkers.check_gates(self.now, node, tree, &|of| slots.get(of)?.active);
         self.switch_later(node, component, Some(tree));
     }
 
@@ -60,6 +62,10 @@ impl World {
         let slots = self.machines[node as usize].slots_of(&component);
         let (current, here) = (slots.active, tree.is_none_or(|tree| slots.trees.contains(&tree)));
         self.checkers.check_revert(self.now, node, &component, (current, tree), here);
+        if let Some(current) = current.filter(|_| current != tree) {
+            let slots = &self.machines[node as usize].slots;
+            self.checkers.check_revert_order(self.now, node, current, &|of| slots.get(of)?.active);
+        }
         self.switch_later(node, component, tree);
     }
 

@@ -165,6 +165,11 @@ impl World {
         if self.ending().is_none() && self.is_budget_beyond_reach(goal) {
             return Some(Impossible::BudgetUsedUp { version });
         }
+        let mut waiting =
+            self.judged().filter(|release| !self.is_settled(release)).chain(self.other_in_progress());
+        if let Some(gate) = waiting.find_map(|release| self.closed_gate(release)) {
+            return Some(gate);
+        }
         let stopped = self.ending() == Some(groundswell_protocol::node::record::Ending::Stopped);
         if stopped {
             return None;

@@ -30,7 +30,8 @@ pub(super) struct Meter {
 /// Sorted by machine. A plan without rules has none, so its runs have no events for them.
 pub(super) fn meters(scenario: &Scenario, fleet: &Fleet, root: &Generator) -> Vec<Meter> {
     let mut meters = Vec::new();
-    for (node, labels) in (0..).zip(&fleet.labels).filter(|_| scenario.plan.is_measured()) {
+    let is_measured = scenario.releases.iter().any(|release| scenario.plan_of(release).is_measured());
+    for (node, labels) in (0..).zip(&fleet.labels).filter(|_| is_measured) {
         for component in &fleet.components {
             let root = root.split("load", fold(0, component.to_string().as_bytes()));
             let load = Load::new(scenario.load, &root, node, &labels.zone);

@@ -7,12 +7,14 @@
 //! - `measure` feeds the cores with measurements, under a plan with rules.
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
 //! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
+//! - `gates` plays approvals, pins and ring checks; `skip` jumps over long waits; `settled` judges the final state.
 
 mod event;
 mod faults;
 pub mod fetch;
 pub mod fingerprint;
 pub mod flows;
+mod gates;
 mod identify;
 mod install;
 mod lies;
@@ -26,6 +28,8 @@ mod power;
 pub mod queue;
 mod script;
 mod select;
+mod settled;
+mod skip;
 mod transmit;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,11 +38,13 @@ use std::sync::Arc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::{Input, InputVerdict};
+use groundswell_protocol::node::{Input, InputVerdict, Record};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::pin::Pin;
 
 use crate::checkers::impossible::Impossible;
 use crate::checkers::{Checkers, Property};
-use crate::fleet::{Fleet, Release};
+use crate::fleet::{Fleet, Release, ReleaseSpec};
 use crate::generator::Generator;
 use crate::machine::Machine;
 use crate::machine::effects::EffectBuffer;
@@ -48,7 +54,7 @@ use crate::report::kinds::EventKind;
 use crate::report::narrator::Narrator;
 use crate::report::trace::{Trace, TraceRecorder};
 use crate::report::{Outcome, ReleaseTimes, RunCounters};
-use crate::scenario::{Act, Group, Lie, Scenario, Step};
+use crate::scenario::{Act, Group, Lie, Scenario};
 use event::SimEvent;
 use faults::Faults;
 use fetch::Transfers;
@@ -97,6 +103,13 @@ pub struct World {
     pause_counter: u32,
     /// Rollouts that an operator has paused and not resumed.
     paused: BTreeSet<RolloutId>,
+    /// The latest pin in each register.
+    pins: Vec<Pin>,
+    /// What a right wall clock showed at virtual time 0. Skipping a wait raises it.
+    wall_start: u64,
+    /// When each release was first known to be done or stopped.
+    ended_at: BTreeMap<RolloutId, Moment>,
+    skips: skip::Skips,
     identified: IdentifiedPeers,
     /// Operator submissions that are not yet acknowledged.
     submissions: Vec<Submission>,
@@ -123,10 +136,19 @@ pub struct World {
 
 /// Whether the scenario signs anything that the first agent version does not understand.
 fn needs_later_agents(scenario: &Scenario) -> bool {
-    let rotates = |step: &Step| step.act == Act::Rotate;
-    scenario.plan.is_measured()
-        || scenario.steps.iter().any(rotates)
-        || scenario.releases.iter().any(|release| !release.needs_agent.is_first())
+    let is_later = |release: &ReleaseSpec| {
+        let plan = scenario.plan_of(release);
+        let has_gates = !(plan.schedule.is_empty() && plan.rings.is_empty() && plan.unavailable.is_empty());
+        let is_tied = release.bundle.is_some() || !release.uses.is_empty();
+        plan.is_measured()
+            || has_gates
+            || is_tied
+            || !plan.lane.is_normal()
+            || !release.needs_agent.is_first()
+    };
+    scenario.emergency.is_some()
+        || scenario.steps.iter().any(|step| matches!(step.act, Act::Rotate | Act::Pin(_)))
+        || scenario.releases.iter().any(is_later)
 }
 
 impl World {
@@ -201,13 +223,13 @@ impl World {
             _ => None,
         });
         let labels = scenario.labels();
-        let mut fleet = Fleet::with_labels(labels.clone(), &enrolled_later.collect(), &root);
-        fleet.components.extend(scenario.releases.iter().map(|spec| spec.component.clone()));
-        let mut releases: Vec<Release> = Vec::new();
-        for spec in &scenario.releases {
-            let release = fleet.release(spec, &scenario.plan, &releases);
-            releases.push(release);
-        }
+        let mut fleet = Fleet::with_labels(
+            labels.clone(),
+            &enrolled_later.collect(),
+            (scenario.calendar, scenario.emergency),
+            &root,
+        );
+        let releases = fleet.releases(&scenario);
         let nodes = fleet.nodes.len();
         let reader = CachingReader::new(nodes, options.signature_cache.clone());
         let machine = |n| Machine::new(n, fleet.config(n), Arc::clone(&reader), &root);
@@ -229,7 +251,8 @@ impl World {
             overlay: Overlay::new(scenario.gossip, nodes, &root)
                 .with_validation_delay(scenario.links.judging_micros),
             checkers: Checkers::new(&fleet, &releases, lying, Arc::clone(&reader))
-                .with_gossip(scenario.gossip),
+                .with_gossip(scenario.gossip)
+                .with_wall_start(scenario.calendar.begins),
             narrator: Narrator::new(on_line, &releases),
             recorder: TraceRecorder::default(),
             counters: RunCounters::default(),
@@ -240,6 +263,10 @@ impl World {
             liars,
             pause_counter: 0,
             paused: BTreeSet::new(),
+            pins: Vec::new(),
+            wall_start: scenario.calendar.begins,
+            ended_at: BTreeMap::new(),
+            skips: skip::Skips::default(),
             identified: IdentifiedPeers::new(needs_later_agents(&scenario)),
             submissions: Vec::new(),
             serial: 0,
@@ -276,20 +303,23 @@ impl World {
         links
     }
 
+    /// The records and active trees of a machine at the start.
+    fn initial_state(&self) -> (Vec<Record>, Vec<(ComponentName, Digest)>) {
+        let running = self.installed();
+        let trees = running.iter().map(|release| (release.spec.component.clone(), release.tree));
+        (self.fleet.initial_records(&running), trees.collect())
+    }
+
     /// Sets up the disks and queues the initial events.
     fn begin(&mut self) {
-        let running = self.scenario.installed.then(|| (&self.releases[0], &self.scenario.plan));
-        let records = self.fleet.initial_records(running);
+        let (records, trees) = self.initial_state();
         let keys: Vec<RecordKey> = records.iter().map(|record| record.key(self.fleet.id).into()).collect();
         for machine in &mut self.machines {
             for (key, record) in keys.iter().zip(&records) {
                 machine.disk.install(key.clone(), record.clone());
             }
-            if self.scenario.installed {
-                let slots = machine.slots_of(&self.fleet.component);
-                slots.trees.insert(self.releases[0].tree);
-                slots.active = Some(self.releases[0].tree);
-            }
+            machine.install(&trees);
+            machine.clock.wall_start = self.wall_start;
             let at = Moment(machine.rng().below(500_000));
             self.queue.push(at, machine.index, SimEvent::PowerOn { node: machine.index });
         }
@@ -332,6 +362,7 @@ impl World {
                 self.finish_switch(node, boot, switch.0, switch.1);
             }
             SimEvent::Probe { node, boot, probing } => self.probe(node, boot, probing),
+            SimEvent::Checked { node, boot, check } => self.finish_check(node, boot, *check),
             SimEvent::Measure { node, boot, meter } => self.measure(node, boot, meter),
             SimEvent::HostDies { node, boot } => {
                 if self.is_same_boot(node, boot) {

@@ -80,6 +80,11 @@ impl World {
         let message = format_args!("{version} is published on machine {node}");
         self.recorder.marked(self.now, OPERATOR, Some(node), message);
         self.submit(node, fact, Some(rollout));
+        for copy in self.scenario.releases.len()..self.releases.len() {
+            if self.releases[copy].copy_of == Some(release) {
+                self.publish(copy, on);
+            }
+        }
     }
 
     /// Submits a fact to the first running machine from `first` on, or queues it until there is one.

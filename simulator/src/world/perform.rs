@@ -24,8 +24,7 @@ const VOTE_TAG: u8 = 4;
 impl World {
     pub(super) fn perform(&mut self, node: u32, effect: Effect) {
         match effect {
-            // Unanswered, it fails at its time limit.
-            Effect::RunCheck { .. } => {}
+            Effect::RunCheck { rollout, check, .. } => self.run_check(node, rollout, &check),
             Effect::Send { to, frame } => {
                 self.checkers.on_send(self.now, node, &frame);
                 if let Some(to) = self.fleet.index_of(to)
@@ -284,11 +283,13 @@ impl World {
             Event::Refused { .. } => self.counters.refusals += 1,
             _ => {}
         }
-        if let Event::Done { rollout } | Event::Stopped { rollout, .. } = event
-            && *rollout == self.releases[self.scenario.goal.release()].rollout
-        {
-            self.times.ended_ms.get_or_insert(self.now.as_milliseconds());
+        if let Event::Done { rollout } | Event::Stopped { rollout, .. } = event {
+            self.ended_at.entry(*rollout).or_insert(self.now);
+            if *rollout == self.goal().rollout {
+                self.times.ended_ms.get_or_insert(self.now.as_milliseconds());
+            }
         }
+        self.skips.on_event(self.now, event);
         self.narrator.on_event(self.now, node, event, &self.fleet);
         self.queue_due_steps();
     }

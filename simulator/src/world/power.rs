@@ -50,7 +50,7 @@ impl World {
         self.overlay.forget(node);
         self.drop_backlog(node);
         self.abort_flows_of(node);
-        self.checkers.on_crash(node);
+        self.checkers.on_crash(self.now, node);
         self.narrator.crashed(self.now, node, back_after);
         self.recorder.power(self.now, node, false);
         self.recorder.began(self.now, "power", Some(node), format_args!("machine {node} loses its power"));

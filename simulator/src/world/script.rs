@@ -1,19 +1,16 @@
 //! Runs the scenario's steps, decides when the run is over, and checks the final state (L1, L3, L5).
 
-use groundswell_protocol::digest::Digest;
-use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::trust::manifest::ReleaseOrder;
 
 use super::fingerprint::Fingerprint;
 use super::queue::{Moment, WORLD};
 use super::{SimEvent, World};
 use crate::checkers::Property;
-use crate::fleet::Release;
+use crate::fleet::{Expect, Release};
 use crate::machine::Machine;
 use crate::machine::service::HealthModel;
 use crate::report::trace::PARTITION;
-use crate::report::{Outcome, RunCounters};
+use crate::report::{Outcome, ReleaseOutcome, RunCounters};
 use crate::scenario::{Act, Goal, Step, When};
 
 /// How long the run continues after the fleet has settled.
@@ -118,6 +115,8 @@ impl World {
             Act::Core => self.isolate_healthy_subset(step),
             Act::Rotate => self.rotate(),
             Act::Command { release, order } => self.command(release, order),
+            Act::Approve { release, ring } => self.approve(release, &ring),
+            Act::Pin(pin) => self.pin(step, &pin),
         }
         if let Some(Step { when: When::After(milliseconds), .. }) = self.scenario.steps.get(step + 1) {
             let at = self.now.after_milliseconds(*milliseconds);
@@ -143,133 +142,6 @@ impl World {
         self.liars.iter().any(|(liar, _)| *liar == node)
     }
 
-    /// How the goal's release ended, as far as any honest machine knows.
-    pub(super) fn ending(&self) -> Option<Ending> {
-        let rollout = self.releases[self.scenario.goal.release()].rollout;
-        let mut known = (0..self.scenario.nodes)
-            .filter(|node| self.must_settle(*node))
-            .filter_map(|node| self.endings.get(&(node, rollout)));
-        let first = *known.next()?;
-        Some(if known.any(|e| *e == Ending::Stopped) { Ending::Stopped } else { first })
-    }
-
-    /// The tree that every machine should run after this ending.
-    fn expected_tree(&self, ending: Ending) -> Option<Digest> {
-        match ending {
-            Ending::Done => Some(self.releases[self.scenario.goal.release()].tree),
-            Ending::Stopped | Ending::Superseded => self
-                .scenario
-                .installed
-                .then(|| self.revert_target(self.releases[self.scenario.back_to].order).tree),
-        }
-    }
-
-    /// The release with this order, or a later completed one: a release superseded by the goal's resumes when that is
-    /// stopped.
-    fn revert_target(&self, order: ReleaseOrder) -> &Release {
-        let goal = self.scenario.goal.release();
-        let done = |release: &&Release| {
-            let mut those = (0..self.scenario.nodes).filter(|node| self.must_settle(*node));
-            those.any(|node| self.endings.get(&(node, release.rollout)) == Some(&Ending::Done))
-        };
-        let others = self.releases.iter().enumerate().filter(|(index, _)| *index != goal).map(|(_, one)| one);
-        let later = others.filter(|release| release.order > order).filter(done).max_by_key(|one| one.order);
-        later.unwrap_or(&self.releases[self.scenario.back_to])
-    }
-
-    /// Machines that must settle but are off, run the wrong tree or do not know the ending.
-    pub(super) fn unsettled(&self) -> Vec<u32> {
-        match self.ending() {
-            Some(ending) => self.unsettled_for(ending).collect(),
-            None => (0..self.scenario.nodes).collect(),
-        }
-    }
-
-    fn is_settled(&self) -> bool {
-        self.ending().is_some_and(|ending| self.unsettled_for(ending).next().is_none())
-    }
-
-    /// Whether the releases of all other components have ended on every machine that knows them.
-    fn others_ended(&self) -> bool {
-        let others = || self.releases.iter().filter(|release| release.spec.component != self.fleet.component);
-        let in_progress = |machine: &Machine, release: &Release| {
-            // An operator may have promoted it while machines were trying it.
-            self.checkers.is_on_trial(machine.index, release.rollout)
-                || machine.progress(release.rollout).is_some()
-                    && !self.endings.contains_key(&(machine.index, release.rollout))
-        };
-        let machines = self.machines.iter().filter(|machine| machine.is_on());
-        machines
-            .filter(|m| self.must_settle(m.index))
-            .all(|machine| others().all(|other| !in_progress(machine, other)))
-    }
-
-    /// Whether the goal's release was stopped and one that it superseded is still in progress.
-    fn superseded_in_progress(&self) -> bool {
-        let goal = &self.releases[self.scenario.goal.release()];
-        let older = |one: &&Release| one.spec.component == goal.spec.component && one.order < goal.order;
-        let in_progress = |release: &Release| {
-            self.machines.iter().filter(|machine| self.must_settle(machine.index)).any(|machine| {
-                machine.progress(release.rollout).is_some()
-                    && !self.endings.contains_key(&(machine.index, release.rollout))
-            })
-        };
-        self.ending() == Some(Ending::Stopped) && self.releases.iter().skip(1).filter(older).any(in_progress)
-    }
-
-    /// Machines whose state does not match this ending.
-    fn unsettled_for(&self, ending: Ending) -> impl Iterator<Item = u32> {
-        let wanted = self.expected_tree(ending);
-        let rollout = self.releases[self.scenario.goal.release()].rollout;
-        self.machines
-            .iter()
-            .filter(|machine| !machine.awaits_power_on && self.must_settle(machine.index))
-            .filter(move |machine| {
-                let active = machine.slots.get(&self.fleet.component).and_then(|slots| slots.active);
-                let knows = self.endings.get(&(machine.index, rollout)) == Some(&ending);
-                !machine.is_on()
-                    || !knows
-                    || (active != wanted
-                        && !self.failed_locally(machine, ending)
-                        && !self.has_nothing_older(machine, ending))
-            })
-            .map(|machine| machine.index)
-    }
-
-    /// Whether the release completed but failed on this machine, which correctly reverted.
-    fn failed_locally(&self, machine: &Machine, ending: Ending) -> bool {
-        let active = machine.slots.get(&self.fleet.component).and_then(|slots| slots.active);
-        let rollout = self.releases[self.scenario.goal.release()].rollout;
-        ending == Ending::Done
-            && (active == self.expected_tree(Ending::Stopped)
-                || active.is_some_and(|tree| self.is_valid_fallback(machine.index, tree)))
-            && machine.progress(rollout).is_some_and(|progress| progress.stage == Stage::Failed)
-    }
-
-    /// Whether `tree` belongs to an older release that the machine does not know to be stopped, even one that was
-    /// superseded before it completed.
-    fn is_valid_fallback(&self, node: u32, tree: Digest) -> bool {
-        let stopped =
-            |release: &Release| self.endings.get(&(node, release.rollout)) == Some(&Ending::Stopped);
-        let goal = &self.releases[self.scenario.goal.release()];
-        let mut older = self.releases.iter().filter(|release| release.order < goal.order);
-        older.any(|release| release.tree == tree && !stopped(release))
-    }
-
-    /// Whether a machine stays on a stopped release because it has nothing to revert to.
-    fn has_nothing_older(&self, machine: &Machine, ending: Ending) -> bool {
-        let rollout = self.releases[self.scenario.goal.release()].rollout;
-        ending == Ending::Stopped
-            && self.expected_tree(ending).is_none()
-            && machine.progress(rollout).is_some_and(|progress| progress.stage == Stage::Stuck)
-    }
-
-    /// The number of machines that reverted from a completed release.
-    fn left_behind(&self) -> usize {
-        let Some(ending) = self.ending() else { return 0 };
-        self.machines.iter().filter(|machine| self.failed_locally(machine, ending)).count()
-    }
-
     /// The number of machines whose service is broken but passes its probes.
     fn unnoticed(&self) -> u32 {
         let lies = |machine: &&Machine| {
@@ -285,10 +157,11 @@ impl World {
     pub(super) fn tick(&mut self) {
         self.run_periodic_checks();
         self.retry_submissions();
+        self.skip_wait();
         let settled = self.steps_over()
             && self.faults.are_over()
-            && self.is_settled()
-            && self.others_ended()
+            && self.judged().all(|release| self.is_settled(release))
+            && self.other_in_progress().is_none()
             && !self.superseded_in_progress();
         match self.settled_at {
             None if settled => self.settled_at = Some(self.now),
@@ -349,15 +222,40 @@ impl World {
     }
 
     fn check_ending(&mut self) {
-        let Some(ending) = self.ending() else { return };
-        let matches = match self.scenario.goal {
-            Goal::Completes(_) => ending == Ending::Done || self.checkers.power_may_stop(),
-            Goal::Stops(_) => ending == Ending::Stopped,
-            Goal::Ends(_) => true,
+        let is_met = |expect, ending| match expect {
+            Expect::Completes => ending == Ending::Done || self.checkers.power_may_stop(),
+            Expect::Stops => ending == Ending::Stopped,
+            Expect::Ends => true,
         };
-        if !matches {
+        let of_goal = match self.scenario.goal {
+            Goal::Completes(_) => Expect::Completes,
+            Goal::Stops(_) => Expect::Stops,
+            Goal::Ends(_) => Expect::Ends,
+        };
+        let mut violations = Vec::new();
+        if let Some(ending) = self.ending().filter(|ending| !is_met(of_goal, *ending)) {
             let what = format!("the release ended {ending:?}; the scenario expects {:?}", self.scenario.goal);
-            self.checkers.record_violation(self.now, Property::L3, None, what);
+            violations.push((Property::L3, what));
+        }
+        for release in &self.releases {
+            let (version, Some(ending)) = (&release.spec.version, self.ending_of(release)) else { continue };
+            if let Some(expect) = release.spec.expect.filter(|expect| !is_met(*expect, ending)) {
+                violations.push((
+                    Property::L3,
+                    format!("{version} ended {ending:?}; the scenario expects {expect:?}"),
+                ));
+            }
+            let is_stopped = |part: &Release| self.ending_of(part) == Some(Ending::Stopped);
+            let is_torn = self.releases.iter().any(|part| part.is_bundled_with(release) && is_stopped(part));
+            if is_torn && ending == Ending::Done && self.settled_at.is_some() {
+                violations.push((
+                    Property::S14,
+                    format!("{version} is done, and another part of its bundle stopped"),
+                ));
+            }
+        }
+        for (property, what) in violations {
+            self.checkers.record_violation(self.now, property, None, what);
         }
     }
 
@@ -382,8 +280,9 @@ impl World {
     }
 
     fn report_unsettled(&mut self) {
-        let unsettled = self.unsettled();
-        let rollout = self.releases[self.scenario.goal.release()].rollout;
+        let release = self.judged().find(|release| !self.is_settled(release));
+        let release = release.or_else(|| self.other_in_progress()).unwrap_or_else(|| self.goal());
+        let (unsettled, rollout) = (self.unsettled(release), release.rollout);
         let why: Vec<String> = unsettled
             .iter()
             .take(4)
@@ -394,19 +293,25 @@ impl World {
                     return format!("{node} does not know it ({:?})", status.signing);
                 };
                 format!(
-                    "{node}: rank {:?} {:?}, open {}, term {}, allowed {}, holds for {:?}, {:?}, {:?}",
+                    "{node}: rank {:?} {:?}, open {}, term {}, allowed {}, holds for {:?}, waits for {:?}, {:?}, {:?}",
                     view.my_rank,
                     view.my_stage,
                     view.open,
                     view.term,
                     view.allowed,
                     view.hold,
+                    view.gates.my_wait,
                     view.tally,
                     status.signing
                 )
             })
             .collect();
-        let what = format!("{} machines have not settled in time: {}", unsettled.len(), why.join("; "));
+        let what = format!(
+            "{} machines have not settled in time on {}: {}",
+            unsettled.len(),
+            release.spec.version,
+            why.join("; ")
+        );
         self.checkers.record_violation(self.now, Property::L1, None, what);
     }
 
@@ -426,7 +331,16 @@ impl World {
             most_vote_bytes: self.vote_bytes.iter().copied().max().unwrap_or(0),
             ..self.counters
         };
+        let of_release = |release: &Release| ReleaseOutcome {
+            version: release.spec.version.clone(),
+            ending: self.ending_of(release).map(|ending| format!("{ending:?}").to_lowercase()),
+            ended_ms: self.ended_at.get(&release.rollout).map(|at| at.as_milliseconds()),
+            exposed: self.ran.get(&release.tree).map_or(0, std::collections::BTreeSet::len),
+        };
+        let published = self.releases.iter().filter(|one| self.narrator.publisher(one.rollout).is_some());
         Outcome {
+            releases: published.map(of_release).collect(),
+            skipped_ms: (self.wall_start - self.scenario.calendar.begins) * 1000,
             scenario: self.scenario.name.clone(),
             about: self.scenario.about.clone(),
             nodes: self.scenario.nodes,

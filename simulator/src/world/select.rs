@@ -29,6 +29,11 @@ fn zone(scenario: &Scenario, zone: u32) -> Vec<u32> {
     (0..).zip(scenario.labels()).filter(|(_, labels)| labels.zone == name).map(|(index, _)| index).collect()
 }
 
+fn ring(scenario: &Scenario, ring: u32) -> Vec<u32> {
+    let Some(name) = scenario.rings().into_iter().nth(ring as usize) else { return Vec::new() };
+    (0..).zip(scenario.labels()).filter(|(_, labels)| labels.ring == name).map(|(index, _)| index).collect()
+}
+
 /// A random stream seeded by the `Debug` text of a step or liar, so it is independent of the rest of the scenario.
 /// Renaming anything in that text changes the runs.
 fn rng_for(selection_rng: &Generator, item: &impl std::fmt::Debug) -> Generator {
@@ -54,6 +59,7 @@ pub(super) fn liars(
             Selector::OfFleet(permille) => sample_share((0..nodes).collect(), permille, rng),
             Selector::OfJury(permille) => sample_share(jury(fleet, goal), permille, rng),
             Selector::Zone(number) => zone(scenario, number),
+            Selector::Ring(number) => ring(scenario, number),
             Selector::Any => sample((0..nodes).collect(), 1, rng),
             fixed => fixed.fixed_index(nodes).into_iter().collect(),
         };
@@ -89,6 +95,7 @@ impl World {
                 sample_share(jury(&self.fleet, goal), permille, self.step_rng(step))
             }
             Selector::Zone(number) => zone(&self.scenario, number),
+            Selector::Ring(number) => ring(&self.scenario, number),
             Selector::Node(_) | Selector::At(_) => who.fixed_index(nodes).into_iter().collect(),
         }
     }

@@ -27,6 +27,8 @@ pub fn scenario(nodes: u32, tree_bytes: u64, delta_bytes: u64) -> Scenario {
         nodes,
         nodes_min: 1,
         trials_at_once: 1,
+        calendar: Default::default(),
+        emergency: None,
         seed: None,
         limit_seconds: 600,
         goal: Goal::Completes(1),

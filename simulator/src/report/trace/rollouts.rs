@@ -101,7 +101,7 @@ pub struct RolloutHistory {
 }
 
 /// All hold reasons. In a tie, the earlier one is shown.
-pub const HOLDS: [Hold; 20] = [
+pub const HOLDS: [Hold; 28] = [
     Hold::None,
     Hold::WaitingForHealth,
     Hold::WaitingForLeader,
@@ -122,6 +122,14 @@ pub const HOLDS: [Hold; 20] = [
     Hold::Comparison,
     Hold::NotKnown,
     Hold::BudgetUsedUp,
+    Hold::Window,
+    Hold::Pinned,
+    Hold::Approval,
+    Hold::Soak,
+    Hold::Check,
+    Hold::CheckFailed,
+    Hold::NoGoodMachine,
+    Hold::Bundle,
 ];
 
 pub fn describe_hold(hold: Hold) -> &'static str {

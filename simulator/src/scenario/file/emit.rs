@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use toml::{Table, Value};
 
+use super::super::calendar::Calendar;
 use super::super::{Scenario, plan};
 use crate::world::links::LinkSpec;
 
@@ -32,7 +33,9 @@ pub(super) fn to_toml(scenario: &Scenario) -> String {
     let mut table = Table::try_from(scenario).expect("BUG: a scenario is made of tables, texts and numbers");
     let mut usual = scenario.clone();
     (usual.links, usual.load, usual.plan) = (LinkSpec::default(), Default::default(), plan());
-    let usual = Table::try_from(usual).expect("BUG: a scenario is made of tables, texts and numbers");
+    usual.emergency = None;
+    let mut usual = Table::try_from(usual).expect("BUG: a scenario is made of tables, texts and numbers");
+    usual.extend(Value::try_from(Calendar::default()).ok().map(|calendar| ("calendar".to_owned(), calendar)));
     let versions: Vec<&str> = scenario.releases.iter().map(|release| release.version.as_str()).collect();
     for (key, value) in &mut table {
         match key.as_str() {

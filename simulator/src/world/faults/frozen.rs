@@ -41,6 +41,7 @@ fn target_machine(event: &SimEvent) -> Option<u32> {
         | SimEvent::Fetched { node, .. }
         | SimEvent::Built { node, .. }
         | SimEvent::Switched { node, .. }
+        | SimEvent::Checked { node, .. }
         | SimEvent::Probe { node, .. }
         | SimEvent::Measure { node, .. }
         | SimEvent::HostDies { node, .. }

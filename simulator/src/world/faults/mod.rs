@@ -260,7 +260,8 @@ impl World {
     }
 
     /// Delivers the new wall clock time, which also reschedules the core's deadline.
-    fn clock_changed(&mut self, node: u32) {
+    pub(super) fn clock_changed(&mut self, node: u32) {
+        self.checkers.on_wall_clock(self.now, node, self.machines[node as usize].clock.wall(self.now));
         if self.machines[node as usize].is_on() {
             self.read_wall_clock(node);
         }
@@ -269,9 +270,7 @@ impl World {
     fn wipe(&mut self, node: u32, away: u64) {
         self.crash(node, Some(away));
         self.checkers.on_disk_lost(node);
-        let running = self.scenario.installed.then(|| (&self.releases[0], &self.scenario.plan));
-        let records = self.fleet.initial_records(running);
-        let tree = running.map(|(release, _)| release.tree);
-        self.machines[node as usize].wipe(self.fleet.id, records, &self.fleet.component, tree);
+        let (records, trees) = self.initial_state();
+        self.machines[node as usize].wipe(self.fleet.id, records, &trees);
     }
 }

@@ -1,0 +1,20 @@
+//! The switches that add to the scenario of a seed.
+
+use clap::Args;
+use groundswell_simulator::swarm::Extras;
+
+#[derive(Args, Clone, Copy)]
+pub(crate) struct ExtrasArgs {
+    /// Adds rules, load, releases that are up but worse, and machines that lie about their numbers.
+    #[arg(long)]
+    rules: bool,
+    /// Adds windows, rings, budgets, lanes, pins and bundles.
+    #[arg(long)]
+    gates: bool,
+}
+
+impl From<ExtrasArgs> for Extras {
+    fn from(ExtrasArgs { rules, gates }: ExtrasArgs) -> Self {
+        Self { rules, gates }
+    }
+}

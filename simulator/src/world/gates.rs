@@ -1,0 +1,166 @@
+//! The world's side of rings and pins: the operator approves and pins, and machines run checks. Also tells when one of
+//! these, a window or a budget keeps a release from ever ending.
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::Input;
+use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
+use groundswell_protocol::trust::rings::{Check, CheckResult};
+
+use super::settled::active;
+use super::{SimEvent, World};
+use crate::checkers::impossible::Impossible;
+use crate::fleet::{CheckModel, Release};
+use crate::report::trace::OPERATOR;
+use crate::scenario::{Keep, PinSpec, Selector};
+
+/// Shortest and longest time of a check that ends by itself.
+const CHECK_MILLISECONDS: (u64, u64) = (500, 3_000);
+
+impl World {
+    /// What a right wall clock shows.
+    pub(super) fn wall_time(&self) -> u64 {
+        self.wall_start + self.now.as_milliseconds() / 1000
+    }
+
+    pub(super) fn approve(&mut self, release: usize, ring: &str) {
+        let release = &self.releases[release];
+        let Some(ring_index) = (0..).zip(&release.plan.rings).find(|(_, one)| one.name == ring) else {
+            return;
+        };
+        let (rollout, instruction) = (release.rollout, Instruction::Approve(ring_index.0));
+        let what = format!("{}: an operator approves {ring}", release.spec.version);
+        self.narrator.log(self.now, &what);
+        self.recorder.marked(self.now, OPERATOR, None, &what);
+        self.checkers.on_command(self.now, rollout, instruction);
+        self.submit(0, self.fleet.command(rollout, instruction), None);
+    }
+
+    pub(super) fn pin(&mut self, step: usize, spec: &PinSpec) {
+        let one = |node: u32| Machines::One(self.fleet.nodes[node as usize]);
+        let all: Vec<Machines> = match spec.who {
+            Selector::OfFleet(1000) => vec![Machines::All],
+            Selector::Ring(ring) => {
+                self.scenario.rings().into_iter().nth(ring as usize).map(Machines::Ring).into_iter().collect()
+            }
+            who => self.select_machines(step, who).into_iter().map(one).collect(),
+        };
+        let named = spec.release.map(|release| &self.releases[release]);
+        let component = named.map(|release| release.spec.component.clone());
+        let keeps = match (spec.keeps, named.map(|release| (release.order, release.spec.version.clone()))) {
+            (Keep::AtMost, Some((order, version))) => Keeps::AtMost { order, version },
+            (Keep::Skip, Some((order, version))) => Keeps::Skip { order, version },
+            _ => Keeps::Running,
+        };
+        let (now, policy) = (self.wall_time(), self.fleet.policy_version());
+        let (until, what) = match spec.lasts {
+            0 => (0, format!("an operator lifts the pin on {}", spec.whom())),
+            lasts => (now.saturating_add(lasts), format!("an operator pins {} for {lasts} s", spec.whom())),
+        };
+        self.narrator.log(self.now, &what);
+        self.recorder.marked(self.now, OPERATOR, None, &what);
+        for machines in all {
+            let (component, keeps, reason) = (component.clone(), keeps.clone(), "simulated".to_owned());
+            let pin = Pin { register: 0, policy, counter: 0, machines, component, keeps, reason, until };
+            let Some(pin) = pin.place(&self.pins, now) else { continue };
+            self.pins.retain(|other| other.register != pin.register);
+            self.pins.push(pin.clone());
+            self.submit(0, self.fleet.pin(pin), None);
+        }
+    }
+
+    /// The pins that keep the release from some machines until after the scenario's limit.
+    pub(super) fn lasting_pins(&self, release: &Release) -> impl Iterator<Item = &Pin> {
+        let end = self.wall_start + self.scenario.limit_seconds;
+        self.pins
+            .iter()
+            .filter(move |pin| pin.until > end && pin.blocks(&release.spec.component, release.order))
+    }
+
+    pub(super) fn is_under(&self, pin: &Pin, node: u32) -> bool {
+        pin.machines.include(&self.fleet.nodes[node as usize], &self.fleet.labels[node as usize].ring)
+    }
+
+    /// Like the agent, it ends a check that hangs at its timeout, and reports a failure.
+    pub(super) fn run_check(&mut self, node: u32, rollout: RolloutId, check: &Check) {
+        let Some(release) = self.releases.iter().find(|release| release.rollout == rollout) else { return };
+        let model =
+            release.spec.checks.get(&self.fleet.labels[node as usize].ring).copied().unwrap_or_default();
+        let machine = &mut self.machines[node as usize];
+        let timeout = u64::from(check.timeout_s) * 1000;
+        let (model, takes) = match (model, machine.rng().between(CHECK_MILLISECONDS.0, CHECK_MILLISECONDS.1))
+        {
+            (CheckModel::Hangs, _) => (model, timeout),
+            (_, takes) => (model, takes.min(timeout)),
+        };
+        let (boot, check) = (machine.boot, Box::new((rollout, model)));
+        self.push(self.now.after_milliseconds(takes), node, SimEvent::Checked { node, boot, check });
+    }
+
+    pub(super) fn finish_check(&mut self, node: u32, boot: u32, (rollout, model): (RolloutId, CheckModel)) {
+        if !self.is_same_boot(node, boot) {
+            return;
+        }
+        let note = match model {
+            CheckModel::Passes => "passes",
+            CheckModel::Fails => "fails",
+            CheckModel::Hangs => "does not end in time",
+        };
+        self.narrator.log(self.now, &format!("machine {node}: the check of its ring {note}"));
+        let passed = model == CheckModel::Passes;
+        if passed {
+            self.checkers.on_check_passed(node, rollout);
+        }
+        self.deliver(node, Input::Checked { rollout, result: CheckResult { passed, note: note.to_owned() } });
+    }
+
+    /// What the scenario has put before a published release for good, if anything.
+    pub(super) fn closed_gate(&self, release: &Release) -> Option<Impossible> {
+        self.narrator.publisher(release.rollout)?;
+        let version = release.spec.version.clone();
+        let is_there = |node: &u32| self.must_settle(*node) && self.machines[*node as usize].is_on();
+        let waiting = || {
+            let lacks = |node: &u32| active(&self.machines[*node as usize], release) != Some(release.tree);
+            (0..self.scenario.nodes).filter(is_there).filter(lacks)
+        };
+        let labels = |node: u32| &self.fleet.labels[node as usize];
+        match self.ending_of(release) {
+            Some(groundswell_protocol::node::record::Ending::Done) => {}
+            Some(_) => return None,
+            None => {
+                if let Some(ring) = self.checkers.unapproved_ring(release.rollout) {
+                    return Some(Impossible::NotApproved { version, ring });
+                }
+                // Single machines are left behind, unless no other is left.
+                let is_pinned = |node: u32| self.lasting_pins(release).any(|pin| self.is_under(pin, node));
+                let is_whole_ring = |node: u32| {
+                    let is_with = |other: &u32| {
+                        release.plan.rings.is_empty() || labels(*other).ring == labels(node).ring
+                    };
+                    (0..self.scenario.nodes).filter(is_there).filter(is_with).all(is_pinned)
+                };
+                let is_wide = |pin: &Pin| !matches!(pin.machines, Machines::One(_));
+                if self.lasting_pins(release).any(is_wide)
+                    || waiting().filter(|n| is_pinned(*n)).any(is_whole_ring)
+                {
+                    return Some(Impossible::Pinned { version });
+                }
+            }
+        }
+        let end = self.wall_start + self.scenario.limit_seconds;
+        let stays_closed = |node: u32| {
+            release
+                .schedule
+                .next_opening(self.wall_time(), &labels(node).zone)
+                .is_none_or(|opens| opens > end)
+        };
+        if !release.schedule.is_empty() && !self.scenario.calendar.skip_waits && waiting().any(stays_closed) {
+            return Some(Impossible::WindowClosed { version });
+        }
+        // Jurors stop a rollout that stalls in this way, but cannot help a machine that is late for a done one.
+        let gone = || (0..self.scenario.nodes).filter(|node| !is_there(node));
+        let is_full = |node: u32| self.checkers.fills_budget(release.rollout, node, gone());
+        (self.ending_of(release).is_some() && waiting().any(is_full))
+            .then_some(Impossible::NoPlace { version })
+    }
+}
