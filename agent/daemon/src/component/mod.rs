@@ -9,6 +9,7 @@
 //! | `running` | starts a version and waits until it is ready |
 //! | `shares` | raises a new version's share of traffic |
 //! | `probing`, `healing` | watches the running version, and puts it right |
+//! | `checking` | runs a ring's check |
 //! | `measuring`, `scaler`, `scaling` | has it measured, and fits the number of instances to its load |
 //! | `actions`, `status`, [`api`] | an operator's commands and views |
 //! | [`record`] | what lasts across restarts |
@@ -16,6 +17,7 @@
 mod actions;
 pub(crate) mod admission;
 pub mod api;
+pub(crate) mod checking;
 pub mod diff;
 mod error;
 mod healing;

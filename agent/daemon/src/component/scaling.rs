@@ -17,8 +17,6 @@ use crate::measure::Load;
 
 /// After instances failed to start.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// Begins the entries in the history.
-pub(super) const SCALED: &str = "scaled from";
 
 #[derive(Debug, Default)]
 pub(super) struct ScalingState {
@@ -109,7 +107,7 @@ impl Worker {
             self.note(ServiceStep::Failure, why.clone()).await;
             return Err(why);
         }
-        self.note(ServiceStep::Command, format!("{SCALED} {from} to {to}: {reason}")).await;
+        self.note(ServiceStep::Scale, format!("scaled from {from} to {to}: {reason}")).await;
         Ok(())
     }
 

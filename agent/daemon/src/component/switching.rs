@@ -127,6 +127,7 @@ impl Worker {
     /// The older version is retried until it runs, as there is no alternative.
     pub(super) async fn go_back(&mut self, tree: Option<Digest>) -> Result<(), WorkError> {
         self.stop_probes();
+        self.checking.stop();
         (self.shares, self.rollout_stopped) = (None, None);
         let Some(tree) = tree else { return self.undo_first_release().await };
         if self.current() != Some(tree) {
@@ -207,6 +208,7 @@ impl Worker {
         direction: Direction,
         is_revert: bool,
     ) -> Result<(), WorkError> {
+        self.checking.stop();
         let from = self.current();
         if let Some(unfinished) =
             self.record.switch.filter(|last| last.is_revert && last.next < SwitchStep::Start)
@@ -442,7 +444,7 @@ fn plain_switch(to: Digest) -> SwitchRecord {
 }
 
 /// Checks that the policy allows the component's user. Applies without a service too, because of exec probes.
-async fn check_user(version: &Version, limits: &ReleaseLimits) -> Result<(), WorkError> {
+pub(super) async fn check_user(version: &Version, limits: &ReleaseLimits) -> Result<(), WorkError> {
     if limits.users.is_empty() {
         return Ok(());
     }

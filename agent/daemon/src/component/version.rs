@@ -219,7 +219,7 @@ impl Version {
             .await??)
     }
 
-    fn command(&self, words: &[String], variables: &BTreeMap<String, String>) -> Vec<String> {
+    pub(super) fn command(&self, words: &[String], variables: &BTreeMap<String, String>) -> Vec<String> {
         let mut command: Vec<String> = words.iter().map(|word| expand(word, variables)).collect();
         if let Some(program) = command.first_mut().filter(|program| program.contains('/')) {
             *program = self.base.slot.join(&program).components().collect::<PathBuf>().display().to_string();

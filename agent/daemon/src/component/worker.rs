@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::facts::health::HealthReport;
 use groundswell_protocol::measure::Measurement;
 use groundswell_protocol::node::DriverError;
@@ -16,19 +17,21 @@ use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
+use groundswell_protocol::trust::rings::CheckResult;
 use groundswell_release::definition::{Definition, Keep};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::api::{Action, ActionError, ActionOutcome, HistoryEntry};
+use super::checking::{self, CheckRequest, Checking};
 use super::error::{WorkError, blocking};
 use super::healing::Healing;
 use super::keep::retained;
 use super::measuring::Measuring;
 use super::probing::{Probing, next_report};
 use super::record::{ComponentRecord, VersionRecord};
-use super::scaling::{SCALED, ScalingState};
+use super::scaling::ScalingState;
 use super::schedule;
 use super::shares::Shares;
 use super::status::{Statuses, WorkerStatus};
@@ -70,6 +73,7 @@ pub(crate) enum Job {
     Revert(Option<Release>),
     Confirm { tree: Digest, keep: Vec<Digest>, listed_at: std::time::Instant },
     Probe { tree: Digest, probes: Vec<Probe> },
+    Check(CheckRequest),
     Configure(Box<ComponentConfig>),
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
     ShutDown { keep_running: bool, done: oneshot::Sender<()> },
@@ -89,6 +93,10 @@ pub(crate) enum Report {
     Measured {
         tree: Digest,
         measurement: Measurement,
+    },
+    Checked {
+        rollout: RolloutId,
+        result: CheckResult,
     },
     Event {
         step: ServiceStep,
@@ -161,6 +169,7 @@ pub(super) struct Worker {
     pub(super) rollout_stopped: Option<CancellationToken>,
     pub(super) shares: Option<Shares>,
     pub(super) probing: Probing,
+    pub(super) checking: Checking,
     pub(super) healing: Healing,
     pub(super) measuring: Measuring,
     pub(super) scaling: ScalingState,
@@ -182,6 +191,10 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
         match timeout(RETRY_INTERVAL, queue.recv()).await {
             Ok(Some(Job::Activate { release, .. })) => context.report(failed(Some(release))).await,
             Ok(Some(Job::Revert(release))) => context.report(failed(release)).await,
+            Ok(Some(Job::Check(CheckRequest { rollout, .. }))) => {
+                let result = checking::failure(error.to_driver_error().words());
+                context.report(Report::Checked { rollout, result }).await;
+            }
             Ok(Some(Job::Configure(config))) => context.config = *config,
             Ok(Some(Job::Act(_, answer))) => drop(answer.send(Err(ActionError::Failed(error.to_string())))),
             Ok(Some(Job::ShutDown { .. }) | None) => return,
@@ -202,6 +215,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
         rollout_stopped: None,
         shares: None,
         probing: Probing::default(),
+        checking: Checking::default(),
         healing: Healing::default(),
         snapshot_at: None,
     };
@@ -230,6 +244,7 @@ impl Worker {
                 report = next_report(&mut self.probing.health) => self.handle_health(report).await,
                 report = next_report(&mut self.probing.liveness) => self.handle_liveness(&report),
                 (tree, outcome) = self.healing.repaired() => self.handle_repaired(tree, outcome).await,
+                checked = self.checking.ended() => self.report_check(checked).await,
                 Ok(()) = self.measuring.load.changed() => self.follow_load().await,
                 () = sleep_until(share_at.unwrap_or(look_at)), if share_at.is_some() => self.raise_share().await,
                 () = sleep_until(look_at) => {
@@ -283,6 +298,7 @@ impl Worker {
                 self.probing.plan = Some((tree, probes));
                 self.start_probes().await;
             }
+            Job::Check(request) => self.start_check(request).await,
             Job::Configure(config) => {
                 self.context.config = *config;
                 self.must_start |= self.running.is_some();
@@ -402,6 +418,7 @@ impl Worker {
     /// Units of systemd are always left running.
     async fn shut_down(mut self, keep_running: bool) {
         self.stop_probes();
+        self.checking.close().await;
         let is_under_systemd =
             self.supervisor.current().is_some_and(|service| service.runner == RunnerKind::Systemd);
         if keep_running || is_under_systemd {
@@ -454,9 +471,9 @@ impl Worker {
         history.push(HistoryEntry { unix_ms: unix_ms(), step, what: what.clone() });
         if history.len() > HISTORY_MAX {
             // A crash loop or a changing load must not push everything else out.
-            let routine = history[..HISTORY_MAX - 20]
-                .iter()
-                .position(|entry| entry.step == ServiceStep::HealRestart || entry.what.starts_with(SCALED));
+            let routine = history[..HISTORY_MAX - 20].iter().position(|entry| {
+                matches!(entry.step, ServiceStep::HealRestart | ServiceStep::Scale | ServiceStep::Maintenance)
+            });
             history.remove(routine.unwrap_or(0));
         }
         self.context.report(Report::Event { step, what }).await;

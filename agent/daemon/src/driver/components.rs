@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::component::admission::admit;
 use crate::component::api::{Action, ActionError, ActionOutcome, ComponentView};
+use crate::component::checking::CheckRequest;
 use crate::component::status::{Statuses, WorkerStatus};
 use crate::component::worker::{self, Context, Job, Release, Report};
 use crate::config::ComponentConfig;
@@ -201,6 +202,10 @@ impl Components {
     pub(super) fn probe(&self, node: &Node, component: &ComponentName, tree: Digest, probes: Vec<Probe>) {
         self.update_demand(node, component);
         self.enqueue(component, Job::Probe { tree, probes });
+    }
+
+    pub(super) fn check(&self, component: &ComponentName, request: CheckRequest) {
+        self.enqueue(component, Job::Check(request));
     }
 
     /// Applies new settings. Returns the components whose settings changed.

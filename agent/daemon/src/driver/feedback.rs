@@ -48,6 +48,7 @@ impl Agent {
                 self.components.update_demand(&self.node, &component);
                 self.feed(Input::Measured { component, tree, measurement });
             }
+            Report::Checked { rollout, result } => self.feed(Input::Checked { rollout, result }),
             Report::Event { step, what } => self.report(Event::Service { component, step, what }),
             Report::SwitchAgent => self.begin_handover(),
             Report::Repair { tree, done } => self.repair(component, tree, done),

@@ -12,6 +12,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
+use groundswell_protocol::trust::lane::Lane;
 
 use super::choice::BandwidthMeter;
 use super::perform::cleaning::CleanUp;
@@ -34,6 +35,7 @@ pub(super) type FetchResult = (RolloutId, Result<(), DriverError>);
 /// One rollout's fetch.
 struct Job {
     work: Work,
+    lane: Lane,
     holders: Vec<NodeId>,
     /// When the job first had a holder to ask.
     began: Instant,
@@ -47,8 +49,10 @@ struct Job {
     /// As of the last poll.
     received_bytes: u64,
     last_progress_at: Instant,
-    /// The last poll saw progress.
+    /// The last poll saw progress, or that it waits for a higher lane.
     is_receiving: bool,
+    /// Then its duration says nothing about the bandwidth.
+    was_held_back: bool,
 }
 
 /// All fetch jobs, and the state of disk housekeeping.
@@ -79,7 +83,7 @@ impl Fetcher {
     }
 
     /// Starts a job, or updates the holders of a running one. Returns the result if the job ends at once.
-    pub(super) fn fetch(&mut self, work: &Work, holders: &[NodeId]) -> Option<FetchResult> {
+    pub(super) fn fetch(&mut self, work: &Work, lane: Lane, holders: &[NodeId]) -> Option<FetchResult> {
         if let Some(job) = self.jobs.get_mut(&work.rollout)
             && job.work == *work
         {
@@ -87,7 +91,7 @@ impl Fetcher {
                 job.began = Instant::now();
             }
             holders.clone_into(&mut job.holders);
-            request_blobs(&self.transfer, job.missing.requested(), holders);
+            request_blobs(&self.transfer, job.missing.requested(), holders, lane);
             return None;
         }
         self.cancel(work.rollout);
@@ -103,6 +107,7 @@ impl Fetcher {
         }
         let mut job = Job {
             work: work.clone(),
+            lane,
             holders: holders.to_vec(),
             missing: WantedBlobs::default(),
             bytes: 0,
@@ -112,6 +117,7 @@ impl Fetcher {
             received_bytes: 0,
             last_progress_at: Instant::now(),
             is_receiving: false,
+            was_held_back: false,
         };
         if !is_in_slot(&self.slots, work) {
             job.start_round(first, &self.store);
@@ -179,7 +185,9 @@ impl Fetcher {
             }
         }
         if job.missing.is_empty() {
-            self.bandwidth.record_fetch(job.bytes, job.began.elapsed());
+            if !job.was_held_back {
+                self.bandwidth.record_fetch(job.bytes, job.began.elapsed());
+            }
             self.jobs.remove(&rollout);
             return Some((rollout, Ok(())));
         }
@@ -192,7 +200,7 @@ impl Fetcher {
                 return Some((rollout, Err(error)));
             }
         }
-        request_blobs(&self.transfer, job.missing.refill(), &job.holders);
+        request_blobs(&self.transfer, job.missing.refill(), &job.holders, job.lane);
         None
     }
 
@@ -203,12 +211,14 @@ impl Fetcher {
         let mut stalled = Vec::new();
         for (rollout, job) in &mut self.jobs {
             let received = job.done_bytes(&progress);
-            job.is_receiving = received > job.received_bytes;
-            if received != job.received_bytes {
+            let is_held_back = self.transfer.holds_back(job.lane);
+            job.was_held_back |= is_held_back;
+            job.is_receiving = received > job.received_bytes || is_held_back;
+            if received != job.received_bytes || is_held_back {
                 (job.received_bytes, job.last_progress_at) = (received, now);
             } else {
                 // The last request may have met a full queue.
-                request_blobs(&self.transfer, job.missing.requested(), &job.holders);
+                request_blobs(&self.transfer, job.missing.requested(), &job.holders, job.lane);
             }
             let is_chain = matches!(&job.work.recipe, Recipe::Deltas { steps, .. } if steps.len() > 1);
             if is_chain && now.duration_since(job.last_progress_at) >= DELTA_CHAIN_TIMEOUT {
@@ -225,7 +235,7 @@ impl Fetcher {
             .collect()
     }
 
-    /// Rollouts that had made progress at the last [`Self::fail_stalled`].
+    /// Rollouts that had made progress, or waited for a higher lane, at the last [`Self::fail_stalled`].
     pub(super) fn receiving(&self) -> Vec<RolloutId> {
         self.jobs.iter().filter(|(_, job)| job.is_receiving).map(|(rollout, _)| *rollout).collect()
     }
@@ -274,8 +284,8 @@ impl Job {
     }
 }
 
-fn request_blobs(transfer: &Transfer, wants: Vec<Want>, holders: &[NodeId]) {
-    if !wants.is_empty() && transfer.fetch_many(wants, holders.to_vec()).is_err() {
+fn request_blobs(transfer: &Transfer, wants: Vec<Want>, holders: &[NodeId], lane: Lane) {
+    if !wants.is_empty() && transfer.fetch_in_lane(wants, holders.to_vec(), lane).is_err() {
         tracing::debug!("Transfer queue full; will retry.");
     }
 }

@@ -20,6 +20,7 @@ use groundswell_protocol::trust::policy::FleetId;
 use super::Agent;
 use super::fetch::FetchResult;
 use super::snapshot::needs_snapshot;
+use crate::component::checking::CheckRequest;
 use crate::link;
 use crate::slots::{DeltaSource, Progress, Slots, StagingSource};
 use crate::store::blobs::{BlobStore, StoreError};
@@ -53,14 +54,21 @@ impl Agent {
                     self.journal.forget(key);
                 }
                 Effect::Fetch { work, holders } => match self.admit(&work) {
-                    Ok(()) => ended.extend(self.fetcher.fetch(&work, &self.sources_of(&work, holders))),
+                    Ok(()) => {
+                        let (lane, holders) =
+                            (self.node.lane_of(work.rollout), self.sources_of(&work, holders));
+                        ended.extend(self.fetcher.fetch(&work, lane, &holders));
+                    }
                     refused => {
                         self.fetcher.cancel(work.rollout);
                         ended.push((work.rollout, refused));
                     }
                 },
-                // Unanswered, it fails at its time limit.
-                Effect::RunCheck { .. } => {}
+                Effect::RunCheck { .. } if self.is_drill => {}
+                Effect::RunCheck { rollout, component, tree, check } => {
+                    let limits = self.node.release_limits().cloned().unwrap_or_default();
+                    self.components.check(&component, CheckRequest { rollout, tree, check, limits });
+                }
                 Effect::Stage(work) => self.stage(work),
                 Effect::Cancel(rollout) => {
                     self.fetcher.cancel(rollout);

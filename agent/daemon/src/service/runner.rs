@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use groundswell_release::definition::{Resources, Sandbox};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
 
 use super::{Account, ServiceError};
 pub use crate::views::{InstanceState, RunnerKind};
@@ -107,6 +108,16 @@ pub struct CommandFailure {
     pub last_lines: Vec<String>,
 }
 
+impl CommandFailure {
+    pub(super) const STOPPED: &str = "it was stopped";
+
+    /// The exit and the last line of output.
+    pub(crate) fn describe(&self) -> String {
+        let output = self.last_lines.last().map(|line| format!("; its last output: {line}"));
+        format!("{}{}", self.exit, output.unwrap_or_default())
+    }
+}
+
 /// Runs the programs of one component. Callers await every future to its end.
 pub trait Runner: Debug + Send + Sync {
     fn open_socket(&self, spec: SocketSpec) -> BoxFuture<'_, Result<Socket, ServiceError>>;
@@ -142,5 +153,16 @@ pub trait Runner: Debug + Send + Sync {
         name: &'static str,
         program: Program,
         timeout: Duration,
+    ) -> BoxFuture<'_, Result<(), CommandFailure>> {
+        self.run_until(name, program, timeout, CancellationToken::new())
+    }
+
+    /// Like [`Self::run_once`], but `stop` ends it early, which counts as a failure.
+    fn run_until(
+        &self,
+        name: &'static str,
+        program: Program,
+        timeout: Duration,
+        stop: CancellationToken,
     ) -> BoxFuture<'_, Result<(), CommandFailure>>;
 }

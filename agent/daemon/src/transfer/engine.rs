@@ -177,6 +177,7 @@ impl<S: Streams> Engine<S> {
     /// Handles due deadlines, pending uploads and closed streams.
     fn finish_step(&mut self) {
         self.fetches.wake(&mut self.context);
+        self.fetches.hold_back(&mut self.context);
         for (blob, partial_piece) in self.context.new_partials.drain(..) {
             self.serves.queue_partial_news(blob, partial_piece);
         }
@@ -205,8 +206,8 @@ impl<S: Streams> Engine<S> {
 
     fn on_command(&mut self, command: TransferCommand) {
         match command {
-            TransferCommand::Fetch { wants, holders } => {
-                self.fetches.want(wants, &holders, &mut self.context);
+            TransferCommand::Fetch { wants, holders, lane } => {
+                self.fetches.want(wants, &holders, lane, &mut self.context);
             }
             TransferCommand::AddHolders { blob, holders } => {
                 self.fetches.add_holders(blob, &holders, true, &mut self.context);

@@ -27,6 +27,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::transfer::egress::{BudgetError, EgressRecord, EgressReport};
 use groundswell_protocol::transfer::shortage::{SHORTAGE_GRACE, Shortage};
+use groundswell_protocol::trust::lane::Lane;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::store::ContentLocator;
@@ -135,7 +136,7 @@ pub enum FetchError {
 pub struct TransferUnavailable;
 
 pub(super) enum TransferCommand {
-    Fetch { wants: Vec<Want>, holders: Vec<NodeId> },
+    Fetch { wants: Vec<Want>, holders: Vec<NodeId>, lane: Lane },
     AddHolders { blob: Digest, holders: Vec<NodeId> },
     Cancel { blobs: Vec<Digest> },
     Announce { blobs: Vec<Digest> },
@@ -195,7 +196,22 @@ impl Transfer {
     /// Fetches many blobs, some at a time, over the same streams, in an order that differs from node to
     /// node so that peers soon have different ones to share.
     pub fn fetch_many(&self, wants: Vec<Want>, holders: Vec<NodeId>) -> Result<(), TransferUnavailable> {
-        self.call(TransferCommand::Fetch { wants, holders })
+        self.fetch_in_lane(wants, holders, Lane::Normal)
+    }
+
+    /// Like [`Self::fetch_many`]. While these bytes arrive, lower lanes wait.
+    pub fn fetch_in_lane(
+        &self,
+        wants: Vec<Want>,
+        holders: Vec<NodeId>,
+        lane: Lane,
+    ) -> Result<(), TransferUnavailable> {
+        self.call(TransferCommand::Fetch { wants, holders, lane })
+    }
+
+    /// Whether fetches in this lane wait for a higher one.
+    pub fn holds_back(&self, lane: Lane) -> bool {
+        self.stats.holds_back(lane)
     }
 
     /// Has no effect if the blob is not wanted.

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::egress::EgressReport;
 use groundswell_protocol::transfer::shortage::Shortage;
+use groundswell_protocol::trust::lane::Lane;
 
 use super::offences::{Offence, Offences};
 
@@ -45,6 +46,7 @@ struct StatsInner {
     counters: TransferCounters,
     offences: Offences,
     budgets: Vec<EgressReport>,
+    leading_lane: Option<Lane>,
 }
 
 impl TransferStats {
@@ -54,6 +56,14 @@ impl TransferStats {
 
     pub(super) fn progress(&self) -> Vec<DownloadProgress> {
         self.lock().progress.values().cloned().collect()
+    }
+
+    pub(super) fn holds_back(&self, lane: Lane) -> bool {
+        self.lock().leading_lane > Some(lane)
+    }
+
+    pub(super) fn set_leading_lane(&self, lane: Lane) {
+        self.lock().leading_lane = Some(lane);
     }
 
     pub(super) fn offences(&self) -> Offences {

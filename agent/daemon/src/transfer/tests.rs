@@ -16,6 +16,8 @@ use tokio::time::{Instant, timeout};
 
 #[path = "hostile_tests.rs"]
 mod hostile;
+#[path = "lane_tests.rs"]
+mod lanes;
 #[path = "passing_tests.rs"]
 mod passing;
 #[path = "small_tests.rs"]

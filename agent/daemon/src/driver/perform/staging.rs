@@ -11,8 +11,9 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
+use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::names::ComponentName;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 use tokio::time::sleep;
 
 use super::super::Agent;
@@ -32,10 +33,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Limits concurrent builds. Each holds about 40 descriptors, and the usual limit is 1,024.
 static BUILDS: Semaphore = Semaphore::const_new(8);
+/// Further builds, for lanes above the normal one.
+static URGENT_BUILDS: Semaphore = Semaphore::const_new(2);
+/// How many of [`BUILDS`] the low lane may have or wait for.
+static LOW_BUILDS: Semaphore = Semaphore::const_new(2);
+
+async fn turn_to_build(lane: Lane) -> [Option<SemaphorePermit<'static>>; 2] {
+    match lane {
+        Lane::Low => [LOW_BUILDS.acquire().await.ok(), BUILDS.acquire().await.ok()],
+        Lane::Normal => [BUILDS.acquire().await.ok(), None],
+        Lane::High | Lane::Critical => tokio::select! {
+            permit = URGENT_BUILDS.acquire() => [permit.ok(), None],
+            permit = BUILDS.acquire() => [permit.ok(), None],
+        },
+    }
+}
 
 impl Agent {
-    fn stager(&self) -> Stager {
+    fn stager(&self, lane: Lane) -> Stager {
         Stager {
+            lane,
             slots: self.slots.clone(),
             store: self.store.clone(),
             transfer: self.transfer.clone(),
@@ -50,7 +67,8 @@ impl Agent {
         tree: Digest,
         done: oneshot::Sender<Result<(), DriverError>>,
     ) {
-        let stager = self.stager();
+        // A service is down for lack of these files.
+        let stager = self.stager(Lane::High);
         // The slot has its index, so neither a rollout nor sizes are needed.
         let work = Work {
             rollout: RolloutId(tree),
@@ -65,7 +83,7 @@ impl Agent {
 
     /// Builds the tree, and reports back.
     pub(super) fn stage(&self, work: Work) {
-        let (stager, admitted) = (self.stager(), self.admit(&work));
+        let (stager, admitted) = (self.stager(self.node.lane_of(work.rollout)), self.admit(&work));
         let bandwidth = self.fetcher.bandwidth.speed(self.caps, &self.schedule);
         let (feedback, choices) = (self.feedback.clone(), self.choices.clone());
         tokio::spawn(async move {
@@ -112,6 +130,7 @@ impl Drop for PendingRequests<'_> {
 
 #[derive(Clone)]
 struct Stager {
+    lane: Lane,
     slots: Arc<Slots>,
     store: BlobStore,
     transfer: Transfer,
@@ -134,7 +153,7 @@ impl Stager {
     }
 
     async fn build(&self, work: &Work, state: Arc<BuildState>) -> Result<(), DriverError> {
-        let _permit = BUILDS.acquire().await;
+        let _permits = turn_to_build(self.lane).await;
         self.run_blocking(work, move |here, work| {
             let progress = |written| {
                 state.written.store(written, Ordering::Relaxed);
@@ -229,7 +248,9 @@ impl Stager {
         while !wanted.is_empty() {
             let wants = wanted.refill();
             asked.blobs.extend(wants.iter().map(|want| want.blob));
-            if !wants.is_empty() && self.transfer.fetch_many(wants, self.holders.clone()).is_err() {
+            if !wants.is_empty()
+                && self.transfer.fetch_in_lane(wants, self.holders.clone(), self.lane).is_err()
+            {
                 return Err(DriverError::Local("the transfer's queue is full".to_owned()));
             }
             sleep(POLL_INTERVAL).await;
@@ -237,7 +258,7 @@ impl Stager {
             let own =
                 self.transfer.progress().into_iter().filter(|progress| wanted.is_requested(&progress.blob));
             let now = (wanted.bytes(), own.map(|progress| progress.done_bytes).sum::<u64>());
-            if now != last_progress {
+            if now != last_progress || self.transfer.holds_back(self.lane) {
                 (last_progress, last_progress_at) = (now, Instant::now());
             } else if last_progress_at.elapsed() >= STALL_TIMEOUT {
                 return Err(DriverError::Unreachable(format!(

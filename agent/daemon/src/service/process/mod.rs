@@ -11,12 +11,13 @@ mod instance;
 mod record;
 
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use self::child::{Launcher, Process};
 use self::record::InstanceRecord;
@@ -44,7 +45,11 @@ pub struct ProcessRunner {
 impl ProcessRunner {
     /// `shim` is the `swell` binary. Needs a tokio runtime.
     pub fn open(component: &str, data: &Path, shim: &Path) -> Result<Self, ServiceError> {
-        let directory = data.join("services").join(component);
+        Self::open_in(data.join("services").join(component), component, shim)
+    }
+
+    /// Keeps its records and output in `directory`.
+    pub(crate) fn open_in(directory: PathBuf, component: &str, shim: &Path) -> Result<Self, ServiceError> {
         let open = || {
             std::fs::create_dir_all(&directory)?;
             // Paths given to a process must not depend on its working directory.
@@ -188,23 +193,27 @@ impl Runner for ProcessRunner {
         Box::pin(self.stop_orphans(ORPHAN_GRACE))
     }
 
-    fn run_once(
+    fn run_until(
         &self,
         _name: &'static str,
         program: Program,
         timeout: Duration,
+        stop: CancellationToken,
     ) -> BoxFuture<'_, Result<(), CommandFailure>> {
         Box::pin(async move {
             let process = self
                 .launcher
                 .start(&program, &[], false)
                 .map_err(|error| CommandFailure { exit: error.to_string(), last_lines: Vec::new() })?;
-            if tokio::time::timeout(timeout, process.exited()).await.is_err() {
+            let cut_short = tokio::select! {
+                biased;
+                () = process.exited() => None,
+                () = stop.cancelled() => Some(CommandFailure::STOPPED.to_owned()),
+                () = sleep(timeout) => Some(format!("it did not end within {timeout:?}")),
+            };
+            if let Some(exit) = cut_short {
                 let last_lines = process.terminate(program.grace).await.last_lines;
-                return Err(CommandFailure {
-                    exit: format!("it did not end within {timeout:?}"),
-                    last_lines,
-                });
+                return Err(CommandFailure { exit, last_lines });
             }
             let ended = process.reap().await;
             ended

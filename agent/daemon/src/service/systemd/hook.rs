@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio_util::sync::CancellationToken;
+
 use super::names::Label;
 use super::units::{Units, write_unit};
 use super::{exit, journal, program};
@@ -13,11 +15,12 @@ pub(super) async fn run(
     name: &str,
     program: &Program,
     timeout: Duration,
+    stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
     let not_run = |error: ServiceError| CommandFailure { exit: error.to_string(), last_lines: Vec::new() };
     let unit = units.reserve(Label::Role("hook", name), "service").await.map_err(not_run)?;
     let since = journal::now_unix_us();
-    let failure = run_unit(units, &unit, name, program, timeout).await;
+    let failure = run_unit(units, &unit, name, program, timeout, stop).await;
     units.remove(&unit).await;
     let Some(exit) = failure.map_err(not_run)? else { return Ok(()) };
     let last_lines = journal::last_lines(&units.names, &unit, since, journal::SYNC_AFTER_FAILURE).await;
@@ -31,6 +34,7 @@ async fn run_unit(
     name: &str,
     program: &Program,
     timeout: Duration,
+    stop: &CancellationToken,
 ) -> Result<Option<String>, ServiceError> {
     let description = format!("{name} of {} {}", units.names.component, program.version);
     let mut text = program::prepare(&units.names, unit, &description, program)?;
@@ -46,7 +50,9 @@ async fn run_unit(
         has_run |= !state.invocation.is_empty();
         state.is_at_rest()
     });
-    let end = end.await?;
+    let Some(end) = stop.run_until_cancelled(end).await.transpose()? else {
+        return Ok(Some(CommandFailure::STOPPED.to_owned()));
+    };
     Ok(match end.result.as_str() {
         "success" if has_run || watch.has_gap => None,
         "timeout" => Some(format!("it did not end within {timeout:?}")),

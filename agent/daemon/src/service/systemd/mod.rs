@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
 
 use self::helper::Helper;
 pub use self::helper::{PASS_SOCKETS_COMMAND, pass_sockets};
@@ -186,12 +187,13 @@ impl Runner for SystemdRunner {
         Box::pin(async move { if is_available().is_ok() { self.units.remove_unclaimed().await } else { 0 } })
     }
 
-    fn run_once(
+    fn run_until(
         &self,
         name: &'static str,
         program: Program,
         timeout: Duration,
+        stop: CancellationToken,
     ) -> BoxFuture<'_, Result<(), CommandFailure>> {
-        Box::pin(async move { hook::run(&self.units, name, &program, timeout).await })
+        Box::pin(async move { hook::run(&self.units, name, &program, timeout, &stop).await })
     }
 }

@@ -1,33 +1,55 @@
-//! The blobs being fetched now, with their total weight and ordered deadlines.
+//! The blobs being fetched now, with the weight of each lane and ordered deadlines.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::transfer::upload::{PIECE_WEIGHT, weight};
+use groundswell_protocol::trust::lane::Lane;
 
 #[derive(Default)]
 pub(super) struct ActiveBlobs {
     blobs: BTreeMap<Digest, FetchEntry>,
     deadlines: BTreeSet<(Time, Digest)>,
-    weight: usize,
+    weights: BTreeMap<Lane, usize>,
 }
 
 struct FetchEntry {
+    lane: Lane,
     weight: usize,
     deadline: Option<Time>,
 }
 
 impl ActiveBlobs {
-    pub(super) fn insert(&mut self, blob: Digest, bytes: u64) {
+    pub(super) fn insert(&mut self, blob: Digest, bytes: u64, lane: Lane) {
         self.remove(&blob);
-        self.weight += weight(bytes);
-        self.blobs.insert(blob, FetchEntry { weight: weight(bytes), deadline: None });
+        *self.weights.entry(lane).or_default() += weight(bytes);
+        self.blobs.insert(blob, FetchEntry { lane, weight: weight(bytes), deadline: None });
     }
 
     pub(super) fn remove(&mut self, blob: &Digest) {
         self.set_deadline(*blob, None);
-        self.weight -= self.blobs.remove(blob).map_or(0, |entry| entry.weight);
+        if let Some(entry) = self.blobs.remove(blob) {
+            *self.weights.entry(entry.lane).or_default() -= entry.weight;
+        }
+    }
+
+    pub(super) fn set_lane(&mut self, blob: &Digest, lane: Lane) {
+        let Some(entry) = self.blobs.get_mut(blob) else { return };
+        *self.weights.entry(std::mem::replace(&mut entry.lane, lane)).or_default() -= entry.weight;
+        *self.weights.entry(lane).or_default() += entry.weight;
+    }
+
+    pub(super) fn has(&self, lane: Lane) -> bool {
+        self.weights.get(&lane).is_some_and(|weight| *weight > 0)
+    }
+
+    /// The blobs of lower lanes.
+    pub(super) fn below(&self, lane: Lane) -> Vec<Digest> {
+        if self.weights.range(..lane).all(|(_, weight)| *weight == 0) {
+            return Vec::new();
+        }
+        self.blobs.iter().filter(|(_, entry)| entry.lane < lane).map(|(blob, _)| *blob).collect()
     }
 
     pub(super) fn set_deadline(&mut self, blob: Digest, deadline: Option<Time>) {
@@ -54,8 +76,8 @@ impl ActiveBlobs {
         self.blobs.is_empty()
     }
 
-    /// Whether they weigh less than `limit` large blobs.
-    pub(super) fn is_below(&self, limit: usize) -> bool {
-        self.weight < limit * PIECE_WEIGHT
+    /// Whether those of a lane weigh less than `limit` large blobs.
+    pub(super) fn is_below(&self, lane: Lane, limit: usize) -> bool {
+        self.weights.get(&lane).copied().unwrap_or(0) < limit * PIECE_WEIGHT
     }
 }

@@ -1,6 +1,7 @@
 //! The fetching side: queues wanted blobs, drives their downloads and writes the pieces to the store.
 
 mod active;
+mod queue;
 mod servable;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,6 +16,7 @@ use groundswell_protocol::transfer::locality::INITIAL_SITE_PEERS_MAX;
 use groundswell_protocol::transfer::shortage::ShortageWatch;
 use groundswell_protocol::transfer::wire::{Answer, Ask};
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PIECE_BYTES, PieceHashesError, PieceSet, piece_count};
+use groundswell_protocol::trust::lane::Lane;
 
 use super::disk::{DiskOutcome, JOBS_MAX, Prepared};
 use super::engine::EngineContext;
@@ -23,21 +25,15 @@ use super::sessions::outgoing;
 use super::stats::DownloadProgress;
 use super::stream::Streams;
 use super::{FetchError, TransferEvent, TransferLimits, WANTS_MAX, Want};
-use crate::store::blobs::{BlobStore, PartialBlob, StoreError};
+use crate::store::blobs::{PartialBlob, StoreError};
 use active::ActiveBlobs;
+use queue::{FIRST_BYTES_WAIT, NEXT_BYTES_WAIT, Queue};
 
 /// Holders remembered for a queued blob.
 const HOLDERS_MAX: usize = 64;
 
-/// Attempts to open an unfinished blob that is still in use: 5 s in all, longer than a read takes.
-const OPEN_ATTEMPTS: u32 = 500;
-const OPEN_PAUSE: Duration = Duration::from_millis(10);
-
 /// Under a cap, the data in flight must arrive within this time: half a peer's initial timeout.
 const CAPPED_WINDOW: Duration = Duration::from_secs(5);
-
-/// A download with unavailable pieces yields to a queued one after this long without progress.
-const STALL_TIMEOUT: Span = Span::seconds(10);
 
 /// How many blobs are remembered as fetched in this run.
 const FETCHED_MAX: usize = 4096;
@@ -47,6 +43,7 @@ struct Fetch {
     /// Distinguishes this fetch from an earlier one of the same blob.
     number: u64,
     bytes: u64,
+    lane: Lane,
     holders: Vec<(NodeId, bool)>,
     /// Survives requeueing.
     shortage: ShortageWatch,
@@ -88,7 +85,9 @@ pub(super) struct Fetches {
     /// The other live members of this node's site, sorted.
     site: Vec<NodeId>,
     fetches: BTreeMap<Digest, Fetch>,
-    waiting: VecDeque<Digest>,
+    queue: Queue,
+    /// As last published.
+    leading: Lane,
     active: ActiveBlobs,
     last_number: u64,
     entropy: u64,
@@ -106,7 +105,8 @@ impl Fetches {
             shortage_grace: Span(limits.shortage_grace_ms),
             site: Vec::new(),
             fetches: BTreeMap::new(),
-            waiting: VecDeque::new(),
+            queue: Queue::default(),
+            leading: Lane::Low,
             active: ActiveBlobs::default(),
             last_number: 0,
             // It only breaks ties, so the node's key will do as a fallback.
@@ -150,11 +150,13 @@ impl Fetches {
         &mut self,
         wants: Vec<Want>,
         holders: &[NodeId],
+        lane: Lane,
         context: &mut EngineContext<S>,
     ) {
-        let mut new = Vec::new();
+        let (mut new, mut is_raised) = (Vec::new(), false);
         for want in wants {
             if self.fetches.contains_key(&want.blob) {
+                is_raised |= self.raise_lane(want.blob, lane);
                 self.add_holders(want.blob, holders, true, context);
             } else if context.sources.store.is_complete(&want.blob) {
                 context.report(TransferEvent::Stored { blob: want.blob });
@@ -168,13 +170,16 @@ impl Fetches {
                 let number = self.next_number();
                 let shortage = ShortageWatch::new(self.shortage_grace);
                 let fetch =
-                    Fetch { number, bytes: want.bytes, holders, shortage, state: FetchState::Waiting };
+                    Fetch { number, bytes: want.bytes, lane, holders, shortage, state: FetchState::Waiting };
                 self.fetches.insert(want.blob, fetch);
                 new.push(want.blob);
             }
         }
+        if (is_raised || !new.is_empty()) && !holders.is_empty() {
+            self.queue.lead(lane, context.clock.now() + FIRST_BYTES_WAIT);
+        }
         self.shuffle(&mut new);
-        self.waiting.extend(new);
+        self.queue.of(lane).extend(new);
         self.start_queued(context);
     }
 
@@ -201,8 +206,7 @@ impl Fetches {
     }
 
     pub(super) fn cancel<S: Streams>(&mut self, blobs: &[Digest], context: &mut EngineContext<S>) {
-        let cancelled: BTreeSet<&Digest> = blobs.iter().collect();
-        self.waiting.retain(|waiting| !cancelled.contains(waiting));
+        self.queue.remove(&blobs.iter().collect());
         for &blob in blobs {
             for peer in self.running(&blob).iter().flat_map(|running| running.download.known_peers()) {
                 context.ask(peer, outgoing(&Ask::Forget { blob }), false);
@@ -384,77 +388,9 @@ impl Fetches {
         self.remove(blob, context);
     }
 
-    /// Publishes shortages, and requeues stuck downloads so that others can run.
-    pub(super) fn check_shortages<S: Streams>(&mut self, context: &mut EngineContext<S>) {
-        let now = context.clock.now();
-        for blob in self.active.all() {
-            let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
-            let FetchState::Running(running) = &mut fetch.state else { continue };
-            let shortage = fetch.shortage.check(now, &running.download);
-            let is_short = shortage.is_some();
-            context.stats.set_shortage(blob, shortage);
-            let held = running.download.held_bytes();
-            if running.last_progress.0 != held {
-                running.last_progress = (held, now);
-            }
-            // A peer that advertises a blob but cannot serve it must not keep the download active for ever.
-            let is_stalled = now.since(running.last_progress.1) >= STALL_TIMEOUT
-                && running.download.unavailable_pieces().next().is_some();
-            let should_yield = is_short || is_stalled;
-            if should_yield && running.writing == 0 && !running.finishing && !self.waiting.is_empty() {
-                let holders = running.download.all_peers();
-                fetch.reset(holders);
-                self.active.remove(&blob);
-                self.waiting.push_back(blob);
-            }
-        }
-        self.start_queued(context);
-    }
-
-    pub(super) fn is_active(&self) -> bool {
-        !self.active.is_empty()
-    }
-
-    /// Restarts a fetch from what is on disk, after one of its pieces could not be read back.
-    pub(super) fn recheck<S: Streams>(&mut self, blob: Digest, context: &mut EngineContext<S>) {
-        let Some(fetch) = self.fetches.get_mut(&blob) else { return };
-        let FetchState::Running(running) = &mut fetch.state else { return };
-        if running.finishing || running.writing > 0 {
-            return;
-        }
-        let holders = running.download.known_peers().into_iter().map(|peer| (peer, true)).collect();
-        fetch.reset(holders);
-        self.active.remove(&blob);
-        self.waiting.push_front(blob);
-        self.start_queued(context);
-    }
-
-    /// Starts queued fetches up to the concurrency limit.
-    fn start_queued<S: Streams>(&mut self, context: &mut EngineContext<S>) {
-        while self.active.is_below(self.at_once)
-            && let Some(blob) = self.waiting.pop_front()
-        {
-            let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
-            fetch.state = FetchState::Preparing;
-            self.active.insert(blob, fetch.bytes);
-            let (number, bytes, store) = (fetch.number, fetch.bytes, context.sources.store.clone());
-            context.stats.set_progress(DownloadProgress { blob, bytes, done_bytes: 0, peers: 0 });
-            let prepared = move |opened: Result<PartialBlob, StoreError>| {
-                let outcome = opened.map(|partial| {
-                    let (held, hashes) = (partial.held(), partial.piece_hashes());
-                    Box::new(Prepared { partial, held, hashes })
-                });
-                DiskOutcome::Prepared { blob, fetch: number, outcome }
-            };
-            match PartialBlob::stays_in_memory(bytes).then(|| store.partial(blob, bytes)) {
-                Some(opened @ Ok(_)) => context.disk.report(prepared(opened)),
-                _ => context.disk.run(move || prepared(open_partial(&store, blob, bytes))),
-            }
-        }
-    }
-
     fn handle<S: Streams>(&mut self, blob: Digest, event: DownloadEvent, context: &mut EngineContext<S>) {
-        let Some(Fetch { state: FetchState::Running(running), number, .. }) = self.fetches.get_mut(&blob)
+        let Some(Fetch { state: FetchState::Running(running), number, lane, .. }) =
+            self.fetches.get_mut(&blob)
         else {
             return;
         };
@@ -475,6 +411,8 @@ impl Fetches {
                     refused = running.partial.set_piece_hashes(hashes).err().or(refused);
                 }
                 Action::StorePiece { piece, data, .. } => {
+                    // Only verified bytes count, so no peer can hold lower lanes back with others.
+                    self.queue.lead(*lane, context.clock.now() + NEXT_BYTES_WAIT);
                     running.writing += 1;
                     let partial = running.partial.clone();
                     let write = move || DiskOutcome::Written {
@@ -550,18 +488,6 @@ impl Fetches {
     fn shuffle(&mut self, blobs: &mut [Digest]) {
         let entropy = self.entropy.to_le_bytes();
         blobs.sort_by_cached_key(|blob| Digest::of_parts("groundswell fetch order", &[&entropy, &blob.0]));
-    }
-}
-
-/// Opens an unfinished blob. Blocks while a just-cancelled one is still being read for a peer.
-fn open_partial(store: &BlobStore, blob: Digest, bytes: u64) -> Result<PartialBlob, StoreError> {
-    let mut attempts = OPEN_ATTEMPTS;
-    loop {
-        attempts -= 1;
-        match store.partial(blob, bytes) {
-            Err(StoreError::InUse { .. }) if attempts > 0 => std::thread::sleep(OPEN_PAUSE),
-            outcome => return outcome,
-        }
     }
 }
 
