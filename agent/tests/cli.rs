@@ -370,7 +370,7 @@ fn hostile_files_are_refused_and_change_nothing() {
         "release build --component web --release-version 2 --tree two --plan plan.toml",
         BAD_INPUT,
     );
-    assert!(message.contains("did you mean `bake_s`?"), "{message}");
+    assert!(message.contains("did you mean `bake`?"), "{message}");
 
     let pipe = workspace.path("two/pipe");
     let status = Command::new("mkfifo").arg(&pipe).status().expect("mkfifo");
@@ -452,6 +452,33 @@ fn the_default_plan_is_printed_and_checked() {
     write(&workspace.path("plan.toml"), printed.stdout);
     let checked = workspace.json("release plan --check plan.toml --members 40");
     assert_eq!(checked["targets"], serde_json::json!([1, 4, 16, 20, 40]));
+}
+
+#[test]
+fn a_plan_is_checked_and_tried_on_the_fleets_census() {
+    let workspace = Workspace::new();
+    workspace.json("fleet init --name shop");
+    for (number, ring) in
+        ["staging", "production", "production", "production", "production"].iter().enumerate()
+    {
+        let node = workspace.json(&format!("identity --data node-{number}"));
+        workspace.json(&format!("fleet enrol {} --ring {ring}", text(&node["node"])));
+    }
+    write(&workspace.path("plan.toml"), workspace.swell("release plan").stdout);
+    let default = workspace.json("release plan --check plan.toml");
+    assert!(default["likeliest_seconds"].as_u64().is_some_and(|seconds| seconds <= 600), "{default}");
+
+    let plan = "preset = 'immediate'\nrings = ['staging', 'production']\nsoak = '1h'";
+    write(&workspace.path("plan.toml"), plan);
+    let report = workspace.json("release plan --try plan.toml --runs 2");
+    assert_eq!(report["rings"][1]["steps"], serde_json::json!([1, 2, 3, 4]));
+    assert_eq!((&report["least_seconds"], &report["tried"]["completed"]), (&3900.into(), &2.into()));
+    let median = report["tried"]["milliseconds"]["median"].as_u64().expect("a number") / 1000;
+    assert!(median.abs_diff(report["likeliest_seconds"].as_u64().expect("a number")) < 60, "{report}");
+
+    write(&workspace.path("plan.toml"), plan.replace("staging", "stageing"));
+    let message = workspace.fails_clearly("release plan --check plan.toml", REFUSED);
+    assert!(message.contains("line 2: ") && message.contains("did you mean \"staging\"?"), "{message}");
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn crates_depend_on_each_other_in_one_direction() {
         ("agent/release", &["protocol", "delta"]),
         ("agent/daemon", &["protocol", "delta", "release"]),
         ("agent/lab", &["protocol", "delta", "release", "daemon"]),
-        ("agent", &["protocol", "delta", "release", "daemon", "lab"]),
+        ("agent", &["protocol", "delta", "release", "daemon", "lab", "simulator"]),
     ];
     for (package, allowed) in allowed {
         for used in SECTIONS.iter().flat_map(|section| workspace_dependencies(package, section)) {

@@ -18,6 +18,7 @@ use groundswell_protocol::trust::schedule::written::read_fixed_zone;
 use toml::de::DeTable;
 use toml::{Table, Value};
 
+use crate::diagnostics::describe_type_mismatch;
 use crate::disk::read_bounded;
 use crate::nearest::nearest;
 use crate::problem::Problem;
@@ -127,7 +128,7 @@ pub fn parse(text: &str) -> Result<Plan, String> {
     let table: Table = toml::from_str(text).map_err(|error| describe_syntax_error(&error, text))?;
     check_names(&table).map_err(|mistake| mistake.located_in(text))?;
     rules::check(&table).map_err(|mistake| mistake.located_in(text))?;
-    let written: WrittenPlan = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
+    let written: WrittenPlan = toml::from_str(text).map_err(|error| describe_wrong_type(&error, text))?;
     let mut plan = written.into_plan(&time_zones::find).map_err(|mistake| {
         let key = |index| mistake.path.get(index).map(String::as_str);
         let place =
@@ -144,13 +145,33 @@ pub fn parse(text: &str) -> Result<Plan, String> {
     Ok(plan)
 }
 
-fn describe_syntax_error(error: &toml::de::Error, text: &str) -> String {
+fn line_of<'a>(error: &toml::de::Error, text: &'a str) -> &'a str {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-    let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default().trim_start();
+    text.lines().nth(before.matches('\n').count()).unwrap_or_default().trim_start()
+}
+
+fn describe_wrong_type(error: &toml::de::Error, text: &str) -> String {
+    let mut why = one_line(&error.to_string());
+    if let Some(plain) = describe_type_mismatch(error.message()) {
+        why = why.replace(error.message(), &plain);
+    }
+    let (field, value) = line_of(error, text).split_once('=').unwrap_or_default();
+    let in_words = if field.trim() == "ladder" { Some("waves") } else { field.trim().strip_suffix("_s") };
+    match in_words.filter(|_| value.contains(['"', '\''])) {
+        Some(field) => format!("{why}; for a value in words, call the field `{field}`"),
+        None => why,
+    }
+}
+
+fn describe_syntax_error(error: &toml::de::Error, text: &str) -> String {
+    let line = line_of(error, text);
     let is_unquoted = line.split_once('=').is_some_and(|(_, value)| !value.contains(['"', '\'']));
     let hint = match line {
         _ if line.starts_with("[rings.") => "; a ring's heading is [ring.NAME], without the s",
         _ if line.contains(['“', '”', '„', '‘', '’']) => "; write straight quotes (\")",
+        _ if line.contains(|letter: char| letter.is_whitespace() && !letter.is_ascii()) => {
+            "; the line has a space that is not ASCII: type it anew"
+        }
         _ if is_unquoted => "; times, shares and names stand in quotes, like trial = \"5 min\"",
         _ => "",
     };
@@ -401,6 +422,10 @@ mod tests {
     fn errors_name_the_mistake_and_suggest_the_nearest_field() {
         for (text, expected) in [
             ("bakes = 3", "did you mean `bake`?"),
+            ("trial_s = '5 min'", "call the field `trial`"),
+            ("ladder = ['5%']", "call the field `waves`"),
+            ("hold_permille = '60'", "without quotes"),
+            ("trial\u{a0}= '1m'", "not ASCII"),
             ("priority = 'high'", "did you mean `lane`?"),
             ("check = ['x']", "like [ring.staging]"),
             ("trial = 5 min", "stand in quotes"),

@@ -116,7 +116,7 @@ pub fn unit_factor(name: &str) -> Option<(i128, Option<Unit>)> {
         "ms" => seconds(one / 1000),
         "s" | "sec" | "secs" | "second" | "seconds" => seconds(one),
         "m" | "min" | "mins" | "minute" | "minutes" => seconds(one * 60),
-        "h" | "hour" | "hours" => seconds(one * 3600),
+        "h" | "hr" | "hrs" | "hour" | "hours" => seconds(one * 3600),
         "d" | "day" | "days" => seconds(one * 86_400),
         "w" | "week" | "weeks" => seconds(one * 604_800),
         "b" | "bytes" => (one, Some(Unit::Bytes)),

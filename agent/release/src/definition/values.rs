@@ -76,7 +76,8 @@ pub(super) fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> O
 /// The factor of a unit of `kind`, in `millionths` of a second or byte. Agents read definitions too, so spellings that
 /// only plans have stay out.
 fn factor(unit: &str, kind: Unit, millionths: i128) -> Option<u64> {
-    let (factor, of) = unit_factor(unit).filter(|_| !["secs", "mins", "bytes"].contains(&unit))?;
+    let (factor, of) =
+        unit_factor(unit).filter(|_| !["secs", "mins", "hr", "hrs", "bytes"].contains(&unit))?;
     u64::try_from(factor / millionths).ok().filter(|factor| of == Some(kind) && *factor > 0)
 }
 

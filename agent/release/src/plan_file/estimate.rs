@@ -170,6 +170,8 @@ impl Rollout<'_> {
         machines: &BTreeMap<&'a str, u32>,
         order: Order<'_>,
     ) -> (Vec<Zone>, Vec<Region<'a>>) {
+        // If only the fleet's size is known, so are none of its zones.
+        let budget = self.plan.unavailable.zone.filter(|_| self.fleet.rings.is_some());
         let (mut zones, mut regions, mut by_time) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (number, (zone, count)) in machines.iter().enumerate() {
             let time = self.schedule.local_time(zone).map(|time| &time.name);
@@ -178,11 +180,7 @@ impl Rollout<'_> {
                 regions.len() - 1
             });
             regions[region].closed.extend((0..*count).map(|index| (order(number, index, *count), number)));
-            zones.push(Zone {
-                region,
-                ready: 0,
-                free: places(self.plan.unavailable.zone, self.fleet.zones[*zone]),
-            });
+            zones.push(Zone { region, ready: 0, free: places(budget, self.fleet.zones[*zone]) });
         }
         regions.iter_mut().for_each(|region| region.closed.sort_unstable_by(|one, other| other.cmp(one)));
         (zones, regions)

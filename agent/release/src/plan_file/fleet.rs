@@ -63,7 +63,7 @@ impl Fleet {
         Self { chosen, zones, rings, electors, old_electors, limits }
     }
 
-    /// So many electors in one zone and one ring.
+    /// So many electors, whose rings and zones are unknown.
     pub fn of_size(machines: u32) -> Self {
         Self {
             chosen: BTreeMap::from([(Default::default(), machines)]),

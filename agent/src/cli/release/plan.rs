@@ -1,6 +1,7 @@
 //! `swell release plan`: prints a plan to start from, or checks one against the fleet.
 
 mod fleet;
+mod rehearsal;
 mod report;
 
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use groundswell_protocol::trust::plan::preset::Preset;
 use self::fleet::KnownFleet;
 use self::report::PlanReport;
 use crate::cli::clock;
-use crate::cli::failure::CliError;
+use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::count;
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_agent::scrape::check_selector;
@@ -28,18 +29,25 @@ use groundswell_release::problem::Problem;
   swell release plan > plan.toml
   swell release plan --preset canary > plan.toml
   swell release plan --check plan.toml
-  swell release plan --check plan.toml --members 40")]
+  swell release plan --check plan.toml --members 40
+  swell release plan --check plan.toml --try")]
 pub(in crate::cli) struct PlanArgs {
     /// immediate, rolling, canary, blue-green, slow or emergency [default: none; the plan that fits the fleet's size]
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["check"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["check", "rehearse"])]
     preset: Option<Preset>,
     /// Check this plan instead
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
+    /// Check the plan, and play a good release under it in the simulator [default: the file of --check]
+    #[arg(long = "try", value_name = "FILE", num_args = 0..=1)]
+    rehearse: Option<Option<PathBuf>>,
+    /// With --try: how many times to play it [default: 20, or 5 for over 500 machines]
+    #[arg(long, value_name = "N", requires = "rehearse", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    runs: Option<u64>,
     /// The fleet directory; its bundle is enough [default: fleet, if it is there]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Instead of the fleet: this many machines in one ring and one zone
+    /// Instead of the fleet: this many machines, without rings and zones
     #[arg(long, value_name = "N", conflicts_with = "dir", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
     members: Option<u32>,
     /// Check it for a release that expires after so many days [default: 30, or as many as the plan needs]
@@ -48,7 +56,15 @@ pub(in crate::cli) struct PlanArgs {
 }
 
 pub(super) fn run(args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    args.check.as_ref().map_or_else(|| print_template(args), |path| check(path, args, screen))
+    let usage = |why| CliError::new(Code::Usage, "cannot try the plan", why, "write --try plan.toml");
+    match (&args.check, &args.rehearse) {
+        (Some(one), Some(Some(other))) if one != other => {
+            Err(usage("--check and --try name different files"))
+        }
+        (Some(path), _) | (None, Some(Some(path))) => check(path, args, screen),
+        (None, Some(None)) => Err(usage("no plan file is named")),
+        (None, None) => print_template(args),
+    }
 }
 
 fn print_template(args: &PlanArgs) -> Result<CommandOutput, CliError> {
@@ -81,8 +97,12 @@ fn check(path: &Path, args: &PlanArgs, screen: Screen) -> Result<CommandOutput, 
     warnings.extend(rules::warnings(plan));
     let mut report = PlanReport::of(plan, fleet, fleet.and_then(|fleet| estimate(plan, fleet, now)), now);
     report.warnings = warnings;
+    if args.rehearse.is_some() {
+        report.tried = Some(rehearsal::run(plan, known.as_ref(), args.runs, now..expires, screen)?);
+    }
     let text = report.describe(path, known.as_ref(), now, screen);
-    Ok(CommandOutput::new(text, &report))
+    let has_failed = report.tried.is_some_and(|tried| tried.breached > 0 || tried.completed == 0);
+    Ok(CommandOutput::new(text, &report).with_success(!has_failed))
 }
 
 /// Also checks selectors, whose syntax only the agent knows.

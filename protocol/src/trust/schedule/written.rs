@@ -98,9 +98,11 @@ fn split_hours(text: &str) -> Result<((u32, u32), &str), String> {
 fn read_weekday(word: &str) -> Result<usize, String> {
     let lower = word.to_lowercase();
     let is_it = |day: &&str| lower.len() >= 2 && format!("{}s", day.to_lowercase()).starts_with(&lower);
-    WEEK.iter()
-        .position(is_it)
-        .ok_or_else(|| format!("{word:?} is no day: write days like Mon-Fri, Sat,Sun or daily"))
+    WEEK.iter().position(is_it).ok_or_else(|| {
+        format!(
+            "{word:?} is no day: write days like Mon-Fri, Sat,Sun or daily, and a time zone only at the end"
+        )
+    })
 }
 
 /// Splits off `Mon`, `Fri-Mon` or `daily`, as bits. Words that only fill a sentence stand for no day.

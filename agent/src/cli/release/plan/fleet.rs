@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 
@@ -47,5 +50,23 @@ impl KnownFleet {
             limits::check_plan(policy, kind.unwrap_or(ComponentKind::Service), &file.plan, machines, &what)?;
         }
         Ok(warnings)
+    }
+
+    /// Made up, if only the size is known.
+    pub(super) fn members(&self) -> Vec<Enrolment> {
+        let made_up = |number: u32| {
+            let Labels { zone, ring, class } = Labels::default();
+            Enrolment {
+                node: PublicKey(Digest::of(&number.to_be_bytes()).0),
+                zone,
+                ring,
+                class,
+                elector: true,
+            }
+        };
+        match self.bundle.as_ref().and_then(Bundle::census) {
+            Some(census) => census.enrolments(),
+            None => (0..self.fleet.machines()).map(made_up).collect(),
+        }
     }
 }

@@ -6,10 +6,12 @@ use std::path::Path;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::schedule::written::format_time;
+use groundswell_simulator::whatif::Durations;
 use serde::Serialize;
 
 use super::fleet::KnownFleet;
-use crate::cli::formatting::{count, span};
+use super::rehearsal::RELEASE_BYTES;
+use crate::cli::formatting::{bytes, count, span};
 use crate::cli::screen::{Screen, table};
 use groundswell_release::plan_file::estimate::{Delays, Estimate, LIKELY, RingWaves};
 use groundswell_release::plan_file::{Fleet, gates, rules};
@@ -42,6 +44,8 @@ pub(super) struct PlanReport {
     pub(super) rules: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) tried: Option<Durations>,
 }
 
 fn over_all_rings(rings: &[RingWaves], of: fn(&RingWaves) -> &Vec<u32>) -> Vec<u32> {
@@ -87,7 +91,7 @@ impl PlanReport {
         let mut text = format!("{} is a sound plan", path.display());
         let _ = match known.map(|known| (count(known.fleet.machines(), "machine"), &known.bundle)) {
             Some((machines, Some(_))) => writeln!(text, " for this fleet of {machines}"),
-            Some((machines, None)) => writeln!(text, " for {machines}, taken as one ring and one zone"),
+            Some((machines, None)) => writeln!(text, " for {machines}, leaving rings and zones aside"),
             None => writeln!(
                 text,
                 "\n{}",
@@ -97,6 +101,9 @@ impl PlanReport {
         if let Some(times) = &self.estimate {
             text.push_str(&self.describe_waves(&times.rings, screen));
             text.push_str(&self.describe_times(times, now, screen));
+        }
+        if let Some(tried) = &self.tried {
+            text.push_str(&describe_runs(tried, screen));
         }
         for (heading, lines) in [("what can hold it", &self.holds), ("rules", &self.rules)] {
             if !lines.is_empty() {
@@ -146,7 +153,7 @@ impl PlanReport {
         let Delays { fetch_s, switch_s, check_s, approval_s } = LIKELY;
         let mut assumed =
             format!("likeliest assumes {fetch_s} s for the first fetch, {switch_s} s for each switch");
-        let rings = || self.plan.rings.iter();
+        let rings = || self.plan.rings.iter().filter(|_| times.rings.iter().any(|ring| ring.ring.is_some()));
         if rings().any(|ring| ring.check.is_some()) {
             let _ = write!(assumed, ", {} for a check", write_time(check_s));
         }
@@ -156,4 +163,30 @@ impl PlanReport {
         let _ = writeln!(text, "  {}", screen.faint(&format!("{assumed}, and no other rollout")));
         text
     }
+}
+
+fn describe_runs(tried: &Durations, screen: Screen) -> String {
+    let Durations { runs, completed, stopped, breached, milliseconds, .. } = *tried;
+    let mut text = format!("\n{}\n", screen.strong("in the simulator"));
+    let _ = write!(text, "  {:<14} {completed} done, {stopped} stopped", count(runs, "run"));
+    if completed + stopped < runs {
+        let _ = write!(text, ", {} without an end", runs - completed - stopped);
+    }
+    let [median, p5, p95, worst] =
+        [milliseconds.median, milliseconds.p5, milliseconds.p95, milliseconds.worst].map(span);
+    let _ = writeln!(
+        text,
+        "\n  median         {median}\n  middle 90 %    {p5} to {p95}\n  longest        {worst}"
+    );
+    let assumed =
+        format!("a good release of {}; approvals come at once, and checks pass", bytes(RELEASE_BYTES));
+    let _ = writeln!(text, "  {}", screen.faint(&assumed));
+    if breached > 0 {
+        let bug = format!(
+            "{} broke a safety rule: that is a bug in swell, not in the plan",
+            count(breached, "run")
+        );
+        let _ = writeln!(text, "  {}", screen.bad(&bug));
+    }
+    text
 }

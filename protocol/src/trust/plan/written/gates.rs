@@ -44,6 +44,16 @@ fn entries(field: Option<&Item>, separators: &[char]) -> Vec<Item> {
     field.map(|item| item.entries(separators)).unwrap_or_default()
 }
 
+/// An unset variable in a script must not remove a safeguard.
+fn refuse_blank(field: &str, item: Option<&Item>) -> Result<(), Mistake> {
+    match item {
+        Some(Item::Text(text)) if text.trim().is_empty() => {
+            Err(at(&[field])("it is empty: for none, take the line out or write []".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl WrittenPlan {
     pub(super) fn read_schedule(&self, find: FindTimeZone<'_>) -> Result<Schedule, Mistake> {
         if let Some(schedule) = &self.schedule {
@@ -58,6 +68,7 @@ impl WrittenPlan {
             return other
                 .map_or_else(|| Ok(schedule.clone()), |(name, _)| Err(written_twice(name, "schedule")));
         }
+        refuse_blank("window", self.window.as_ref())?;
         let mut tables = Tables { find, known: Vec::new() };
         let mut schedule = Schedule::default();
         if let Some(name) = &self.time_zone {
@@ -96,12 +107,18 @@ impl WrittenPlan {
             let name = usual.clone().ok_or_else(|| at(&["blackout"])(no_time_zone("it", "")))?;
             schedule.time_zone = Some(name);
         }
-        if let Some(start) = &self.start {
-            schedule.start = Some(read_start(start, usual.as_deref(), &tables).map_err(at(&["start"]))?);
-        }
+        let start = self.start.as_ref().map(|start| read_start(start, usual.as_deref(), &tables));
+        let (start, zone) = start.transpose().map_err(at(&["start"]))?.unzip();
+        schedule.start = start;
         if schedule.windows.is_empty() && schedule.blackout.is_empty() {
-            // Nothing needs local time, and a time zone alone is no reason to leave out old agents.
-            return Ok(Schedule { start: schedule.start, ..Schedule::default() });
+            // Only a start's time zone is kept, to show it in. One alone is no reason to leave out old agents.
+            let time_zone = zone.as_ref().map(|zone| zone.name.clone());
+            return Ok(Schedule {
+                start,
+                time_zone,
+                time_zones: Vec::from_iter(zone),
+                ..Schedule::default()
+            });
         }
         Ok(Schedule { time_zones: tables.known, ..schedule })
     }
@@ -112,6 +129,7 @@ impl WrittenPlan {
             Some(Rings::Names(names)) => read_ring_names(names)?,
             None => Vec::new(),
         };
+        refuse_blank("approve", self.approve.as_ref())?;
         each("approve", &entries(self.approve.as_ref(), &[',', ' ']), RINGS_MAX, |entry| {
             let index = position(&rings, entry.text("\"production\"")?)?;
             rings[index].approve = true;
@@ -162,12 +180,13 @@ fn read_blackout(entry: &Item) -> Result<Days, String> {
     read_days(entry.text("\"2027-05-01\" or \"2027-12-20..2028-01-03\"")?)
 }
 
-fn read_start(item: &Item, usual: Option<&str>, tables: &Tables<'_>) -> Result<u64, String> {
+fn read_start(item: &Item, usual: Option<&str>, tables: &Tables<'_>) -> Result<(u64, TimeZone), String> {
     let text = item.text("\"2027-01-04 09:00 Europe/Paris\"")?;
     let start = Start::read(text)?;
     let zone = start.time_zone.as_deref().or(usual);
     let zone = zone.ok_or_else(|| no_time_zone(&format!("{text:?}"), "add one at its end, or "))?;
-    start.in_zone(&tables.look_up(zone)?)
+    let zone = tables.look_up(zone)?;
+    Ok((start.in_zone(&zone)?, zone))
 }
 
 fn label(name: &str) -> Result<&str, String> {
@@ -235,7 +254,10 @@ fn read_ring(block: &Item, ring: &mut Ring, is_last: bool) -> Result<(), Mistake
 }
 
 fn read_flag(item: &Item) -> Result<bool, String> {
-    item.text("true")?.to_lowercase().parse().map_err(|_| "write true or false".to_owned())
+    let flag = item.text("true").ok().and_then(|text| text.to_lowercase().parse().ok());
+    flag.ok_or_else(|| {
+        "write true or false; a list of rings stands above the first heading in brackets".to_owned()
+    })
 }
 
 fn read_check(item: &Item) -> Result<Check, String> {

@@ -121,6 +121,7 @@ fn mistakes_name_their_field_and_the_way_out() {
         ("start = '2027-01-01 09:00'", "no time zone"),
         ("approve = ['production']", "the plan has no rings"),
         ("rings = ['a', 'a']", "twice"),
+        ("window = ' '", "it is empty"),
         ("soak = '1h'", "at least two"),
         ("[[rings]]\nname = 'a'", "[ring.staging]"),
         (&format!("{rings}approve = 'c'"), "write one of a, b"),

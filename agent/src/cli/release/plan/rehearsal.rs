@@ -1,0 +1,66 @@
+//! `swell release plan --try`: plays a good release in the simulator.
+
+use std::num::NonZero;
+use std::ops::Range;
+
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_simulator::whatif::{Durations, Rehearsal, durations};
+
+use super::fleet::KnownFleet;
+use crate::cli::failure::{CliError, Code};
+use crate::cli::progress::ProgressDisplay;
+use crate::cli::screen::Screen;
+
+pub(super) const RELEASE_BYTES: u64 = 20_000_000;
+const RUNS: u64 = 20;
+const RUNS_IF_LARGE: u64 = 5;
+const LARGE_ABOVE: u32 = 500;
+
+/// `valid` is from publishing to expiry.
+pub(super) fn run(
+    plan: &Plan,
+    known: Option<&KnownFleet>,
+    runs: Option<u64>,
+    valid: Range<u64>,
+    screen: Screen,
+) -> Result<Durations, CliError> {
+    let what = "cannot try the plan";
+    let known = known.ok_or_else(|| {
+        let todo = "name a fleet directory with --dir, or a number of machines with --members";
+        CliError::new(Code::NotFound, what, "there is no fleet with enrolled machines here", todo)
+    })?;
+    // The simulated fleet has a policy of its own, so what ours says of the lane is applied here.
+    let mut plan = Plan { schedule: known.fleet.schedule(plan), lane: Lane::Normal, ..plan.clone() };
+    if known.bundle.is_none() {
+        plan.rings.clear();
+        plan.unavailable.zone = None;
+    }
+    let seeds = runs.unwrap_or(if known.fleet.machines() > LARGE_ABOVE { RUNS_IF_LARGE } else { RUNS });
+    let rehearsal = Rehearsal {
+        plan,
+        members: known.members(),
+        start: valid.start,
+        expires: valid.end,
+        bytes: RELEASE_BYTES,
+        seeds,
+        threads: std::thread::available_parallelism().map_or(1, NonZero::get),
+    };
+    let (finished, reports) = std::sync::mpsc::channel();
+    let played = std::thread::scope(|scope| {
+        let playing =
+            scope.spawn(move || durations(&rehearsal, &mut || finished.send(()).unwrap_or_default()));
+        // One run of a large fleet takes minutes, so the bar is also drawn between them.
+        let (progress, mut done) = (ProgressDisplay::new(screen), 0);
+        loop {
+            match reports.recv_timeout(std::time::Duration::from_millis(250)) {
+                Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => break,
+                report => done += u64::from(report.is_ok()),
+            }
+            progress.step("simulated rollouts", done, seeds);
+        }
+        playing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+    played
+        .map_err(|why| CliError::new(Code::Refused, what, why.to_string(), "leave out --try for an estimate"))
+}
