@@ -130,7 +130,12 @@ impl Node {
             if active.is_some_and(|slot| slot.order >= part.order) {
                 return None;
             }
-            let Some(other) = self.part_of(rollout, part) else {
+            // A later release that is done stands in for the part, which may be retired.
+            let done = self.rollouts.of_component(&part.component).filter(|other| {
+                other.is_done() && other.manifest.order >= part.order && self.is_for_me(other)
+            });
+            let done = done.max_by_key(|other| other.manifest.order);
+            let Some(other) = done.or_else(|| self.part_of(rollout, part)) else {
                 return (!self.is_part_done(part)).then_some((part, false));
             };
             let is_stuck = matches!(other.install.stage, Stage::Failed | Stage::Skipped | Stage::Stuck)

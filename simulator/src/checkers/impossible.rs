@@ -31,8 +31,10 @@ pub enum Impossible {
     Pinned { version: String },
     /// The window of a machine does not open before the scenario's limit.
     WindowClosed { version: String },
-    /// Machines that are gone for good use up the budget of one that lacks a done release.
+    /// Machines that are gone for good use up the budget of one that lacks the release.
     NoPlace { version: String },
+    /// A machine has links to too few electors to get a lease.
+    NoLease { machine: u32, needed: usize },
     /// The condition of the publish step was never met.
     NeverPublished { version: String },
     /// A machine cannot reach enough electors to recover its signed facts.
@@ -59,6 +61,9 @@ impl fmt::Display for Impossible {
             Self::Pinned { version } => write!(f, "a pin keeps {version} from a whole ring"),
             Self::WindowClosed { version } => write!(f, "the window of {version} stays closed"),
             Self::NoPlace { version } => write!(f, "machines that are gone use up the budget of {version}"),
+            Self::NoLease { machine, needed } => {
+                write!(f, "node {machine} cannot reach the {needed} electors it needs for a lease")
+            }
             Self::NeverPublished { version } => write!(f, "{version} was never published"),
             Self::CannotRecover { machine, needed } => {
                 write!(f, "node {machine} cannot reach the {needed} electors it needs to recover")

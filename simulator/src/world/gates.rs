@@ -1,8 +1,10 @@
 //! The world's side of rings and pins: the operator approves and pins, and machines run checks. Also tells when one of
 //! these, a window or a budget keeps a release from ever ending.
 
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Input;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::trust::rings::{Check, CheckResult};
@@ -125,7 +127,7 @@ impl World {
         };
         let labels = |node: u32| &self.fleet.labels[node as usize];
         match self.ending_of(release) {
-            Some(groundswell_protocol::node::record::Ending::Done) => {}
+            Some(Ending::Done) => {}
             Some(_) => return None,
             None => {
                 if let Some(ring) = self.checkers.unapproved_ring(release.rollout) {
@@ -157,10 +159,23 @@ impl World {
         if !release.schedule.is_empty() && !self.scenario.calendar.skip_waits && waiting().any(stays_closed) {
             return Some(Impossible::WindowClosed { version });
         }
-        // Jurors stop a rollout that stalls in this way, but cannot help a machine that is late for a done one.
+        if release.plan.unavailable.is_empty() {
+            return None;
+        }
+        // Requests for a lease are not passed on.
+        let electors = (0..self.scenario.nodes).filter(|node| labels(*node).elector);
+        let grantors: Vec<u32> = electors.take(JURY_MAX).collect();
+        let needed = (grantors.len() + grantors.len().saturating_sub(1) / 3 + 1).div_ceil(2);
+        let reached = |node: u32| {
+            let answers =
+                |other: &&u32| is_there(other) && (**other == node || self.links.connected(node, **other));
+            grantors.iter().filter(answers).count()
+        };
+        if let Some(machine) = waiting().find(|node| reached(*node) < needed) {
+            return Some(Impossible::NoLease { machine, needed });
+        }
         let gone = || (0..self.scenario.nodes).filter(|node| !is_there(node));
         let is_full = |node: u32| self.checkers.fills_budget(release.rollout, node, gone());
-        (self.ending_of(release).is_some() && waiting().any(is_full))
-            .then_some(Impossible::NoPlace { version })
+        waiting().any(is_full).then_some(Impossible::NoPlace { version })
     }
 }

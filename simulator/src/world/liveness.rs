@@ -165,9 +165,7 @@ impl World {
         if self.ending().is_none() && self.is_budget_beyond_reach(goal) {
             return Some(Impossible::BudgetUsedUp { version });
         }
-        let mut waiting =
-            self.judged().filter(|release| !self.is_settled(release)).chain(self.other_in_progress());
-        if let Some(gate) = waiting.find_map(|release| self.closed_gate(release)) {
+        if let Some(gate) = self.outstanding().find_map(|release| self.closed_gate(release)) {
             return Some(gate);
         }
         let stopped = self.ending() == Some(groundswell_protocol::node::record::Ending::Stopped);

@@ -158,11 +158,7 @@ impl World {
         self.run_periodic_checks();
         self.retry_submissions();
         self.skip_wait();
-        let settled = self.steps_over()
-            && self.faults.are_over()
-            && self.judged().all(|release| self.is_settled(release))
-            && self.other_in_progress().is_none()
-            && !self.superseded_in_progress();
+        let settled = self.steps_over() && self.faults.are_over() && self.outstanding().next().is_none();
         match self.settled_at {
             None if settled => self.settled_at = Some(self.now),
             Some(_) if !settled => self.settled_at = None,
@@ -280,8 +276,7 @@ impl World {
     }
 
     fn report_unsettled(&mut self) {
-        let release = self.judged().find(|release| !self.is_settled(release));
-        let release = release.or_else(|| self.other_in_progress()).unwrap_or_else(|| self.goal());
+        let release = self.outstanding().next().unwrap_or_else(|| self.goal());
         let (unsettled, rollout) = (self.unsettled(release), release.rollout);
         let why: Vec<String> = unsettled
             .iter()

@@ -33,7 +33,7 @@ impl World {
     }
 
     /// The goal's release, the other parts of its bundle, and the releases with an expected ending.
-    pub(super) fn judged(&self) -> impl Iterator<Item = &Release> {
+    fn judged(&self) -> impl Iterator<Item = &Release> {
         let goal = self.goal();
         let others = self.releases.iter().filter(move |one| {
             one.rollout != goal.rollout && (one.spec.expect.is_some() || one.is_bundled_with(goal))
@@ -80,22 +80,28 @@ impl World {
         self.ending_of(release).is_some_and(|ending| self.unsettled_for(release, ending).next().is_none())
     }
 
-    /// A release of another component that has not ended on some machine that knows it.
-    pub(super) fn other_in_progress(&self) -> Option<&Release> {
-        let in_progress = |machine: &Machine, release: &Release| {
+    /// The releases that the run still waits for.
+    pub(super) fn outstanding(&self) -> impl Iterator<Item = &Release> {
+        let judged = self.judged().filter(|release| !self.is_settled(release));
+        let superseded = std::iter::once_with(|| self.superseded_in_progress()).flatten();
+        judged.chain(self.others_in_progress()).chain(superseded)
+    }
+
+    /// Releases of other components that have not ended on some machine that knows them.
+    fn others_in_progress(&self) -> impl Iterator<Item = &Release> {
+        let in_progress = move |machine: &Machine, release: &Release| {
             // An operator may have promoted it while machines were trying it.
             self.checkers.is_on_trial(machine.index, release.rollout)
                 || machine.progress(release.rollout).is_some()
                     && !self.endings.contains_key(&(machine.index, release.rollout))
         };
-        let machines = || self.machines.iter().filter(|one| one.is_on() && self.must_settle(one.index));
-        let mut others =
-            self.releases.iter().filter(|release| release.spec.component != self.fleet.component);
-        others.find(|other| machines().any(|machine| in_progress(machine, other)))
+        let machines = move || self.machines.iter().filter(|one| one.is_on() && self.must_settle(one.index));
+        let others = self.releases.iter().filter(|release| release.spec.component != self.fleet.component);
+        others.filter(move |other| machines().any(|machine| in_progress(machine, other)))
     }
 
-    /// Whether the goal's release was stopped and one that it superseded is still in progress.
-    pub(super) fn superseded_in_progress(&self) -> bool {
+    /// If the goal's release was stopped, one that it superseded and that is still in progress.
+    fn superseded_in_progress(&self) -> Option<&Release> {
         let goal = self.goal();
         let older = |one: &&Release| one.spec.component == goal.spec.component && one.order < goal.order;
         let in_progress = |release: &Release| {
@@ -104,7 +110,8 @@ impl World {
                     && !self.endings.contains_key(&(machine.index, release.rollout))
             })
         };
-        self.ending() == Some(Ending::Stopped) && self.releases.iter().skip(1).filter(older).any(in_progress)
+        self.ending().filter(|ending| *ending == Ending::Stopped)?;
+        self.releases.iter().skip(1).filter(older).find(|release| in_progress(release))
     }
 
     /// Machines whose state does not match this ending.
