@@ -1,6 +1,8 @@
 //! Integration tests of the protocol core through its public API.
 #![allow(missing_docs, reason = "tests")]
 
+mod budgets;
+mod bundles;
 mod commands;
 mod convergence;
 mod faults;
@@ -8,17 +10,21 @@ mod fleet;
 mod hostile;
 mod inquiry;
 mod install;
+mod lanes;
 mod large;
 mod lifecycle;
 mod measure;
 mod membership;
 mod merge_properties;
 mod mixed_versions;
+mod pins;
 mod pool;
 mod recordings;
+mod rings;
 mod rules;
 mod scenarios;
 mod scheduling;
 mod stolen_keys;
 mod trust;
 mod vectors;
+mod windows;

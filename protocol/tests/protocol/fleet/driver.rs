@@ -57,6 +57,7 @@ impl Fleet {
                 Effect::Probe(component, tree) => {
                     self.schedule(node, 20, MachineEvent::Probed { component, tree });
                 }
+                Effect::RunCheck(rollout) => self.checks.push((node, rollout)),
                 Effect::Report(event) => {
                     match event {
                         Event::Stopped { rollout, .. } => {

@@ -6,6 +6,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{Event, InputVerdict, Outbox, Record, Work, WriteId};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
+use groundswell_protocol::trust::rings::Check;
 use groundswell_protocol::version::AgentVersion;
 
 /// One call of the core on its outbox.
@@ -24,6 +25,7 @@ pub(crate) enum Effect {
     Revert(ComponentName, Option<Digest>),
     Confirm,
     Probe(ComponentName, Digest),
+    RunCheck(RolloutId),
     Report(Event),
 }
 
@@ -99,6 +101,9 @@ impl Outbox for CollectedEffects {
     }
     fn probe(&mut self, component: &ComponentName, tree: Digest, _probes: &[Probe]) {
         self.0.push(Effect::Probe(component.clone(), tree));
+    }
+    fn run_check(&mut self, rollout: RolloutId, _component: &ComponentName, _tree: Digest, _check: &Check) {
+        self.0.push(Effect::RunCheck(rollout));
     }
     fn admit(&mut self, _members: &[NodeId]) {}
     fn learn(&mut self, _node: NodeId, _addresses: &[String]) {}

@@ -5,6 +5,7 @@ pub(crate) mod checker;
 mod driver;
 pub(crate) mod effects;
 pub(crate) mod fixtures;
+pub(crate) mod labelled;
 pub(crate) mod machine;
 pub(crate) mod reader;
 
@@ -81,6 +82,10 @@ pub(crate) struct Fleet {
     pub(crate) fetch_ms: BTreeMap<usize, u64>,
     /// How long a version takes to start.
     pub(crate) start_ms: u64,
+    /// By node, its wall clock at time 0. Others never read one.
+    pub(crate) wall_clocks: BTreeMap<usize, u64>,
+    /// The checks that nodes were asked to run.
+    pub(crate) checks: Vec<(usize, RolloutId)>,
     pub(crate) checker: Checker,
     pub(crate) events: Vec<(Time, usize, Event)>,
     queue: BTreeMap<(Time, u64), (usize, u64, MachineEvent)>,
@@ -124,7 +129,11 @@ impl Fleet {
 
     /// A fleet of `count` nodes that have nothing installed and have not started.
     pub(crate) fn bare(count: usize) -> Self {
-        let fixtures = Fixtures::new(count);
+        Self::of(Fixtures::new(count))
+    }
+
+    fn of(fixtures: Fixtures) -> Self {
+        let count = fixtures.nodes.len();
         let reader = Arc::new(CachingReader::default());
         let mut machines: Vec<Machine> = fixtures
             .nodes
@@ -158,6 +167,8 @@ impl Fleet {
             disk_full: BTreeSet::new(),
             fetch_ms: BTreeMap::new(),
             start_ms: 10,
+            wall_clocks: BTreeMap::new(),
+            checks: Vec::new(),
             checker: Checker::default(),
             events: Vec::new(),
             queue: BTreeMap::new(),
@@ -183,6 +194,9 @@ impl Fleet {
     pub(crate) fn start(&mut self, node: usize) {
         self.machines[node].boot(self.fixtures.fleet);
         self.input(node, Input::Wake);
+        if let Some(zero) = self.wall_clocks.get(&node) {
+            self.input(node, Input::WallClock(zero + self.now.0 / 1000));
+        }
         self.relink(&[node]);
     }
 
