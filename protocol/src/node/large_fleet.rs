@@ -17,8 +17,10 @@ use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use crate::bounds::{COUNT_EVERY, FREEZE_AFTER, JURY_MAX, SYNC_EVERY_IDLE};
-use crate::facts::{Fact, Key, Statement, VoteState};
+use crate::facts::{Fact, Key, Statement, Vote, VoteState};
 use crate::identity::NodeId;
+use crate::measure::panel::Panel;
+use crate::measure::reading::Standing;
 use crate::mutations::swappable;
 use crate::rollout::gate::wave_capacity;
 use crate::time::{Span, Time};
@@ -64,6 +66,16 @@ impl Rollout {
                 retrying > 0 && self.tally.bad + self.tally.doubt + retrying >= self.tally.hold_at;
             !is_undecided && self.view.has_capacity(rank, open, wave)
         }
+    }
+
+    /// Whether the fact is a vote that only renews its numbers, as the next one will.
+    fn is_routine_report(&self, fact: &Fact) -> bool {
+        let Statement::Vote(vote) = &fact.statement else { return false };
+        let is_news = vote.beat < 2 || vote.beat == Vote::BAKED_WITH_READINGS || vote.check.is_some();
+        let is_clear = |panel: &Panel| {
+            vote.readings.as_ref().is_some_and(|all| all.standing(panel.rules()) == Standing::Clear)
+        };
+        !is_news && self.is_in_sample() && !self.ended() && self.panel.as_deref().is_some_and(is_clear)
     }
 
     /// Interval at which votes are counted in batches.
@@ -117,6 +129,7 @@ impl Node {
         if self.is_large() {
             for rollout in self.rollouts_to_report_on(now).filter(|rollout| of_version(rollout)) {
                 let vote = self.registers.get(&Key::Vote(rollout.id, self.me));
+                let vote = vote.filter(|vote| !rollout.is_routine_report(vote));
                 let facts: Vec<_> = std::iter::once(fact).chain(vote).collect();
                 self.send_to_jury(rollout, &facts, out);
             }
@@ -142,9 +155,24 @@ impl Node {
             if vote.readings.is_none() || vote.beat == 0 && vote.state != VoteState::Staged {
                 self.beacons.speed_up_after_vote();
             }
+        } else if self.reaches_all_directly(fact) {
+            // Gossip would deliver each several times.
+            let frame =
+                Frame::Facts { facts: vec![fact.signed.clone()], confirm: false, last: false }.encode();
+            out.send_all(self.members.nodes.iter().copied().filter(|node| *node != self.me), frame);
         } else {
             self.publish(fact, out);
         }
+    }
+
+    /// For routine reports in a fleet that is small enough to be fully linked.
+    fn reaches_all_directly(&self, fact: &Fact) -> bool {
+        let rollout = fact.key.rollout().and_then(|id| self.rollouts.get(id));
+        rollout.is_some_and(|rollout| rollout.is_routine_report(fact) && rollout.manifest.left_out.is_empty())
+            && self.members.nodes.len() <= JURY_MAX
+            && self.members.nodes.iter().all(|node| {
+                *node == self.me || self.links.contains(node) && self.versions.shared_with(node) >= fact.needs
+            })
     }
 
     /// Cheaper than a sync, which would also carry every ballot in flight. No juror could do that for half a fleet at

@@ -217,9 +217,10 @@ fn a_release_is_blamed_only_if_the_old_version_is_clearly_better() {
         blames_release(&errors, 20_000, &old)
     };
     assert_eq!(
-        [blames(0, 100), blames(0, 600), blames(4, 500), blames(10, 500)],
+        [blames(0, 100), blames(0, 600), blames(4, 500), blames(60, 3_000)],
         [None, Some(true), None, Some(false)]
     );
+    assert_eq!(blames(6, 500), None, "one healthy version in 25 begins like this");
 }
 
 #[test]
