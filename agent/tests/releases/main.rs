@@ -61,6 +61,32 @@ async fn a_critical_release_needs_the_emergency_role_and_skips_the_policys_pace(
     );
 }
 
+#[tokio::test]
+async fn publishing_names_the_pins_in_its_way() {
+    let operator = Operator::start().await;
+    let pin = "--until 1d --key fleet/keys/operator.key --reason";
+    let machine = operator.fleet.machines()[1].node();
+    operator.says(&format!("pin web --machine {machine} {pin} audit"), 0, &[]);
+    operator.says(&format!("pin schema {pin} freeze"), 0, &[]);
+    for (version, kind, lists) in [("1", "config", false), ("2", "security-patch", true)] {
+        operator.says(&format!("{} --kind {kind}", operator.building("web", version, "")), 0, &[]);
+        operator.says(&format!("release sign web-{version}.release {KEY}"), 0, &[]);
+        let text = operator.says(
+            &format!("release publish web-{version}.release"),
+            0,
+            &["1 of 3 machines by 1 pin"],
+        );
+        assert_eq!((text.contains("audit"), text.contains("freeze")), (lists, false));
+    }
+    assert_eq!(operator.json("release publish web-2.release")["pins"][0]["reason"], "audit");
+    operator.until_archived("web").await;
+    operator.says(&format!("rollback web 1 {KEY} --force --out back"), 0, &["by 1 pin"]);
+
+    let socket = operator.fleet.machines()[0].socket();
+    let rotate = format!("fleet rotate --new operator --threshold operator=2 --socket {}", socket.display());
+    operator.says(&rotate, 0, &["too few operator signatures count now for 2 pins"]);
+}
+
 #[test]
 fn a_new_fleet_gets_the_emergency_role_on_request() {
     let operator = Operator::offline();

@@ -4,10 +4,10 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
-use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
+use groundswell_protocol::trust::pin::Pin;
 
-use crate::cli::clock;
-use crate::cli::formatting::{count, when};
+use crate::cli::explain::Wording;
+use crate::cli::formatting::count;
 
 /// Those in force that keep the release from a member that it selects.
 pub(super) fn blocking_pins<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Pin> {
@@ -49,23 +49,9 @@ fn describe_pins(node: &Status, manifest: &Manifest) -> Option<String> {
     if manifest.kind != ComponentKind::SecurityPatch && manifest.plan.lane != Lane::Critical {
         return Some(format!("{summary}: see `swell pins`"));
     }
-    let lines: String = pins.iter().map(|pin| format!("\n  {}", describe_pin(pin))).collect();
-    Some(format!("{summary}, until an operator runs `swell unpin`:{lines}"))
-}
-
-fn describe_pin(pin: &Pin) -> String {
-    let machines = match &pin.machines {
-        Machines::One(node) => format!("machine {}", node.short()),
-        Machines::Ring(ring) => format!("ring {ring}"),
-        Machines::All => "every machine".to_owned(),
-    };
-    let component = pin.component.as_ref().map_or("all components", |component| component.as_str());
-    let keeps = match &pin.keeps {
-        Keeps::Running => format!("keeps what it runs of {component}"),
-        Keeps::AtMost { version, .. } => format!("takes nothing after {component} {version}"),
-        Keeps::Skip { version, .. } => format!("skips {component} {version}"),
-    };
-    format!("{machines} {keeps}, ending {}: {}", when(pin.until, clock::now()), pin.reason)
+    let wording = Wording::of(node);
+    let lines: String = pins.iter().map(|pin| format!("\n  {}", wording.pin(pin))).collect();
+    Some(format!("{summary}, which `swell unpin` lifts:{lines}"))
 }
 
 /// An agent knows only its own machine's share before the rollout begins.
@@ -85,4 +71,36 @@ fn describe_error_budget(node: &Status, manifest: &Manifest) -> Option<String> {
         budget.bad,
         budget.total
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::measure::Objective;
+    use groundswell_protocol::measure::budget::{Budget, Served};
+    use groundswell_protocol::measure::condition::{AlertLevel, Condition, Trend};
+    use groundswell_release::rollback::PastRelease;
+    use groundswell_release::{sample, testing};
+
+    use super::*;
+
+    #[test]
+    fn only_an_error_budget_that_is_used_up_is_mentioned() {
+        let (keys, fleet) = testing::small_fleet();
+        let signed = testing::released(&fleet, "web", &keys.release).1;
+        let mut manifest = Manifest::clone(&PastRelease::of(signed, &fleet).unwrap().manifest);
+        let objective = Objective { target: 990_000, over_s: 3_600, wait: true };
+        let after = |bad, manifest: &Manifest| {
+            let mut node = sample::status(Vec::new());
+            let budget = Some(Budget::of(objective, &[Served { over_s: 3_600, bad, total: 10_000 }], 0));
+            let (trend, level) = (Trend::Steady, AlertLevel::Warning);
+            node.components[0].component = manifest.component.clone();
+            node.components[0].condition =
+                Some(Condition { score: 0, trend, level, rules: Vec::new(), values: Vec::new(), budget });
+            warnings(&node, manifest).concat()
+        };
+        assert_eq!(after(50, &manifest), "");
+        assert!(after(200, &manifest).contains("200 of 10000 requests failed: this release does not wait"));
+        manifest.plan.objective = Some(objective);
+        assert!(after(200, &manifest).contains("the release waits"));
+    }
 }
