@@ -5,9 +5,9 @@
 use std::path::Path;
 
 use groundswell_protocol::node::Node;
-use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Definition, Need, find_cycle};
+use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
 
 use super::record::{ComponentRecord, StoppedBy};
 use super::status::Statuses;
@@ -32,17 +32,46 @@ pub(crate) fn admit(
     if manifest.rolls_back {
         check_snapshot(manifest, data)?;
     }
-    check_dependents(manifest, statuses)?;
-    let needs = definition.all_needs();
-    let installed_needs = |other: &ComponentName| {
-        statuses.get(other).map(|status| status.borrow().needs.clone()).unwrap_or_default()
+    // Refusing a part for what an earlier one brings would make jurors pass over this machine.
+    let earlier = earlier_parts(manifest, node, statuses);
+    let part_of = |other: &ComponentName| earlier.iter().find(|part| part.component == *other);
+    let needs_at_switch = |other: &ComponentName| match part_of(other) {
+        Some(part) => needs_of(part),
+        None => statuses.get(other).map(|status| status.borrow().needs.clone()).unwrap_or_default(),
     };
-    check_cycle(name, &needs, installed_needs)?;
-    needs.iter().try_for_each(|need| check_need(need, node, statuses)).or_else(|unmet| {
-        // Two releases that wait for each other.
-        check_cycle(name, &needs, |other| newest_needs(other, node))?;
-        Err(unmet)
-    })
+    check_dependents(manifest, statuses, needs_at_switch)?;
+    let needs = definition.all_needs();
+    check_cycle(name, &needs, needs_at_switch)?;
+    let is_brought = |need: &Need| part_of(&need.component).is_some_and(|part| need.accepts(&part.version));
+    needs
+        .iter()
+        .filter(|need| !is_brought(need))
+        .try_for_each(|need| check_need(need, node, statuses))
+        .or_else(|unmet| {
+            // Two releases that wait for each other.
+            check_cycle(name, &needs, |other| newest_needs(other, node))?;
+            Err(unmet)
+        })
+}
+
+/// The parts of its bundle that run here before the core lets this one begin.
+fn earlier_parts<'a>(manifest: &'a Manifest, node: &'a Node, statuses: &Statuses) -> Vec<&'a Manifest> {
+    let parts = manifest.bundle.iter().flat_map(|bundle| &bundle.parts);
+    let earlier = parts.take_while(|part| part.component != manifest.component);
+    let known = earlier.filter(|part| statuses.contains_key(&part.component)).filter_map(|part| {
+        let mut manifests = node.manifests_of(&part.component).map(|(_, other)| other);
+        manifests.find(|other| other.order == part.order && other.bundle == manifest.bundle)
+    });
+    known.filter(|other| covers(&other.select, &manifest.select)).collect()
+}
+
+/// Whether `wide` selects every machine that `narrow` does.
+fn covers(wide: &Select, narrow: &Select) -> bool {
+    [(&wide.zones, &narrow.zones), (&wide.rings, &narrow.rings), (&wide.classes, &narrow.classes)]
+        .into_iter()
+        .all(|(wide, narrow)| {
+            wide.is_empty() || !narrow.is_empty() && narrow.iter().all(|label| wide.contains(label))
+        })
 }
 
 /// Returns the definition that applies here. Checked again at the switch, since `agent.toml` may have changed.
@@ -130,13 +159,15 @@ fn check_need(need: &Need, node: &Node, statuses: &Statuses) -> Result<(), Strin
     }
 }
 
-fn check_dependents(manifest: &Manifest, statuses: &Statuses) -> Result<(), String> {
-    for (other, status) in statuses {
+fn check_dependents(
+    manifest: &Manifest,
+    statuses: &Statuses,
+    needs: impl Fn(&ComponentName) -> Vec<Need>,
+) -> Result<(), String> {
+    for other in statuses.keys() {
         let is_broken =
             |need: &&Need| need.component == manifest.component && !need.accepts(&manifest.version);
-        if let Some(least) =
-            status.borrow().needs.iter().find(is_broken).and_then(|need| need.min_version.as_ref())
-        {
+        if let Some(least) = needs(other).iter().find(is_broken).and_then(|need| need.min_version.as_ref()) {
             return Err(format!(
                 "{other} needs {} {least} or later here: roll {other} back first",
                 manifest.component
@@ -161,6 +192,5 @@ fn check_cycle(
 fn newest_needs(component: &ComponentName, node: &Node) -> Vec<Need> {
     let newest =
         node.manifests_of(component).map(|(_, manifest)| manifest).max_by_key(|manifest| manifest.order);
-    let definition = newest.and_then(|manifest| parse(manifest.definition.as_deref()).ok()?);
-    definition.as_ref().map(Definition::all_needs).unwrap_or_default()
+    newest.map(needs_of).unwrap_or_default()
 }
