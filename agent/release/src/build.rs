@@ -35,6 +35,7 @@ use crate::disk::NewDirectory;
 use crate::files::ProgressTree;
 use crate::plan_file::rules;
 use crate::problem::Problem;
+use crate::release_set::ReleaseSet;
 use crate::restores::next_sequence;
 use crate::review::members_of;
 use crate::tree_files::{Directory, Privilege};
@@ -343,13 +344,14 @@ fn scan_with_progress(
 fn open_earlier(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Vec<EarlierVersion>, Problem> {
     let mut earlier = Vec::new();
     for (path, number) in request.from.iter().zip(1..) {
-        if !ReleaseDirectory::is_at(path) {
+        let part = part_of_bundle(path, &request.component)?;
+        if part.is_none() && !ReleaseDirectory::is_at(path) {
             let files = open_directory(path)?;
             let tree = scan_with_progress(&files, BuildStep::ScanFrom, number, report)?;
             earlier.push(EarlierVersion { path: path.clone(), tree, release: None });
             continue;
         }
-        let release = ReleaseDirectory::open(path)?;
+        let release = part.map_or_else(|| ReleaseDirectory::open(path), Ok)?;
         let what = || format!("cannot build from the release {}", path.display());
         if release.fleet() != request.fleet.fleet() {
             return Err(Problem::bad_input(
@@ -369,6 +371,19 @@ fn open_earlier(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Ve
         earlier.push(EarlierVersion { path: path.clone(), tree, release: Some(release) });
     }
     Ok(earlier)
+}
+
+/// `None` if `path` is no bundle.
+fn part_of_bundle(path: &Path, component: &ComponentName) -> Result<Option<ReleaseDirectory>, Problem> {
+    let Some(set) = ReleaseSet::open(path).ok().filter(|set| set.bundle().is_some()) else { return Ok(None) };
+    let part = set.releases().iter().find(|part| part.manifest().component == *component);
+    part.cloned().map(Some).ok_or_else(|| {
+        Problem::bad_input(
+            format!("cannot build from the bundle {}", path.display()),
+            format!("it holds {}, and no {component}", set.name()),
+            "name a release of the same component, or the plain directory of its files",
+        )
+    })
 }
 
 fn choose_order(request: &BuildRequest<'_>, earlier: &[EarlierVersion]) -> Result<ReleaseOrder, Problem> {

@@ -9,6 +9,7 @@ use groundswell_lab::demo::fleet::Fleet;
 use groundswell_lab::demo::machine::ComponentSection;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::rollback::Past;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -139,12 +140,18 @@ impl Operator {
         }
     }
 
-    /// The first agent writes its archive in the background.
-    pub(crate) async fn until_archived(&self, component: &str) {
+    /// Waits until all agents have the release in their archive, which they write in the background.
+    pub(crate) async fn until_known(&self, component: &str, version: &str) {
         let (began, component) = (Instant::now(), ComponentName::new(component).expect("a name"));
-        while self.fleet.client(0).releases(&component).await.unwrap_or_default().is_empty() {
-            assert!(began.elapsed() < DEADLINE, "no release of {component} is archived");
-            tokio::time::sleep(Duration::from_millis(100)).await;
+        let documents = self.fleet.directory().read_bundle().expect("the fleet's documents");
+        for client in (0..self.fleet.machines().len()).map(|index| self.fleet.client(index)) {
+            while Past::verify(&component, &client.releases(&component).await.unwrap_or_default(), &documents)
+                .named(version)
+                .is_err()
+            {
+                assert!(began.elapsed() < DEADLINE, "{component} {version} is not archived");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
         }
     }
 

@@ -29,10 +29,10 @@ async fn a_critical_release_needs_the_emergency_role_and_skips_the_policys_pace(
     operator.says(
         "fleet show",
         0,
-        &["emergency 2 of 2 must sign", "critical releases: any waves; a trial of 2 s at least"],
+        &["emergency 2 of 2 must sign", "critical releases: any waves; a trial of 2.0 s at least"],
     );
     operator.says(&build, REFUSED, &["600"]);
-    operator.says(&critical, 0, &["lane critical: trial 2 s"]);
+    operator.says(&critical, 0, &["lane critical: trial 2.0 s"]);
 
     let missing = |number: u32| format!("{number} of the 2 signatures of the emergency role");
     operator.says(
@@ -79,7 +79,7 @@ async fn publishing_names_the_pins_in_its_way() {
         assert_eq!((text.contains("audit"), text.contains("freeze")), (lists, false));
     }
     assert_eq!(operator.json("release publish web-2.release")["pins"][0]["reason"], "audit");
-    operator.until_archived("web").await;
+    operator.until_known("web", "1").await;
     operator.says(&format!("rollback web 1 {KEY} --force --out back"), 0, &["by 1 pin"]);
 
     let socket = operator.fleet.machines()[0].socket();
@@ -118,9 +118,13 @@ fn signers_see_the_gates_and_what_changed() {
     );
     operator.write("plan.toml", &format!("{QUICK_PLAN}{gates}"));
     let build = format!("{} --from web-1.release --lane high", operator.building("web", "2", ""));
-    operator.says(&format!("{build} --expires-days 30"), BAD_INPUT, &["expire"]);
+    operator.says(&format!("{build} --expires-days 30"), REFUSED, &["expire"]);
     let expires = operator.json(&format!("{build} --out elsewhere"))["expires"].as_i64().expect("a time");
     assert!(expires > start.as_second() + 7 * 24 * 3600);
+    operator.write("plan.toml", QUICK_PLAN);
+    operator.says(&format!("{} --lane high", operator.building("schema", "1", "")), 0, &[]);
+    operator.says("release bundle schema-1.release elsewhere --out both", 0, &["expire when the last"]);
+    assert_eq!(operator.json("release show both")["parts"][0]["manifest"]["expires"], expires);
     std::fs::remove_dir_all(operator.path("web-1.release")).expect("removed");
     let shown = operator.says("release show elsewhere", 0, &["changes since 1 (sequence 1)"]);
     let added: Vec<&str> = shown.lines().filter_map(|line| line.trim().strip_prefix("+ ")).collect();
@@ -153,7 +157,7 @@ async fn releases_that_wait_for_each_other_are_not_signed() {
     operator.says(&format!("release sign schema-12.release {KEY} --force"), 0, &["wait for each other"]);
     operator.says("release publish schema-12.release --force", 0, &[]);
     std::fs::remove_dir_all(operator.path("schema-12.release")).expect("removed");
-    operator.until_archived("schema").await;
+    operator.until_known("schema", "12").await;
     operator.says(
         &format!("release sign web-2.0.release {KEY}"),
         REFUSED,
@@ -192,9 +196,14 @@ async fn a_bundle_goes_out_in_order_and_back_in_reverse() {
     // As if publishing had been cut off after the first part.
     operator.says("release publish both/parts/schema", REFUSED, &["a part of a bundle"]);
     operator.says("release publish both/parts/schema --force", 0, &[]);
+    operator.until_known("schema", "12").await;
     operator.says("release publish both", 0, &["schema 12 was published already", "web 2 published"]);
     operator.until_done("schema", "12").await;
     operator.until_done("web", "2").await;
+    for machine in operator.fleet.machines() {
+        let log = std::fs::read_to_string(machine.log()).expect("a log");
+        assert!(!log.contains("it needs schema"), "a machine that refuses a part is passed over: {log}");
+    }
 
     let offer = [
         "schema 12 is a part of a bundle",

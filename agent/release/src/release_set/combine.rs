@@ -10,6 +10,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{Manifest, Requirement};
+use groundswell_protocol::trust::schedule::DAY;
 use groundswell_protocol::version::AgentVersion;
 
 use super::{ReleaseSet, mismatch, name_of, part_path};
@@ -43,6 +44,11 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
     let parts = manifests().map(|one| Part { component: one.component.clone(), order: one.order }).collect();
     let bundle = Bundle { id, parts };
     let needs_agent = manifests().map(|one| one.needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
+    // One part that expires takes all back, and the others may have to wait for a late start.
+    let expires = manifests().map(|one| one.expires).max().unwrap_or_default();
+    if manifests().any(|one| expires - one.expires > u64::from(DAY)) {
+        notes.push("all parts expire when the last of them does".to_owned());
+    }
     let left_out = all_left_out(given, left_out)?;
 
     let pending = NewDirectory::begin(out)?;
@@ -50,6 +56,7 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
         let mut manifest = Manifest {
             bundle: Some(bundle.clone()),
             needs_agent,
+            expires,
             left_out: left_out.clone(),
             ..release.manifest().as_ref().clone()
         };

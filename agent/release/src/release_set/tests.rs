@@ -91,6 +91,19 @@ fn parts_that_do_not_fit_together_are_refused_with_the_reason() {
 }
 
 #[test]
+fn the_next_release_is_built_from_its_part_of_a_bundle() {
+    let fixture = Fixture::new();
+    let from = [bundle(&fixture, &[("db", ""), ("web", "")]).unwrap().path().to_owned()];
+    let (tree, out) = (fixture.path("tree"), fixture.path("next"));
+    fs::create_dir(&tree).and_then(|()| fs::write(tree.join("file"), "new")).unwrap();
+    let other =
+        BuildRequest { component: ComponentName::new("api").unwrap(), ..fixture.request(&tree, &from, &out) };
+    assert!(build(&other, &|_| {}).unwrap_err().why.contains("no api"));
+    let next = build(&fixture.request(&tree, &from, &out), &|_| {}).unwrap().release;
+    assert_eq!(next.manifest().order.sequence, 3);
+}
+
+#[test]
 fn a_bundle_with_a_missing_or_foreign_part_is_refused() {
     let fixture = Fixture::new();
     let [one, other] = [0; 2].map(|_| bundle(&fixture, &[("db", ""), ("web", "")]).unwrap());

@@ -72,10 +72,10 @@ pub(in crate::cli) struct BuildArgs {
     /// Treat the tree's component.toml as a file like any other
     #[arg(long, conflicts_with = "definition")]
     no_definition: bool,
-    /// The fleet directory; its bundle is enough
+    /// The fleet directory; it needs no keys
     #[arg(long, value_name = "DIR", default_value = "fleet")]
     dir: PathBuf,
-    /// An earlier version to make a delta from: a release directory, or a directory of its files
+    /// An earlier version to make a delta from: a release, a bundle, or a directory of its files
     #[arg(long, value_name = "DIR")]
     from: Vec<PathBuf>,
     /// The rollout plan [default: one that fits the fleet's size and the policy's limits]
@@ -373,7 +373,8 @@ fn choose_plan(
     }
     let members = plan_file::Fleet::of(census, select, &left_out, policy.limits.as_ref());
     // The usual rules alone are no reason to leave out old agents.
-    let default = || plan_file::default_plan(&members, has_definition);
+    let is_measured = has_definition || args.lane.is_some_and(|lane| !lane.is_normal());
+    let default = || plan_file::default_plan(&members, is_measured);
     let mut plan = written.as_ref().map_or_else(default, |file| file.plan.clone());
     if let Some(lane) = args.lane {
         limits::check_lane(policy, lane, "cannot build the release")?;

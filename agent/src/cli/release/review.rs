@@ -25,7 +25,7 @@ use groundswell_release::review::{ApprovalReview, CensusReview, Review, Signatur
 
 #[derive(Args, Debug)]
 pub(super) struct InspectionArgs {
-    /// The fleet directory; its bundle is enough
+    /// The fleet directory; it needs no keys
     #[arg(long, value_name = "DIR", default_value = "fleet")]
     dir: PathBuf,
     /// An agent to ask for the fleet's other releases, to check needs against them [default: $SWELL_SOCKET, else none is
