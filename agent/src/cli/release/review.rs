@@ -65,7 +65,9 @@ impl Inspection {
         let surroundings =
             Surroundings::new(&fleet, agent.as_ref().map(|(daemon, node)| (daemon, node))).beside(set.path());
         let mut findings = surroundings.check(set.manifests());
-        let depends = set.manifests().any(|one| !one.requires.is_empty() || !one.uses.is_empty());
+        let mut used = set.manifests().flat_map(|one| &one.uses);
+        let depends = set.manifests().any(|one| !one.requires.is_empty())
+            || used.any(|name| set.manifests().all(|part| part.component != *name));
         if depends && agent.is_none() && findings.is_empty() {
             let why = "its needs were checked only against the releases beside it".to_owned();
             findings.push(Finding { why, todo: "ask the fleet with --socket", is_fatal: false });
