@@ -468,7 +468,7 @@ fn a_plan_is_checked_and_tried_on_the_fleets_census() {
     let default = workspace.json("release plan --check plan.toml");
     assert!(default["likeliest_seconds"].as_u64().is_some_and(|seconds| seconds <= 600), "{default}");
 
-    let plan = "preset = 'immediate'\nrings = ['staging', 'production']\nsoak = '1h'";
+    let plan = "preset = 'immediate'\nrings = ['staging', 'production']\nsoak = '1h'\njudge = 1";
     write(&workspace.path("plan.toml"), plan);
     let report = workspace.json("release plan --try plan.toml --runs 2");
     assert_eq!(report["rings"][1]["steps"], serde_json::json!([1, 2, 3, 4]));

@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn a_critical_plan_is_quick_and_asks_for_the_same_evidence() {
         let probes = vec![Probe { initial_delay_ms: 100_000, ..Probe::new(ProbeAction::Process) }];
-        let ring = Ring { name: "staging".to_owned(), approve: true, soak_s: 3_600, check: None };
+        let ring = Ring { name: "staging".to_owned(), approve: true, soak_s: 3_600, ..Ring::default() };
         let own = Plan { probes, rings: vec![ring.clone()], ..Preset::Slow.plan() };
         let (quick, preset) = (hurried(own.clone(), &Emergency::default()), Preset::Emergency.plan());
         assert_eq!((&quick.ladder, quick.trial_s, quick.bake_s), (&preset.ladder, 130, preset.bake_s));

@@ -72,7 +72,7 @@ const SERIALISED_FIELDS: [&str; 9] = [
     "order",
     "schedule",
 ];
-const RING_FIELDS: [&str; 4] = ["soak", "check", "check_timeout", "approve"];
+const RING_FIELDS: [&str; 5] = ["soak", "check", "check_timeout", "approve", "window"];
 const RUNG_FIELDS: [&str; 2] = ["nodes", "permille"];
 const ACTION_FIELDS: [&str; 4] = ["http", "tcp", "exec", "process"];
 const PROBE_FIELDS: [&str; 9] = [

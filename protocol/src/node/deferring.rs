@@ -14,12 +14,16 @@ use crate::trust::census::Census;
 use crate::trust::lane::Lane;
 use crate::trust::manifest::Manifest;
 use crate::trust::pin::{Keeps, Machines, Pin};
+use crate::trust::rings::is_any_time;
 
 /// Whom windows and pins keep from one release at one moment. Labels are those of the newest census.
 pub(super) struct Deferrals {
     census: Arc<Census>,
     /// By zone.
     is_closed: Vec<bool>,
+    is_before_start: bool,
+    /// By ring.
+    is_any_time: Vec<bool>,
     /// By ring.
     is_pinned: Vec<bool>,
     pinned: BTreeSet<NodeId>,
@@ -33,6 +37,8 @@ impl Deferrals {
             Some(Deferral::GroupPin)
         } else if self.pinned.contains(node) {
             Some(Deferral::OwnPin)
+        } else if says(&self.is_any_time, member.ring) {
+            self.is_before_start.then_some(Deferral::Window)
         } else {
             says(&self.is_closed, member.zone).then_some(Deferral::Window)
         }
@@ -62,7 +68,16 @@ impl Node {
                 Machines::All => is_pinned.fill(true),
             }
         }
-        Some(Deferrals { census: Arc::clone(census), is_closed, is_pinned, pinned })
+        let is_any_time = census.rings.iter().map(|ring| is_any_time(&manifest.plan.rings, ring)).collect();
+        let is_before_start = self.is_before_start(manifest, now);
+        Some(Deferrals {
+            census: Arc::clone(census),
+            is_closed,
+            is_before_start,
+            is_any_time,
+            is_pinned,
+            pinned,
+        })
     }
 
     pub(super) fn add_pin(&mut self, pin: &Pin) {
@@ -90,11 +105,21 @@ impl Node {
         manifest.plan.lane == Lane::Critical && emergency.is_some_and(|emergency| emergency.outside_windows)
     }
 
+    /// Whether only the plan's start holds for this machine.
+    pub(super) fn ignores_own_window(&self, manifest: &Manifest) -> bool {
+        self.ignores_windows(manifest) || is_any_time(&manifest.plan.rings, self.own_labels().1)
+    }
+
+    /// Also while the time is not known.
+    fn is_before_start(&self, manifest: &Manifest, now: Time) -> bool {
+        manifest.plan.schedule.start > self.clocks.corrected(now)
+    }
+
     fn is_window_open(&self, manifest: &Manifest, zone: &str, now: Time) -> bool {
         swappable!(is_window_open());
         let (schedule, time) = (&manifest.plan.schedule, self.clocks.corrected(now));
         if self.ignores_windows(manifest) {
-            return schedule.start <= time;
+            return !self.is_before_start(manifest, now);
         }
         schedule.is_empty() || time.is_some_and(|time| schedule.is_open(time, zone))
     }
@@ -117,9 +142,15 @@ impl Node {
     }
 
     pub(super) fn is_outside_own_window(&self, rollout: &Rollout, now: Time) -> bool {
-        !rollout.manifest.plan.schedule.is_empty()
-            && !self.is_first_install(rollout)
-            && !self.is_window_open(&rollout.manifest, self.own_labels().0, now)
+        let manifest = &rollout.manifest;
+        if manifest.plan.schedule.is_empty() || self.is_first_install(rollout) {
+            return false;
+        }
+        let (zone, ring) = self.own_labels();
+        if is_any_time(&manifest.plan.rings, ring) {
+            return self.is_before_start(manifest, now);
+        }
+        !self.is_window_open(manifest, zone, now)
     }
 
     /// Of the pins that keep it from this machine, the one that ends last.

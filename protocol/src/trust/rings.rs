@@ -17,6 +17,9 @@ pub struct Ring {
     pub soak_s: u32,
     /// Must succeed on one of its machines before the next ring opens.
     pub check: Option<Check>,
+    /// Its machines ignore the plan's windows and blackout days. A start still holds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub any_time: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -55,4 +58,9 @@ pub(super) fn are_valid(rings: &[Ring]) -> bool {
 /// Where in the plan's list a member of this census ring goes; 0 if the list is empty.
 pub fn position(rings: &[Ring], label: &str) -> usize {
     rings.iter().position(|ring| ring.name == label).unwrap_or(rings.len().saturating_sub(1))
+}
+
+/// Whether members of this census ring ignore windows and blackout days.
+pub fn is_any_time(rings: &[Ring], label: &str) -> bool {
+    rings.get(position(rings, label)).is_some_and(|ring| ring.any_time)
 }

@@ -116,6 +116,11 @@ impl Schedule {
         *self == Self::default()
     }
 
+    /// What holds for machines that ignore windows and blackout days.
+    pub fn only_start(&self) -> Self {
+        Self { start: self.start, ..Self::default() }
+    }
+
     /// The time zones that it names; may repeat.
     pub fn named_time_zones(&self) -> impl Iterator<Item = &String> {
         let of_windows = self.windows.iter().filter_map(|window| window.time_zone.as_ref());

@@ -159,7 +159,11 @@ impl Checkers {
     ) -> Option<String> {
         let (model, labels) = (self.releases.get(&id)?, &self.labels[machine as usize]);
         let times = self.plausible_times(now, machine, model);
-        if !is_first_install && !times.iter().any(|at| is_open(&model.schedule, *at, &labels.zone)) {
+        let rings = &model.plan.rings;
+        let ring = rings.iter().find(|ring| ring.name == labels.ring).or(rings.last());
+        let only_start = ring.filter(|ring| ring.any_time).map(|_| model.schedule.only_start());
+        let schedule = only_start.as_ref().unwrap_or(&model.schedule);
+        if !is_first_install && !times.iter().any(|at| is_open(schedule, *at, &labels.zone)) {
             return Some(format!("begins a trial outside the window of {}", labels.zone));
         }
         let mut pins = self.pins.range((machine, 0)..=(machine, u16::MAX)).map(|(_, pin)| pin);

@@ -100,7 +100,7 @@ fn add_rings(scenario: &mut Scenario, mut draw: Generator) {
             allow_stop(scenario);
         }
         let approve = draw.chance(if index == 0 { 100 } else { 400 });
-        scenario.plan.rings.push(Ring { name: (*name).to_owned(), approve, soak_s, check });
+        scenario.plan.rings.push(Ring { name: (*name).to_owned(), approve, soak_s, check, any_time: false });
     }
 }
 

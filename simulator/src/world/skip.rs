@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use groundswell_protocol::bounds::CLOCKS_COMPARED_WITHIN;
 use groundswell_protocol::node::Event;
 use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::trust::rings::is_any_time;
 
 use super::World;
 use super::queue::Moment;
@@ -86,11 +87,16 @@ impl World {
             return None;
         }
         let lacking = self.machines.iter().filter(|machine| active(machine, goal) != Some(goal.tree));
-        let zones: BTreeSet<&str> =
-            lacking.map(|machine| self.fleet.labels[machine.index as usize].zone.as_str()).collect();
+        let labels = lacking.map(|machine| &self.fleet.labels[machine.index as usize]);
+        let zones: BTreeSet<(bool, &str)> = labels
+            .map(|labels| (is_any_time(&goal.plan.rings, &labels.ring), labels.zone.as_str()))
+            .collect();
+        let schedules = [&goal.schedule, &goal.schedule.only_start()];
+        let zones = zones.into_iter().map(|(any_time, zone)| (schedules[usize::from(any_time)], zone));
         let expired = self.scenario.calendar.expires_at();
-        let closed = zones.into_iter().filter(|zone| !goal.schedule.is_open(now, zone));
-        let opens = closed.map(|zone| goal.schedule.next_opening(now, zone).unwrap_or(expired)).min()?;
+        let closed = zones.filter(|(schedule, zone)| !schedule.is_open(now, zone));
+        let opens =
+            closed.map(|(schedule, zone)| schedule.next_opening(now, zone).unwrap_or(expired)).min()?;
         let opens = if self.ending().is_none() { opens.min(expired) } else { opens };
         // In a large fleet most machines hear few clocks, and the readings from before the jump must first age.
         let ageing = if goal.roster.everybody_judges { 0 } else { CLOCKS_COMPARED_WITHIN.0 / 1000 };

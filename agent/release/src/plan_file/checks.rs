@@ -142,7 +142,7 @@ impl Check<'_> {
         let is_unnamed =
             |zone: &&str| time_zone.is_none() && zone_times.iter().all(|(named, _)| named != zone);
         let unnamed: BTreeSet<&str> =
-            self.fleet.chosen_zones().map(String::as_str).filter(is_unnamed).collect();
+            self.fleet.scheduled_zones(self.plan).map(String::as_str).filter(is_unnamed).collect();
         if unnamed.is_empty() {
             return Ok(());
         }
@@ -207,7 +207,7 @@ impl Check<'_> {
         }
         // Without a census, the zones that the plan names stand for the fleet's.
         let named = schedule.zone_times.iter().map(|(zone, _)| zone).filter(|_| self.fleet.rings.is_none());
-        let zones = self.fleet.chosen_zones().chain(named);
+        let zones = self.fleet.scheduled_zones(self.plan).chain(named);
         let by_time: BTreeMap<_, _> =
             zones.map(|zone| (schedule.local_time(zone).map(|time| &time.name), zone)).collect();
         let without_blackout = Schedule { blackout: Vec::new(), ..schedule.clone() };

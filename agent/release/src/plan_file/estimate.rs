@@ -155,7 +155,10 @@ impl Rollout<'_> {
             }
             let ring = self.plan.rings.get(index).filter(|_| self.fleet.rings.is_some());
             let approval_s = if ring.is_some_and(|ring| ring.approve) { delays.approval_s } else { 0 };
-            let (first, end) = self.play_ring(zones, at + u64::from(between + approval_s), delays, order)?;
+            let only_start = ring.filter(|ring| ring.any_time).map(|_| self.schedule.only_start());
+            let in_ring = Rollout { schedule: only_start.as_ref().unwrap_or(self.schedule), ..*self };
+            let (first, end) =
+                in_ring.play_ring(zones, at + u64::from(between + approval_s), delays, order)?;
             (at, begins) = (end, begins.or(Some(first)));
             let check_s =
                 ring.and_then(|ring| ring.check.as_ref()).map(|check| check.timeout_s.min(delays.check_s));

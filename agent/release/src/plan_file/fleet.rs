@@ -10,6 +10,7 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::rings::is_any_time;
 use groundswell_protocol::trust::schedule::Schedule;
 
 use super::estimate::LIKELY;
@@ -88,6 +89,12 @@ impl Fleet {
         self.chosen.keys().map(|(_, zone)| zone)
     }
 
+    /// Those in which a chosen machine goes by the plan's windows and blackout days; may repeat.
+    pub(super) fn scheduled_zones<'a>(&'a self, plan: &'a Plan) -> impl Iterator<Item = &'a String> {
+        let is_free = |ring: &str| self.rings.is_some() && is_any_time(&plan.rings, ring);
+        self.chosen.keys().filter(move |(ring, _)| !is_free(ring)).map(|(_, zone)| zone)
+    }
+
     pub(super) fn quorum(&self) -> Quorum {
         Quorum::of(self.electors.min(u32::try_from(JURY_MAX).unwrap_or(u32::MAX)))
     }
@@ -114,7 +121,7 @@ impl Fleet {
     pub fn schedule(&self, plan: &Plan) -> Schedule {
         let may_ignore = self.limits.emergency.as_ref().is_some_and(|role| role.outside_windows);
         match plan.lane {
-            Lane::Critical if may_ignore => Schedule { start: plan.schedule.start, ..Schedule::default() },
+            Lane::Critical if may_ignore => plan.schedule.only_start(),
             _ => plan.schedule.clone(),
         }
     }

@@ -78,6 +78,9 @@ fn describe_rings(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
     for ring in &plan.rings {
         let name = &ring.name;
+        if ring.any_time {
+            lines.push(format!("any time: {name} ignores windows and blackout days"));
+        }
         if ring.approve {
             lines.push(format!("approval: {name} opens only after `swell rollout approve`"));
         }

@@ -105,6 +105,7 @@ const REST: &str = r#"# The usual rules of judge 2. Each applies on the machines
 # soak = "2 h"
 # check = ["./bin/smoke", "--quick"]   # one of its machines runs it, in the release's tree
 # check_timeout = "10 min"
+# window = "always"                    # this ring ignores windows and blackout days
 
 # What healthy means. Without a probe a node is healthy as long as its process was not restarted.
 # One block per probe, with one of http, tcp, exec, process; port 0 or none is the component's own first

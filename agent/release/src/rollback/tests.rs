@@ -119,7 +119,13 @@ fn the_quick_plan_respects_slow_probes_and_the_policy() {
 #[test]
 fn a_rollback_inherits_no_wait_and_no_critical_lane() {
     let check = Some(Check { command: vec!["./smoke".to_owned()], timeout_s: 9 });
-    let ring = |name: &str| Ring { name: name.to_owned(), approve: true, soak_s: 600, check: check.clone() };
+    let ring = |name: &str| Ring {
+        name: name.to_owned(),
+        approve: true,
+        soak_s: 600,
+        check: check.clone(),
+        any_time: true,
+    };
     let plan = Plan {
         schedule: Schedule { start: Some(4_000_000_000), ..Schedule::default() },
         rings: vec![ring("staging"), ring("production")],

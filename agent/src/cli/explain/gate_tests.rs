@@ -31,7 +31,7 @@ pub(crate) fn ringed() -> RolloutStatus {
         check: None,
     };
     let check = Some(Check { command: vec!["./smoke".to_owned(), "-q".to_owned()], timeout_s: 60 });
-    let staging = Ring { name: "staging".to_owned(), approve: false, soak_s: 3600, check };
+    let staging = Ring { name: "staging".to_owned(), soak_s: 3600, check, ..Ring::default() };
     let production = Ring { name: "production".to_owned(), approve: true, ..Ring::default() };
     let mut web = opened(rollout("web", 2), 3, &[VoteState::Healthy; 3]);
     web.gates.rings =

@@ -41,7 +41,7 @@ pub(in crate::cli) struct PlanArgs {
     /// Check the plan, and play a good release under it in the simulator [default: the file of --check]
     #[arg(long = "try", value_name = "FILE", num_args = 0..=1)]
     rehearse: Option<Option<PathBuf>>,
-    /// With --try: how many times to play it [default: 20, or 5 for over 500 machines]
+    /// With --try: how many times to play it [default: 20, or as many as take about a minute]
     #[arg(long, value_name = "N", requires = "rehearse", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     runs: Option<u64>,
     /// The fleet directory; its bundle is enough [default: fleet, if it is there]

@@ -167,7 +167,7 @@ impl Node {
         }
         if self.is_outside_own_window(rollout, now) {
             let schedule = &rollout.manifest.plan.schedule;
-            let opens_at = match self.ignores_windows(&rollout.manifest) {
+            let opens_at = match self.ignores_own_window(&rollout.manifest) {
                 true => schedule.start,
                 false => self
                     .clocks

@@ -228,10 +228,11 @@ fn read_ring(block: &Item, ring: &mut Ring, is_last: bool) -> Result<(), Mistake
     for (key, value) in block.fields("{ soak = \"1h\" }").map_err(at(&["ring", &name]))? {
         let read = match key.as_str() {
             "approve" => read_flag(value).map(|approve| ring.approve = approve),
+            "window" => read_always(value).map(|()| ring.any_time = true),
             "soak" => read_time(value, 0).map(|soak_s| ring.soak_s = soak_s),
             "check" => read_check(value).map(|check| ring.check = Some(check)),
             "check_timeout" => read_time(value, 1).map(|seconds| timeout_s = Some(seconds)),
-            _ => Err("a ring has only `soak`, `check`, `check_timeout` and `approve`".to_owned()),
+            _ => Err("a ring has only `soak`, `check`, `check_timeout`, `approve` and `window`".to_owned()),
         };
         read.map_err(at(&["ring", &name, key]))?;
         if is_last && (ring.soak_s > 0 || ring.check.is_some()) {
@@ -251,6 +252,14 @@ fn read_ring(block: &Item, ring: &mut Ring, is_last: bool) -> Result<(), Mistake
         (_, None) => {}
     }
     Ok(())
+}
+
+fn read_always(item: &Item) -> Result<(), String> {
+    let is_always = item.text("").is_ok_and(|text| text.eq_ignore_ascii_case("always"));
+    is_always.then_some(()).ok_or_else(|| {
+        "a ring's window can only be \"always\": days and hours stand above the first heading in brackets"
+            .to_owned()
+    })
 }
 
 fn read_flag(item: &Item) -> Result<bool, String> {

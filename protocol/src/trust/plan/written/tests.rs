@@ -31,6 +31,7 @@ blackout = [2027-05-01, "2027-12-20..2028-01-03", { from = 2028-05-01, to = 2028
 lane = "High"
 
 [ring.staging]
+window = "always"
 check_timeout = "2h"
 soak = "1h"
 check = ["./bin/smoke", " a b "]
@@ -47,6 +48,7 @@ fn every_new_field_reaches_the_plan() {
     );
     let gates: Vec<_> = plan.rings.iter().map(|ring| (ring.approve, ring.soak_s)).collect();
     assert_eq!(gates, [(false, 600), (false, 3600), (true, 0)]);
+    assert!(plan.rings[1].any_time && !plan.rings[0].any_time);
     let command = vec!["./bin/smoke".to_owned(), " a b ".to_owned()];
     assert_eq!(plan.rings[1].check, Some(Check { command, timeout_s: 7200 }));
     let schedule = &plan.schedule;
@@ -129,6 +131,7 @@ fn mistakes_name_their_field_and_the_way_out() {
         (&format!("{rings}ring.b.check = 'x'"), "is the last"),
         (&format!("{rings}ring.a.check = 'x -y'"), "[\"x\", \"-y\"]"),
         (&format!("{rings}ring.a.check_timeout = '1m'"), "has no check"),
+        (&format!("{rings}ring.a.window = 'Mon UTC'"), "can only be \"always\""),
         ("unavailable = 1", "write a table"),
         ("unavailable = { zone = 0 }", "`unavailable.zone`: \"0\" is no machine at all"),
         ("unavailable = { rack = 1 }", "`zone` (for each zone)"),
