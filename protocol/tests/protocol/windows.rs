@@ -49,6 +49,23 @@ fn a_zone_that_waits_for_its_own_window_holds_nobody_and_still_gets_waves() {
 }
 
 #[test]
+fn a_ring_that_may_go_at_any_time_waits_only_for_the_start() {
+    let mut fleet = super::rings::fleet(7, 3);
+    let mut plan = Plan { rings: super::rings::two_rings().rings, ..within(vec![daily(200, 600)]) };
+    (plan.rings[0].any_time, plan.schedule.start) = (true, Some(MONDAY + 30));
+    let rollout = fleet.publish_plan(plan);
+    fleet.advance(MINUTE.times(2));
+    assert_eq!(
+        (fleet.seen(rollout).hold, Vec::from_iter(fleet.tried(rollout))),
+        (Hold::Window, vec![0, 1, 2])
+    );
+    fleet.await_all(rollout, Stage::Confirmed);
+    let began = fleet.entered(rollout, Stage::Activating);
+    assert!(began.iter().all(|(at, _)| at.0 >= 30_000), "{began:?}");
+    assert_eq!(began.iter().filter(|(at, _)| at.0 >= 200_000).count(), 4, "production keeps to the window");
+}
+
+#[test]
 fn a_machine_with_a_wrong_clock_goes_by_the_fleets() {
     let mut fleet = Fleet::labelled(5, |_| ("z", "r"));
     for (node, zero) in [(1, MONDAY + 3_600), (2, 0)] {
