@@ -100,6 +100,7 @@ impl Backend for Preview {
         let counters = Counters { resident_bytes: usage.resident_bytes, ..Counters::default() };
         self.metrics.set_counters(&counters);
         AgentStatus {
+            maintenance: Default::default(),
             membership: Default::default(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),

@@ -20,6 +20,7 @@
 //! | [`calls`] | requests from one member to another |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`component`] | switches, hooks, shares of traffic and healing, by its definition |
+//! | [`maintenance`] | routine jobs in windows, and warnings before something runs out |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
 //! | [`telemetry`] | logs and metrics, derived from the core's events |
@@ -44,6 +45,7 @@ pub mod health;
 pub mod history;
 pub mod joining;
 pub mod link;
+pub mod maintenance;
 mod measure;
 mod notify;
 pub mod scrape;

@@ -53,4 +53,7 @@ pub struct Snapshot {
     /// For a fetched one: whose state it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_of: Option<NodeId>,
+    /// The maintenance job that made it, and that will remove it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
 }

@@ -237,7 +237,7 @@ fn describe_error(error: &Error, written: &str, absent: &[&str], hint: KeyHint) 
     }
     match message {
         "invalid type: map, expected a sequence"
-            if written.contains("component") || written.contains("transfer") =>
+            if ["component", "transfer", "maintenance"].iter().any(|name| written.contains(name)) =>
         {
             "this is a list of tables: write its heading with two brackets, like [[component]]".to_owned()
         }

@@ -76,6 +76,15 @@ impl CheckReport {
             self.check_program(component);
             self.check_user(component);
         }
+        for job in &config.maintenance {
+            if let Err(why) = job.check_machine() {
+                self.add_unmet(
+                    format!("maintenance job {}", job.name),
+                    why,
+                    "change the job, or prepare this machine for it",
+                );
+            }
+        }
         let with_all_rights = config.privileged_components();
         if !with_all_rights.is_empty() && geteuid().is_root() {
             self.notes.push(runs_as_root_warning(&with_all_rights));

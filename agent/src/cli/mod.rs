@@ -21,6 +21,7 @@ mod formatting;
 mod identity;
 mod join;
 mod machine;
+mod maintenance;
 mod manual;
 mod members;
 mod operator;
@@ -103,6 +104,8 @@ enum Verb {
     Logs(component::logs::LogsArgs),
     Reload(reload::ReloadArgs),
     #[command(subcommand)]
+    Maintenance(maintenance::MaintenanceVerb),
+    #[command(subcommand)]
     Rollout(rollout::RolloutVerb),
     Rollback(rollback::RollbackArgs),
     Pin(pin::PinArgs),
@@ -163,6 +166,7 @@ fn dispatch(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Fleet(verb) => fleet::run(verb, screen)?,
         Verb::Identity(args) => identity::run(&args, screen)?,
         Verb::Reload(args) => reload::run(&args, screen)?,
+        Verb::Maintenance(verb) => maintenance::run(verb, screen)?,
         Verb::Release(verb) => release::run(verb, screen)?,
         Verb::Status(args) => status::run(&args, screen)?,
         Verb::Rollout(verb) => rollout::run(verb, screen)?,

@@ -14,7 +14,7 @@ use super::screen::{CommandOutput, Screen};
   swell reload
   swell reload --socket data/agent.sock
 
-Caps of [transfer] and the settings of components change at once; a component whose settings changed is restarted, \
+Caps of [transfer], maintenance jobs and the settings of components change at once; a component whose settings changed is restarted, \
 as with a new version. Changes that need an agent restart are listed. A configuration with mistakes changes nothing.")]
 pub(super) struct ReloadArgs {
     #[command(flatten)]

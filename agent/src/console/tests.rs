@@ -77,6 +77,7 @@ impl TestConsole {
 
 fn agent_status(node: &Status, now_unix_ms: u64) -> AgentStatus {
     AgentStatus {
+        maintenance: Default::default(),
         membership: Default::default(),
         version: "0.1.0".into(),
         pid: 4_242,

@@ -9,7 +9,7 @@
 //! | `running` | starts a version and waits until it is ready |
 //! | `shares` | raises a new version's share of traffic |
 //! | `probing`, `healing` | watches the running version, and puts it right |
-//! | `checking` | runs a ring's check |
+//! | `checking`, `backup` | runs a ring's check; saves the state for a maintenance job |
 //! | `measuring`, `scaler`, `scaling` | has it measured, and fits the number of instances to its load |
 //! | `actions`, `status`, [`api`] | an operator's commands and views |
 //! | [`record`] | what lasts across restarts |
@@ -17,6 +17,7 @@
 mod actions;
 pub(crate) mod admission;
 pub mod api;
+pub(crate) mod backup;
 pub(crate) mod checking;
 pub mod diff;
 mod error;

@@ -80,7 +80,7 @@ impl Worker {
     }
 
     /// Adds nothing to the history, which it would crowd.
-    async fn snapshot_on_schedule(&mut self, version: &Version) -> Result<(), WorkError> {
+    pub(super) async fn run_backup_hook(&self, version: &Version) -> Result<(), WorkError> {
         if let Some(hook) = version.hook(Hook::Backup, &version.name, &version.name) {
             version.prepare_folders().await?;
             let ran = self
@@ -90,6 +90,11 @@ impl Worker {
                 .await;
             ran.map_err(|failure| WorkError::Failed(format!("`backup` ended with {}", failure.exit)))?;
         }
+        Ok(())
+    }
+
+    async fn snapshot_on_schedule(&mut self, version: &Version) -> Result<(), WorkError> {
+        self.run_backup_hook(version).await?;
         let (snapshots, folders, name) = (self.snapshots(), version.state_folders(), version.name.clone());
         let made = blocking(move || {
             snapshots.create(&folders, &name, Reason::Scheduled).and_then(|_| snapshots.prune_scheduled())

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -25,6 +26,8 @@ pub(crate) struct WorkerStatus {
     pub(crate) is_switching: bool,
     /// How many other members should have its state.
     pub(crate) copies: u8,
+    /// As its definition names them.
+    pub(crate) state_folders: Vec<PathBuf>,
     pub(crate) has_schedule: bool,
     pub(crate) snapshot_problem: Option<String>,
     pub(crate) measuring: Vec<String>,

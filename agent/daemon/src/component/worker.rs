@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::api::{Action, ActionError, ActionOutcome, HistoryEntry};
+use super::backup::{BackupOutcome, BackupRequest};
 use super::checking::{self, CheckRequest, Checking};
 use super::error::{WorkError, blocking};
 use super::healing::Healing;
@@ -74,6 +75,7 @@ pub(crate) enum Job {
     Confirm { tree: Digest, keep: Vec<Digest>, listed_at: std::time::Instant },
     Probe { tree: Digest, probes: Vec<Probe> },
     Check(CheckRequest),
+    BackUp(BackupRequest, oneshot::Sender<BackupOutcome>),
     Configure(Box<ComponentConfig>),
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
     ShutDown { keep_running: bool, done: oneshot::Sender<()> },
@@ -197,6 +199,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
             }
             Ok(Some(Job::Configure(config))) => context.config = *config,
             Ok(Some(Job::Act(_, answer))) => drop(answer.send(Err(ActionError::Failed(error.to_string())))),
+            Ok(Some(Job::BackUp(_, answer))) => drop(answer.send(BackupOutcome::Failed(error.to_string()))),
             Ok(Some(Job::ShutDown { .. }) | None) => return,
             Ok(Some(Job::Confirm { .. } | Job::Probe { .. })) | Err(_) => {}
         }
@@ -259,7 +262,8 @@ impl Worker {
     }
 
     async fn work(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
-        let is_switching = matches!(job, Job::Activate { .. } | Job::Revert(_) | Job::Act(..));
+        let is_switching =
+            matches!(job, Job::Activate { .. } | Job::Revert(_) | Job::Act(..) | Job::BackUp(..));
         self.context.status.send_modify(|status| status.is_switching = is_switching);
         if is_switching || matches!(job, Job::Configure(_)) {
             self.recommend(None);
@@ -287,6 +291,12 @@ impl Worker {
                 self.save_or_warn().await;
                 self.end_job();
                 // The client may have gone.
+                let _ = answer.send(outcome);
+            }
+            Job::BackUp(request, answer) => {
+                let outcome = self.back_up(request).await;
+                self.end_job();
+                // The job may have been stopped.
                 let _ = answer.send(outcome);
             }
             Job::Confirm { tree, keep, listed_at } => {
@@ -523,6 +533,7 @@ impl Worker {
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
             status.needs = definition.all_needs();
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
+            status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
             status.has_schedule = schedule::interval(&definition, true).is_some();
             status.stopped.clone_from(&self.record.stopped);
             status.remark = remark;

@@ -19,8 +19,12 @@ const COMPONENT_KEYS: [&str; 7] = ["name", "run", "environment", "grace_ms", "re
 
 /// Suggests where a misplaced setting belongs.
 pub(super) fn misplaced_key_hint(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String> {
-    let (in_file, in_component) = (known.contains(&"fleet_id"), known.contains(&"run"));
-    // Only a component has a `run` field.
+    let (in_file, in_component) = (known.contains(&"fleet_id"), known.contains(&"ready"));
+    if let Some(todo) =
+        hint_for_job_field(unknown).filter(|_| known.contains(&"every") && known.contains(&"job"))
+    {
+        return Some(todo.to_owned());
+    }
     if let Some(todo) = hint_for_foreign_field(unknown).filter(|_| in_component && !absent.contains(&unknown))
     {
         return Some(todo.to_owned());
@@ -32,6 +36,20 @@ pub(super) fn misplaced_key_hint(unknown: &str, known: &[&str], absent: &[&str])
     TOP_LEVEL_KEYS.contains(&unknown).then(|| {
         "it belongs above the first heading in brackets, since whatever follows a heading is part of it"
             .to_owned()
+    })
+}
+
+/// Suggests the equivalent of a setting from cron or a systemd timer.
+fn hint_for_job_field(field: &str) -> Option<&'static str> {
+    Some(match field.to_lowercase().replace(['_', '-'], "").as_str() {
+        "command" | "cmd" | "exec" | "execstart" | "script" => {
+            "put the program and its arguments in `run`, as a list"
+        }
+        "schedule" | "cron" | "oncalendar" | "at" | "when" | "time" | "interval" => {
+            "say when with window = \"Sat-Sun 02:00-05:00\", with every = \"6h\", or with both"
+        }
+        "timelimit" | "limit" | "timeoutstartsec" => "set it in `timeout`, as in timeout = \"30 min\"",
+        _ => return None,
     })
 }
 

@@ -7,6 +7,7 @@ mod allow;
 mod component;
 mod hints;
 mod keys;
+mod maintenance;
 #[cfg(test)]
 mod tests;
 mod transfer;
@@ -28,6 +29,7 @@ pub use component::{ComponentConfig, ReadyConfig};
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
 pub use keys::LogReader;
+pub use maintenance::{FreeSpace, JobCommand, JobConfig, JobKind};
 pub use transfer::TransferConfig;
 
 use crate::link::{Multiaddr, parse_address, parse_bootstrap};
@@ -82,6 +84,7 @@ pub struct Config {
     pub trials_at_once: NonZeroU16,
     pub log: LogConfig,
     pub components: Vec<ComponentConfig>,
+    pub maintenance: Vec<JobConfig>,
     /// The raw file, to detect changes on reload.
     pub raw: toml::Table,
     /// Suspicious settings that do not prevent startup.
@@ -140,10 +143,13 @@ struct ConfigFile {
     log: LogFile,
     #[serde(default)]
     component: Vec<Spanned<ComponentConfig>>,
+    #[serde(default)]
+    maintenance: Vec<Spanned<maintenance::JobFile>>,
 }
 
+/// With fewer, a hundred components would not pass the default plan of a small fleet in ten minutes.
 fn default_trials_at_once() -> NonZeroU16 {
-    const { NonZeroU16::new(8).expect("not zero") }
+    const { NonZeroU16::new(128).expect("not zero") }
 }
 
 fn default_store_bytes_max() -> u64 {
@@ -277,6 +283,7 @@ impl Config {
             trials_at_once: file.trials_at_once,
             log: check_log(file.log, diagnostics),
             components,
+            maintenance: maintenance::check(file.maintenance, &names, base, diagnostics),
             raw: written,
             warnings: diagnostics.take_warnings(),
         }

@@ -19,6 +19,7 @@
 //! | `POST /v1/blobs` with up to 8,192 blobs in 16 MiB, as `batch.rs` writes them | the same, for all together |
 //! | `PUT /v1/egress` with an [`EgressRequest`] | 204; 422 if the budget is out of bounds |
 //! | `POST /v1/reload` | [`ReloadOutcome`]; 422 if the configuration has mistakes |
+//! | `POST /v1/maintenance/{job}/run` with a [`RunRequest`](crate::maintenance::api::RunRequest) | [`RunAnswer`](crate::maintenance::api::RunAnswer), when the run has ended; 409 during a trial or another run |
 //! | `GET /metrics` | OpenMetrics text |
 //!
 //! Every other response carries an [`ErrorAnswer`]. Fields may be added within version 1; readers ignore unknown ones.
@@ -39,6 +40,7 @@ use crate::calls::CopyView;
 use crate::component::api::ComponentView;
 use crate::joining::JoinView;
 use crate::link::{Notice, Route};
+use crate::maintenance::api::MaintenanceView;
 use crate::transfer::Caps;
 
 /// Bytes of a submitted fact: the largest body, and its signatures.
@@ -88,6 +90,8 @@ pub struct AgentStatus {
     pub swarm: SwarmView,
     #[serde(default, flatten)]
     pub membership: MembershipView,
+    #[serde(default)]
+    pub maintenance: MaintenanceView,
     pub counters: Counters,
 }
 

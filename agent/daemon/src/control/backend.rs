@@ -19,6 +19,7 @@ use crate::component::api::{Action, ActionError, ActionOutcome};
 use crate::component::keep::{CleanReport, CleanRequest};
 use crate::component::logs::LogSources;
 use crate::history::RolloutRecord;
+use crate::maintenance::api::{RunAnswer, RunRequest};
 
 /// An agent, as the control API's server sees it.
 pub trait Backend: Clone + Send + Sync + 'static {
@@ -68,6 +69,14 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
     /// Removes old versions.
     fn clean(&self, _: CleanRequest) -> impl Future<Output = Option<CleanReport>> + Send {
+        async { None }
+    }
+    /// Runs a maintenance job to its end, even if the caller does not wait.
+    fn run_job(
+        &self,
+        _: String,
+        _: RunRequest,
+    ) -> impl Future<Output = Option<Result<RunAnswer, ActionError>>> + Send {
         async { None }
     }
     /// Delivers a call to a node, which may be this one.

@@ -2,6 +2,7 @@
 
 mod calls;
 mod components;
+mod maintenance;
 mod stored;
 
 use std::path::{Path, PathBuf};

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod components;
+mod maintenance;
 mod stored;
 
 use std::time::Duration;
@@ -63,6 +64,7 @@ pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router
         .route("/v1/reload", post(reload::<B>))
         .route("/v1/calls/{node}", post(call::<B>))
         .merge(components::routes())
+        .merge(maintenance::routes())
         .route("/metrics", get(metrics_text::<B>))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)

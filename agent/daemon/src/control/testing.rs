@@ -135,6 +135,7 @@ pub fn rollout() -> RolloutStatus {
 impl Backend for FakeBackend {
     async fn status(&self) -> AgentStatus {
         AgentStatus {
+            maintenance: Default::default(),
             membership: Default::default(),
             version: (*self.version.lock().unwrap()).into(),
             pid: 1,

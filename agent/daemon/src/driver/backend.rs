@@ -28,6 +28,8 @@ use crate::control::stored::Storage;
 use crate::control::{Backend, EventLog, EventStream, ImportError};
 use crate::history::{self, RolloutRecord};
 use crate::link::Link;
+use crate::maintenance::RunResult;
+use crate::maintenance::api::RunRequest;
 use crate::slots::Slots;
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::telemetry::metrics::Metrics;
@@ -52,6 +54,8 @@ pub(super) enum Request {
     Act(ComponentName, Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
     /// Answered after the clean-up.
     Clean(CleanRequest, oneshot::Sender<CleanReport>),
+    /// Answered after the run.
+    RunJob(String, RunRequest, oneshot::Sender<RunResult>),
     /// The configuration was read again.
     Reload(Box<Config>, oneshot::Sender<ReloadOutcome>),
 }
@@ -201,6 +205,10 @@ impl Backend for AgentBackend {
                 check_program_exists(component, &config.data)
                     .and_then(|()| check_reload(component, &config.data))
             })?;
+            for job in &config.maintenance {
+                job.check_machine()
+                    .map_err(|why| format!("maintenance job {}: {why}; nothing was changed", job.name))?;
+            }
             Ok::<_, String>(Box::new(config))
         });
         let config = read.await.map_err(|panic| format!("BUG: reading it ended early: {panic}"))??;
@@ -224,6 +232,10 @@ impl Backend for AgentBackend {
 
     async fn clean(&self, request: CleanRequest) -> Option<CleanReport> {
         self.ask(|answer| Request::Clean(request, answer)).await
+    }
+
+    async fn run_job(&self, job: String, request: RunRequest) -> Option<RunResult> {
+        self.ask(|answer| Request::RunJob(job, request, answer)).await
     }
 
     async fn log_sources(&self, component: ComponentName) -> Option<LogSources> {

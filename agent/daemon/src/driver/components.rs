@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{DriverError, Node, Work};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::component::admission::admit;
 use crate::component::api::{Action, ActionError, ActionOutcome, ComponentView};
+use crate::component::backup::{BackupOutcome, BackupRequest};
 use crate::component::checking::CheckRequest;
 use crate::component::status::{Statuses, WorkerStatus};
 use crate::component::worker::{self, Context, Job, Release, Report};
@@ -137,8 +139,10 @@ impl Components {
         let rules = || node.manifests_of(component).flat_map(|(_, manifest)| &manifest.plan.rules);
         let mut required = wanted.as_ref().map(|wanted| wanted.metrics.clone()).unwrap_or_default();
         required.retain(|metric| rules().any(|rule| !rule.optional && rule.metric == *metric));
-        let is_on_trial = node.installed(component).is_some_and(|installed| installed.trial.is_some());
-        let demand = Demand { wanted, required, is_on_trial };
+        let trial = node.installed(component).and_then(|installed| installed.trial.as_ref());
+        let is_stuck = trial
+            .is_some_and(|trial| node.standing(trial.rollout).is_none_or(|own| own.stage == Stage::Stuck));
+        let demand = Demand { wanted, required, is_on_trial: trial.is_some(), is_stuck };
         handle.demand.send_if_modified(|known| std::mem::replace(known, demand) != *known);
     }
 
@@ -172,6 +176,22 @@ impl Components {
         };
         // The client may have gone.
         let _ = answer.send(Err(error));
+    }
+
+    /// Drops `answer` if the component is busy.
+    pub(super) fn back_up(
+        &self,
+        component: &ComponentName,
+        request: BackupRequest,
+        answer: oneshot::Sender<BackupOutcome>,
+    ) {
+        if self.handles.get(component).is_some_and(|handle| handle.jobs.capacity() > JOBS_MAX / 2) {
+            self.enqueue(component, Job::BackUp(request, answer));
+        }
+    }
+
+    pub(super) fn demands(&self) -> BTreeMap<ComponentName, watch::Receiver<Demand>> {
+        self.handles.iter().map(|(name, handle)| (name.clone(), handle.demand.subscribe())).collect()
     }
 
     pub(super) fn config(&self, component: &ComponentName) -> Option<&ComponentConfig> {

@@ -16,6 +16,7 @@
 //! | `ledger` | persists egress budgets |
 //! | `snapshot` | updates rollout history and status metrics |
 //! | `components` | the configured components, and a task for each |
+//! | `maintaining` | serves maintenance jobs, and reports their runs |
 //! | `reload` | applies a changed configuration |
 //! | `membership` | joining, and the documents that background tasks need |
 //! | `calls`, `copying` | answers other members; sends them copies of state |
@@ -33,6 +34,7 @@ mod copying;
 mod feedback;
 mod fetch;
 mod ledger;
+mod maintaining;
 mod membership;
 mod perform;
 mod recorder;
@@ -73,6 +75,7 @@ use crate::control::EventLog;
 use crate::control::api::{AgentStatus, BackgroundLimitView, Counters, SiteView, SwarmView};
 use crate::courtesy::BackgroundLimit;
 use crate::link::{self, Link, LinkEvent};
+use crate::maintenance::{self, Maintenance};
 use crate::self_update::channel::Launched;
 use crate::slots::Slots;
 use crate::store::blobs::BlobStore;
@@ -122,6 +125,7 @@ struct Agent {
     store: BlobStore,
     transfer: Transfer,
     components: Components,
+    maintenance: Maintenance,
     ledger: Ledger,
     history: History,
     /// The caps last applied from `schedule`.
@@ -148,6 +152,7 @@ struct Inboxes {
     feedback: mpsc::Receiver<Staged>,
     reports: mpsc::Receiver<(ComponentName, Report)>,
     requests: mpsc::Receiver<Request>,
+    maintenance: mpsc::Receiver<maintenance::Request>,
 }
 
 impl Agent {
@@ -174,6 +179,7 @@ impl Agent {
                 Some(event) = inboxes.link.recv() => self.handle_link_event(event),
                 Some(event) = inboxes.transfer.recv() => self.handle_transfer_event(event),
                 Some(request) = inboxes.requests.recv() => self.handle_request(request),
+                Some(request) = inboxes.maintenance.recv() => self.handle_maintenance(request),
                 _ = housekeeping.tick() => self.run_housekeeping(),
                 _ = heartbeat.tick(), if self.launched.is_some() => {
                     self.launched.iter().for_each(|launched| launched.report(self.is_connected()));
@@ -307,6 +313,7 @@ impl Agent {
             }
             Request::Act(component, action, answer) => self.components.act(&component, action, answer),
             Request::Clean(request, answer) => self.clean_now(request, answer),
+            Request::RunJob(job, request, answer) => self.maintenance.run(&job, request, answer),
             Request::Arrived(blobs) => {
                 let ended = blobs.iter().flat_map(|blob| self.fetcher.arrived(*blob)).collect();
                 if self.transfer.announce(blobs).is_err() {
@@ -352,6 +359,7 @@ impl Agent {
         self.metrics.set_counters(&self.counters());
         self.metrics.set_offences(&self.transfer.offences());
         self.refresh_measured();
+        self.review_maintenance();
         self.ledger.save_if_changed();
         self.update_caps();
         self.update_site();
@@ -425,6 +433,7 @@ impl Agent {
             transfers: self.fetcher.views(),
             swarm: self.swarm(),
             membership: self.membership.view(),
+            maintenance: self.maintenance.view(),
             counters: self.counters(),
         }
     }

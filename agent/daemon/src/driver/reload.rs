@@ -22,7 +22,7 @@ impl Agent {
         let fields: Vec<String> = fields.into_iter().filter(differs).cloned().collect();
         for field in fields {
             match field.as_str() {
-                "component" => {}
+                "component" | "maintenance" => {}
                 live if TRANSFER_FIELDS.contains(&live) || ["log_readers", "prometheus"].contains(&live) => {
                     self.config.prometheus.clone_from(&config.prometheus);
                     self.components.machine.set_prometheus(config.prometheus.clone());
@@ -42,6 +42,12 @@ impl Agent {
         }
         let named = |name: &ComponentName| format!("component {name}");
         changed.extend(self.components.configure(&config.components).iter().map(named));
+        if !self.is_drill {
+            let jobs = self.maintenance.configure(&config.maintenance);
+            changed.extend(jobs.iter().map(|job| format!("maintenance {job}")));
+            self.config.maintenance.clone_from(&config.maintenance);
+            self.review_maintenance();
+        }
         let (before, after) = (self.config.component_names(), config.component_names());
         restart.extend(after.difference(&before).map(|name| format!("{} (new)", named(name))));
         restart.extend(before.difference(&after).map(|name| format!("{} (gone)", named(name))));

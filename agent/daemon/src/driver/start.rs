@@ -38,6 +38,7 @@ use crate::courtesy::{BackgroundLimit, OwnTraffic, Uplink};
 use crate::joining::identity::set_aside_if_cloned;
 use crate::joining::record::JoinRecord;
 use crate::link::{IncomingPieces, Link, LinkError, LinkSettings};
+use crate::maintenance::{Maintenance, Surroundings};
 use crate::measure::Machine;
 use crate::notify;
 use crate::self_update::SWITCH_EXIT;
@@ -144,12 +145,13 @@ pub async fn run(file: &Path, options: AgentOptions<'_>) -> Result<u8, AgentErro
     let code = if agent.hand_over_at.is_some() { SWITCH_EXIT } else { 0 };
     agent.link.close().await;
     server_stop.cancel();
-    let Agent { components, journal, recorder, ledger, history, .. } = agent;
+    let Agent { components, maintenance, journal, recorder, ledger, history, .. } = agent;
     if let Some(recorder) = recorder {
         recorder.finish();
     }
     ledger.close().await;
     history.close().await;
+    maintenance.shut_down().await;
     components.shut_down(leave).await;
     // Its thread finishes what is queued.
     drop(journal);
@@ -211,6 +213,19 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     let recorder =
         options.record.map(|location| Recorder::begin(location, Head { origin_unix_ms, ..head })).transpose();
     let recorder = recorder.map_err(|(path, source)| AgentError::Recording { path, source })?;
+    // A job that is due at once must know of a trial that an earlier agent began.
+    components.update_demands(&node);
+    let (for_maintenance, of_maintenance) = mpsc::channel(FEEDBACK_MAX);
+    let surroundings = Surroundings {
+        node: key.public(),
+        data: config.data.clone(),
+        socket: config.socket.clone(),
+        documents: membership.documents.subscribe(),
+        statuses: components.statuses().clone(),
+        demands: components.demands(),
+        requests: for_maintenance,
+    };
+    let maintenance = Maintenance::start(surroundings, if options.drill { &[] } else { &config.maintenance });
     let mut agent = Agent {
         config: config.clone(),
         about: ProcessInfo {
@@ -242,6 +257,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         background_limit,
         transfer,
         components,
+        maintenance,
         events: EventLog::new(),
         metrics: Metrics::new(),
         feedback,
@@ -264,6 +280,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         feedback: fed_back,
         reports,
         requests: requested,
+        maintenance: of_maintenance,
     };
     Ok((agent, inboxes, served, stop))
 }

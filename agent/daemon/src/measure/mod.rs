@@ -42,6 +42,15 @@ pub(crate) struct Demand {
     /// The wanted metrics that a plan cannot do without.
     pub(crate) required: Vec<Metric>,
     pub(crate) is_on_trial: bool,
+    /// The trial has failed and cannot be undone, so only another release ends it.
+    pub(crate) is_stuck: bool,
+}
+
+impl Demand {
+    /// Whether maintenance could be mistaken for a fault of a release.
+    pub(crate) fn is_being_judged(&self) -> bool {
+        self.is_on_trial && !self.is_stuck
+    }
 }
 
 /// The version to measure.

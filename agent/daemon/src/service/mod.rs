@@ -43,6 +43,7 @@ pub use error::ServiceError;
 pub use folders::{Folders, check_access};
 pub use keeper::KILL_NOW;
 pub(crate) use one_shot::OneShotCommand;
+pub(crate) use output::rotate as rotate_output;
 pub(crate) use port_owner::{listening_addresses, parse_ip};
 pub use proc::resident_bytes;
 pub use shim::print_error;

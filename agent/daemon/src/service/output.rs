@@ -188,7 +188,7 @@ pub(super) fn rotate_own_output() {
 }
 
 /// Saves the tail, then truncates the file even if saving failed.
-fn rotate(path: &Path, file: &File) -> io::Result<()> {
+pub(crate) fn rotate(path: &Path, file: &File) -> io::Result<()> {
     let kept = save_tail(path);
     file.set_len(0)?;
     kept

@@ -44,11 +44,13 @@ pub(super) fn keeper_command(shim: &Path, program: &OsStr, arguments: &[String])
 
 /// A command line for the subcommand. It names the binary by its path, so that systemd can run it too.
 pub(super) fn own_command(flag: &str, words: impl IntoIterator<Item = String>) -> Vec<String> {
+    [own_path().as_str(), SHIM_COMMAND, flag].map(str::to_owned).into_iter().chain(words).collect()
+}
+
+pub(super) fn own_path() -> String {
     let binary = std::env::current_exe().unwrap_or_else(|_| "swell".into());
-    let binary = binary.to_string_lossy();
     // The kernel adds this once an upgrade has replaced the file.
-    let binary = binary.trim_end_matches(" (deleted)");
-    [binary, SHIM_COMMAND, flag].map(str::to_owned).into_iter().chain(words).collect()
+    binary.to_string_lossy().trim_end_matches(" (deleted)").to_owned()
 }
 
 /// Execs the service, or does what a flag says. `args` follow `exec-service` on the command line: the flag, an optional

@@ -72,6 +72,18 @@ impl Snapshots {
         self.add(version, reason, |previous, snapshot| capture::capture(self, folders, previous, snapshot))
     }
 
+    pub(crate) fn create_for_job(
+        &self,
+        folders: &[PathBuf],
+        version: &str,
+        job: &str,
+    ) -> Result<Snapshot, SnapshotError> {
+        self.add(version, Reason::Scheduled, |previous, snapshot| {
+            snapshot.job = Some(job.to_owned());
+            capture::capture(self, folders, previous, snapshot)
+        })
+    }
+
     /// `fill` writes the index and the content. It gets the id of the snapshot before.
     fn add(
         &self,
@@ -145,10 +157,16 @@ impl Snapshots {
 
     /// Keeps the newest two, since the older one may still be on its way to other members.
     pub(crate) fn prune_scheduled(&self) -> Result<(), SnapshotError> {
+        self.prune_of_job(None, 2)
+    }
+
+    /// Keeps the newest scheduled snapshots of a maintenance job, or of none.
+    pub(crate) fn prune_of_job(&self, job: Option<&str>, keep: usize) -> Result<(), SnapshotError> {
         let _lock = self.lock()?;
-        let scheduled =
-            self.list()?.into_iter().rev().filter(|snapshot| snapshot.reason == Reason::Scheduled);
-        self.discard(&scheduled.skip(2).map(|old| old.id).collect::<Vec<_>>())
+        let is_own =
+            |snapshot: &Snapshot| snapshot.reason == Reason::Scheduled && snapshot.job.as_deref() == job;
+        let scheduled = self.list()?.into_iter().rev().filter(is_own);
+        self.discard(&scheduled.skip(keep).map(|old| old.id).collect::<Vec<_>>())
     }
 
     pub fn remove(&self, id: u64) -> Result<(), SnapshotError> {

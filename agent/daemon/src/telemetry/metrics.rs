@@ -23,6 +23,7 @@ use prometheus_client::registry::Registry;
 
 use super::describe::{describe_event, step_name};
 use super::gates::GateMetrics;
+use super::maintenance::MaintenanceMetrics;
 use super::measured::MeasuredMetrics;
 use crate::control::api::Counters;
 use crate::transfer::{Offence, Offences};
@@ -60,6 +61,7 @@ struct MetricSet {
     events: EventMetrics,
     components: ComponentMetrics,
     measured: MeasuredMetrics,
+    maintenance: MaintenanceMetrics,
     gates: GateMetrics,
     usage: UsageMetrics,
 }
@@ -129,8 +131,11 @@ impl Metrics {
         components.register(&mut registry);
         let measured = MeasuredMetrics::registered_in(&mut registry);
         let gates = GateMetrics::registered_in(&mut registry);
+        let maintenance = MaintenanceMetrics::registered_in(&mut registry);
         usage.register(&mut registry);
-        Self { all: Arc::new(MetricSet { registry, events, components, measured, gates, usage }) }
+        Self {
+            all: Arc::new(MetricSet { registry, events, components, measured, maintenance, gates, usage }),
+        }
     }
 
     /// Sets gauges from the status, because events are not replayed after a restart.
@@ -148,6 +153,10 @@ impl Metrics {
     /// Sets the part of [`Self::set_status`] that changes with every measurement.
     pub fn set_conditions<'a>(&self, conditions: impl Iterator<Item = (&'a ComponentName, Condition)>) {
         self.all.measured.set_conditions(conditions);
+    }
+
+    pub(crate) fn maintenance(&self) -> &MaintenanceMetrics {
+        &self.all.maintenance
     }
 
     pub fn observe(&self, event: &Event) {

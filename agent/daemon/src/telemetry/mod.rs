@@ -6,6 +6,7 @@
 pub mod describe;
 mod gates;
 pub mod logs;
+mod maintenance;
 mod measured;
 pub mod member_health;
 pub mod metrics;

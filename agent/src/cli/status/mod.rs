@@ -180,6 +180,7 @@ fn header(agent: &AgentStatus, screen: Screen, now: u64) -> String {
     }
     text.push_str(&swarm_lines(&agent.swarm, screen));
     text.push_str(&membership::lines(agent, screen));
+    text.push_str(&super::maintenance::problems(&agent.maintenance, now, screen));
     for newer in &status.needs_agent {
         let line = format!("update  {} needs agent ≥ {}: this one takes no part", newer.name, newer.needs);
         let _ = writeln!(text, "{}", screen.warn(&line));

@@ -1,7 +1,10 @@
 //! Releases with a definition, on real agents.
 
+mod checks;
 mod definitions;
 mod healing;
+mod maintenance;
+mod many;
 mod measuring;
 mod scaling;
 mod state;

@@ -62,7 +62,7 @@ impl Client {
         Ok(LogReader { body: response.into_body(), buffer: Vec::new(), taken: 0 })
     }
 
-    async fn post_and_wait<T: DeserializeOwned>(
+    pub(super) async fn post_and_wait<T: DeserializeOwned>(
         &self,
         path: &str,
         body: &impl Serialize,

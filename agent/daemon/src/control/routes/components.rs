@@ -187,7 +187,7 @@ async fn with_history<T: Send + 'static>(
     done.await.map_err(disk_error)?.map(Json)
 }
 
-async fn read_json<T: DeserializeOwned>(request: Request, example: &str) -> Result<T, ApiError> {
+pub(super) async fn read_json<T: DeserializeOwned>(request: Request, example: &str) -> Result<T, ApiError> {
     let body = read_body(request, BODY_MAX, "request").await?;
     serde_json::from_slice(&body).map_err(|error| unreadable(error.to_string(), example))
 }

@@ -17,6 +17,7 @@ mod runs;
 mod slices;
 mod sockets;
 mod syntax;
+pub(crate) mod timers;
 mod units;
 mod watch;
 

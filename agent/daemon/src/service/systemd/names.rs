@@ -42,6 +42,11 @@ impl Names {
         format!("swell-{}-{label}-{number}{}.{extension}", self.component, self.tag_after('.'))
     }
 
+    /// For a unit of which there is only one.
+    pub(super) fn only_unit(&self, extension: &str) -> String {
+        format!("swell-{}{}.{extension}", self.component, self.tag_after('.'))
+    }
+
     /// The label and the rest of the name, if the unit is this component's.
     fn split<'a>(&self, unit: &'a str) -> Option<(&'a str, &'a str)> {
         let (label, rest) =

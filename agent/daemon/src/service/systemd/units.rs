@@ -117,7 +117,7 @@ impl Units {
         delete(&private_folder(unit), |folder| fs::remove_dir_all(folder))
     }
 
-    async fn stop(&self, unit: &str) -> Result<(), CallError> {
+    pub(super) async fn stop(&self, unit: &str) -> Result<(), CallError> {
         let manager = self.manager();
         if manager.is_loaded(unit).await? {
             let mut watch = UnitWatch::open(manager, unit).await?;
@@ -179,7 +179,7 @@ pub(super) fn write_file(path: &Path, text: &str) -> Result<(), ServiceError> {
     fs::write(path, text).map_err(|error| write_error(path, &error))
 }
 
-fn delete(path: &Path, remove: fn(&Path) -> io::Result<()>) -> Result<(), ServiceError> {
+pub(super) fn delete(path: &Path, remove: fn(&Path) -> io::Result<()>) -> Result<(), ServiceError> {
     match remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(write_error(path, &error)),
         _ => Ok(()),

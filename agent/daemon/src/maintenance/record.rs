@@ -1,0 +1,73 @@
+//! `maintenance/NAME/record.json` in the data folder: what a job keeps across restarts.
+
+#![cfg(target_os = "linux")]
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use groundswell_release::disk::{read_json, write_json};
+use serde::{Deserialize, Serialize};
+
+use super::api::{Outcome, Run, StartedBy};
+use super::timetable::Progress;
+
+const FILE: &str = "record.json";
+const RUNS_MAX: usize = 10;
+/// A clock that is set back by less waits for the time to catch up, so that no run is repeated.
+const CLOCK_STEP_MAX: u64 = 3_600;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct JobRecord {
+    /// The timetable that `progress` belongs to.
+    schedule: String,
+    pub(super) progress: Progress,
+    pub(super) running: Option<(u64, StartedBy)>,
+    /// Newest first.
+    pub(super) runs: Vec<Run>,
+    pub(super) succeeded: Option<u64>,
+}
+
+/// Holds a folder for each job.
+pub(super) fn root(data: &Path) -> PathBuf {
+    data.join("maintenance")
+}
+
+/// For the agent alone, since output may contain secrets.
+pub(super) fn create_folder(folder: &Path) -> Result<(), String> {
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    created.map_err(|error| format!("cannot create {}: {error}", folder.display()))
+}
+
+impl JobRecord {
+    /// A damaged one must not end the backups.
+    pub(super) fn read(folder: &Path) -> Self {
+        let read = read_json(&folder.join(FILE))
+            .inspect_err(|problem| tracing::warn!("{}: {}; the job begins anew.", problem.what, problem.why));
+        read.ok().flatten().unwrap_or_default()
+    }
+
+    pub(super) fn write(&self, folder: &Path) -> Result<(), String> {
+        create_folder(folder)?;
+        write_json(&folder.join(FILE), self, 0o600)
+            .map_err(|problem| format!("{}: {}", problem.what, problem.why))
+    }
+
+    /// Begins anew if the timetable has changed, or if the clock was set far back.
+    pub(super) fn follow(&mut self, schedule: String, now: u64) {
+        let Progress { since, tried_round, done_round } = self.progress;
+        let latest = tried_round.max(done_round).unwrap_or(0).max(since);
+        if self.schedule != schedule || latest > now + CLOCK_STEP_MAX {
+            (self.schedule, self.progress) = (schedule, Progress { since: now, ..Progress::default() });
+        }
+    }
+
+    pub(super) fn add(&mut self, run: Run) {
+        if run.outcome == Outcome::Ok {
+            self.succeeded = Some(run.began + run.took_ms / 1_000);
+        }
+        self.running = None;
+        self.runs.insert(0, run);
+        self.runs.truncate(RUNS_MAX);
+    }
+}

@@ -1,0 +1,220 @@
+//! Performs one run of a job.
+
+#![cfg(target_os = "linux")]
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use groundswell_protocol::trust::names::ComponentName;
+use tokio_util::sync::CancellationToken;
+
+use super::api::{DiskView, Outcome};
+use super::jobs::{Request, Surroundings};
+use super::words::{count, list, size};
+use super::{disks, record, rotation};
+use crate::clock::unix_ms;
+use crate::component::backup::{BackupOutcome, BackupRequest};
+use crate::component::keep::CleanRequest;
+use crate::config::{FreeSpace, JobCommand, JobConfig, JobKind};
+use crate::service::OWN_BINARY;
+use crate::service::process::ProcessRunner;
+use crate::service::runner::{Program, Runner, RunnerKind};
+use crate::service::systemd::{self, timers};
+
+/// How often a job that waits for a trial looks whether it has ended.
+pub(super) const TRIAL_POLL: Duration = Duration::from_millis(500);
+/// Between SIGTERM and SIGKILL.
+const COMMAND_GRACE: Duration = Duration::from_secs(5);
+/// A mount whose server is gone may never answer.
+const DISKS_TIMEOUT: Duration = Duration::from_secs(60);
+const STOPPED: &str = "it was stopped";
+
+pub(super) fn uses_systemd(job: &JobConfig) -> bool {
+    job.runner != Some(RunnerKind::Agent) && systemd::is_available().is_ok()
+}
+
+/// Why a job cannot begin now. One that takes its components in turn can begin with any that is not on trial.
+pub(super) fn obstacle(job: &JobConfig, surroundings: &Surroundings) -> Option<String> {
+    let all = surroundings.components_of(job);
+    let on_trial: Vec<&ComponentName> = all.iter().filter(|one| surroundings.is_on_trial(one)).collect();
+    let is_blocked = match job.kind {
+        JobKind::CheckDisks { .. } => false,
+        JobKind::Command(_) => true,
+        _ => on_trial.len() == all.len(),
+    };
+    on_trial.first().filter(|_| is_blocked).map(|component| format!("{component} is on trial"))
+}
+
+fn own_runner(job: &str, data: &Path) -> Result<ProcessRunner, String> {
+    let folder = record::root(data).join(job);
+    record::create_folder(&folder)?;
+    ProcessRunner::open_in(folder, job, Path::new(OWN_BINARY)).map_err(|error| error.to_string())
+}
+
+/// Ends a command that an earlier agent started.
+pub(super) async fn stop_orphans(job: &str, data: &Path) {
+    timers::runner(job, data).remove_orphans().await;
+    if let Ok(runner) = own_runner(job, data) {
+        runner.remove_orphans().await;
+    }
+}
+
+/// What became of one component.
+enum Step {
+    Done(String),
+    /// There was nothing to do.
+    Idle,
+    OnTrial,
+    Failed(String),
+}
+
+pub(super) struct Attempt<'a> {
+    pub(super) job: &'a JobConfig,
+    pub(super) surroundings: &'a Surroundings,
+    /// As last measured, for their trends.
+    pub(super) disks: Vec<DiskView>,
+    /// Until when it waits for components on trial, in Unix seconds.
+    pub(super) until: u64,
+    pub(super) stop: &'a CancellationToken,
+}
+
+impl Attempt<'_> {
+    pub(super) async fn perform(&self) -> (Outcome, String) {
+        let ended = match &self.job.kind {
+            // It must see to its processes when it is stopped.
+            JobKind::Command(command) => Some(outcome(self.run_command(command).await)),
+            JobKind::CheckDisks { paths, free } => {
+                self.stop.run_until_cancelled(self.check_disks(paths, *free)).await.map(outcome)
+            }
+            _ => self.stop.run_until_cancelled(self.for_each_component()).await,
+        };
+        ended.unwrap_or_else(|| (Outcome::Failed, STOPPED.to_owned()))
+    }
+
+    async fn for_each_component(&self) -> (Outcome, String) {
+        let mut pending = self.surroundings.components_of(self.job);
+        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        loop {
+            for component in std::mem::take(&mut pending) {
+                match self.step(&component).await {
+                    Step::Done(what) => done.push(format!("{component}: {what}")),
+                    Step::Failed(why) => failed.push(format!("{component}: {why}")),
+                    Step::OnTrial => pending.push(component),
+                    Step::Idle => {}
+                }
+            }
+            if pending.is_empty()
+                || unix_ms() + 2 * u64::from(TRIAL_POLL.subsec_millis()) >= self.until * 1_000
+            {
+                break;
+            }
+            tokio::time::sleep(TRIAL_POLL).await;
+        }
+        let outcome = match (failed.is_empty(), pending.is_empty()) {
+            (false, _) => Outcome::Failed,
+            (true, false) => Outcome::Missed,
+            (true, true) => Outcome::Ok,
+        };
+        let left_out = pending.iter().map(|component| format!("{component}: left out, since it is on trial"));
+        let all: Vec<String> = failed.into_iter().chain(left_out).chain(done).collect();
+        (outcome, if all.is_empty() { "there was nothing to do".to_owned() } else { list(&all) })
+    }
+
+    async fn step(&self, component: &ComponentName) -> Step {
+        if !self.surroundings.statuses.contains_key(component) {
+            return Step::Failed("it is new in agent.toml: restart the agent".to_owned());
+        }
+        if self.surroundings.is_on_trial(component) {
+            return Step::OnTrial;
+        }
+        let step = match self.job.kind {
+            JobKind::Backup { keep } => self.back_up(component, keep).await,
+            JobKind::Clean { keep, age } => self.clean(component, keep, age).await,
+            JobKind::RotateLogs { keep } => self.rotate_logs(component, keep).await,
+            JobKind::CheckDisks { .. } | JobKind::Command(_) => Some(Step::Idle),
+        };
+        step.unwrap_or_else(|| Step::Failed("it gave no answer: see `swell component list`".to_owned()))
+    }
+
+    async fn back_up(&self, component: &ComponentName, keep: u16) -> Option<Step> {
+        let request =
+            BackupRequest { job: self.job.name.clone(), keep, is_named: self.job.components.is_some() };
+        Some(
+            match self.surroundings.ask(|answer| Request::BackUp(component.clone(), request, answer)).await? {
+                BackupOutcome::Saved(snapshot) => {
+                    Step::Done(format!("snapshot {}, {}", snapshot.id, size(snapshot.bytes)))
+                }
+                BackupOutcome::NoState => Step::Idle,
+                BackupOutcome::OnTrial => Step::OnTrial,
+                BackupOutcome::Failed(why) => Step::Failed(why),
+            },
+        )
+    }
+
+    async fn clean(
+        &self,
+        component: &ComponentName,
+        versions: Option<u16>,
+        age: Option<Duration>,
+    ) -> Option<Step> {
+        let age_ms = age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX));
+        let request =
+            CleanRequest { component: Some(component.clone()), versions, age_ms, ..CleanRequest::default() };
+        let report = self.surroundings.ask(|answer| Request::Clean(request, answer)).await?;
+        Some(match report.versions.iter().filter(|version| version.removed).count() as u64 {
+            _ if !report.errors.is_empty() => Step::Failed(list(&report.errors)),
+            0 => Step::Idle,
+            removed => {
+                Step::Done(format!("removed {}, {}", count(removed, "version"), size(report.freed_bytes)))
+            }
+        })
+    }
+
+    async fn rotate_logs(&self, component: &ComponentName, keep: u16) -> Option<Step> {
+        let (data, component) = (self.surroundings.data.clone(), component.clone());
+        let rotated = tokio::task::spawn_blocking(move || rotation::rotate(&data, component.as_str(), keep))
+            .await
+            .ok()?;
+        Some(match rotated.files {
+            _ if !rotated.errors.is_empty() => Step::Failed(list(&rotated.errors)),
+            0 => Step::Idle,
+            files => Step::Done(format!("rotated {}, {}", count(files, "file"), size(rotated.bytes))),
+        })
+    }
+
+    async fn check_disks(&self, paths: &[PathBuf], free: Option<FreeSpace>) -> Result<String, String> {
+        let own = disks::folders(self.surroundings, &self.surroundings.components_of(self.job));
+        let (paths, known) = (paths.to_vec(), self.disks.clone());
+        let checked = tokio::task::spawn_blocking(move || disks::check(&own, &paths, free, &known));
+        match tokio::time::timeout(DISKS_TIMEOUT, checked).await {
+            Ok(checked) => checked.map_err(|panic| format!("BUG: the check ended early: {panic}"))?,
+            Err(_) => Err(format!("a disk did not answer within {DISKS_TIMEOUT:?}")),
+        }
+    }
+
+    async fn run_command(&self, command: &JobCommand) -> Result<String, String> {
+        let (name, data) = (&self.job.name, &self.surroundings.data);
+        let mut program = Program {
+            version: "(maintenance)".to_owned(),
+            slot: "/".into(),
+            command: command.run.clone(),
+            environment: command.environment.clone(),
+            grace: COMMAND_GRACE,
+            ..Program::default()
+        };
+        program.environment.insert("SWELL_JOB".to_owned(), name.clone());
+        if let Some(wanted) = self.job.run_as() {
+            program.account = Some(wanted.look_up().await.map_err(|error| error.to_string())?);
+        }
+        let runner: Box<dyn Runner> = match uses_systemd(self.job) {
+            true => Box::new(timers::runner(name, data)),
+            false => Box::new(own_runner(name, data)?),
+        };
+        let ran = runner.run_until("run", program, command.timeout, self.stop.clone()).await;
+        ran.map(|()| "exit status: 0".to_owned()).map_err(|failure| failure.describe())
+    }
+}
+
+fn outcome(result: Result<String, String>) -> (Outcome, String) {
+    result.map_or_else(|why| (Outcome::Failed, why), |what| (Outcome::Ok, what))
+}
