@@ -26,7 +26,7 @@ pub(super) use wording::{NamesArgs, Wording};
 
 use super::formatting::{bytes, count, seconds, span, truncated_list};
 use groundswell_agent::control::api::{MissingView, TransferView};
-use groundswell_agent::telemetry::describe::gates::current_ring;
+use groundswell_agent::telemetry::describe::gates::{current_ring, pins_of};
 use groundswell_agent::telemetry::describe::{
     self, describe_stage, describe_stop_reason, describe_vote, is_planned_wait,
 };
@@ -60,7 +60,7 @@ pub(super) fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &W
     lines.extend(measured::findings(rollout));
     lines.extend(describe_votes(rollout));
     if rollout.ending.is_some() {
-        lines.push(advice_after_ending(rollout));
+        lines.push(advice_after_ending(status, rollout));
     } else {
         lines.extend(causes::not_begun(status, rollout).filter(|_| reason.is_none()));
         lines.extend(causes::doubt(rollout));
@@ -506,14 +506,14 @@ fn operator_advice(rollout: &RolloutStatus, reason: Option<&Reason>) -> String {
     format!("An operator can {advice}.")
 }
 
-fn advice_after_ending(rollout: &RolloutStatus) -> String {
+fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
     match rollout.ending {
         Some(Ending::Stopped) => {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
         }
         Some(Ending::Superseded) => "Nodes go on to the later release.",
         _ if rollout.gates.my_wait.is_some() => "It is done in the fleet, and this node takes it when its wait ends.",
-        _ if !rollout.gates.pins.is_empty() => "Pinned machines take it when their pins end.",
+        _ if !pins_of(status, rollout).is_empty() => "Pinned machines take it when their pins end.",
         _ if rollout.local_error.is_some() => {
             "This node does not run it yet: remove the cause of the error, and the next try installs it."
         }

@@ -4,7 +4,7 @@ pub mod gates;
 
 use std::collections::BTreeSet;
 
-use gates::{clock_direction, describe_pin, utc};
+use gates::{clock_direction, describe_pin, lacks_budget, utc, waits_for_budget};
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
 use groundswell_protocol::identity::PublicKey;
@@ -69,6 +69,15 @@ pub fn describe_hold(hold: Hold) -> &'static str {
     }
 }
 
+/// Like [`describe_hold`], which cannot tell a wait for a budget from one for health.
+pub fn describe_waiting(rollout: &RolloutStatus) -> &'static str {
+    match rollout.hold {
+        _ if lacks_budget(rollout) => "held: silent machines use up its budget",
+        Hold::WaitingForHealth if waits_for_budget(rollout) => "waits for a place in its budget",
+        hold => describe_hold(hold),
+    }
+}
+
 /// `1a2b3c4d (release), 5e6f7a8b (approval:scan)`.
 pub fn describe_signers(signed_by: &[SignedBy]) -> String {
     signed_by.iter().map(SignedBy::to_string).collect::<Vec<_>>().join(", ")
@@ -87,6 +96,7 @@ pub fn describe_rollout_state(rollout: &RolloutStatus) -> &'static str {
     match (rollout.ending, rollout.paused, rollout.hold) {
         (Some(ending), ..) => describe_ending(ending),
         (None, true, _) => "paused",
+        (None, false, _) if lacks_budget(rollout) => "held",
         (None, false, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader) => "going on",
         (None, false, _) if is_planned_wait(rollout) => "waiting",
         (None, false, _) => "held",

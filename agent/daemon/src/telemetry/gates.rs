@@ -11,7 +11,7 @@ use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
-use super::describe::gates::{describe_ring, pins_in_force};
+use super::describe::gates::{describe_ring, pins_in_force, pins_of};
 use super::describe::needs_operator;
 use super::series::{Gauges, Labels, Series};
 
@@ -50,7 +50,7 @@ impl GateMetrics {
 
     pub(super) fn set(&self, status: &Status) {
         let mut now = Series::new();
-        status.rollouts.iter().for_each(|rollout| add_rollout(&mut now, rollout));
+        status.rollouts.iter().for_each(|rollout| add_rollout(&mut now, status, rollout));
         let pins = pins_in_force(status);
         now.extend(pins.iter().map(|one| ((PIN, pin_labels(&one.pin)), one.pin.until as f64)));
         let own = status.clock.wrong.iter().find(|(node, _)| *node == status.node);
@@ -77,15 +77,16 @@ fn name_of(variant: &impl Serialize) -> String {
     serde_json::to_value(variant).ok().and_then(|value| Some(value.as_str()?.to_owned())).unwrap_or_default()
 }
 
-fn add_rollout(series: &mut Series, rollout: &RolloutStatus) {
+fn add_rollout(series: &mut Series, status: &Status, rollout: &RolloutStatus) {
     let gates = &rollout.gates;
     let mut add = |metric, further: Labels, value: f64| {
         let of = vec![("component", rollout.component.to_string()), ("version", rollout.version.clone())];
         series.insert((metric, [of, further].concat()), value);
     };
     let lane = || ("lane", gates.lane.as_str().to_owned());
-    if !gates.pins.is_empty() {
-        add(BLOCKING, vec![lane(), ("kind", name_of(&rollout.kind))], gates.pins.len() as f64);
+    let pins = pins_of(status, rollout).len();
+    if pins > 0 {
+        add(BLOCKING, vec![lane(), ("kind", name_of(&rollout.kind))], pins as f64);
     }
     if let Some(wait) = &gates.my_wait {
         let reason = match wait {

@@ -1,12 +1,14 @@
 //! What an operator should know when approving a ring: the evidence so far, and what else stands before it.
 
+use std::collections::BTreeSet;
+
 use groundswell_agent::control::approval;
 use groundswell_agent::telemetry::describe::gates::{describe_ring, pins_of};
-use groundswell_agent::telemetry::describe::{describe_hold, describe_rollout_state};
+use groundswell_agent::telemetry::describe::{describe_rollout_state, describe_waiting};
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::gates::RingState;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_protocol::trust::pin::Machines;
 
 use super::gates::Gates;
 use super::{Wording, measured, rings};
@@ -33,7 +35,7 @@ pub(in crate::cli) fn evidence(parts: &[&RolloutStatus], index: usize, wording: 
         lines.extend(measured::findings(part).iter().map(|line| with_part(parts, part, line)));
     }
     if lines.is_empty() {
-        lines.push("none: no ring comes before it".to_owned());
+        lines.push("none, since no ring comes before it".to_owned());
     }
     lines
 }
@@ -57,20 +59,22 @@ pub(in crate::cli) fn remaining(
             unfinished.map(|earlier| format!("the waves of ring {}", earlier.plan.name)).collect();
         own.extend(rings::gates_before(&approved, ring.first + 1));
         if matches!(describe_rollout_state(part), "held" | "paused") {
-            own.push(describe_hold(part.hold).to_owned());
+            own.push(describe_waiting(part).to_owned());
         }
         if part.gates.windows.iter().any(|window| !window.open) {
             let gates = Gates { status, rollout: part, wording };
             own.extend(gates.schedule().map(|text| format!("its window: {text}")));
         }
         let mut pins = pins_of(status, part);
-        pins.retain(|one| match &one.pin.machines {
-            Machines::One(node) => part
-                .votes
-                .iter()
-                .any(|vote| vote.node == *node && (ring.first..ring.end).contains(&vote.rank)),
-            _ => true,
-        });
+        let nodes: BTreeSet<NodeId> = part
+            .votes
+            .iter()
+            .filter(|vote| (ring.first..ring.end).contains(&vote.rank))
+            .map(|vote| vote.node)
+            .collect();
+        let members =
+            || status.members.iter().map(|one| &one.enrolment).filter(|one| nodes.contains(&one.node));
+        pins.retain(|one| members().any(|member| one.pin.machines.include(&member.node, &member.ring)));
         own.extend(pins.iter().take(PINS_SHOWN).map(|one| format!("a pin: {}", wording.pin(&one.pin))));
         own.extend((pins.len() > PINS_SHOWN).then(|| "further pins: see `swell pins`".to_owned()));
         lines.extend(own.iter().map(|line| with_part(parts, part, line)));

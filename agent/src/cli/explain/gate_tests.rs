@@ -1,6 +1,7 @@
 //! Tests the explanation of waits for windows, rings, pins, bundles, budgets and lanes.
 
-use groundswell_protocol::facts::VoteState;
+use groundswell_agent::telemetry::describe::{describe_waiting, needs_operator};
+use groundswell_protocol::facts::{SkipReason, VoteState};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::gates::{
@@ -158,6 +159,8 @@ fn urgent_releases_list_every_pin_even_when_done() {
     web.gates.my_wait = Some(Wait::Pin { register: 5 });
     let text = assert_says(&status, &["or for `swell unpin --machine 05050505`", "when its wait ends"]);
     assert_eq!(text.matches("A pin blocks this security patch: ").count(), 7);
+    status.rollouts[0].votes[4].state = Some(VoteState::Skip(SkipReason::NoComponent));
+    assert!(!assert_says(&status, &[]).contains("04040404"), "it has no use for the release");
 }
 
 #[test]
@@ -180,6 +183,9 @@ fn a_budget_names_those_who_use_it_only_while_a_machine_waits() {
             "fleet retire",
         ],
     );
+    assert_eq!(describe_waiting(&status.rollouts[0]), "waits for a place in its budget");
+    status.rollouts[0].gates.full[0].machines = 1;
+    assert!(needs_operator(&status.rollouts[0]), "no trial's end makes room");
     status.rollouts[0].gates.my_wait = Some(Wait::Lease { refused: false, needed: 8 });
     assert_says(&status, &["a lease, which 8 electors must grant"]);
 }

@@ -1,13 +1,12 @@
 //! Explains waits for windows, rings, pins, bundles, budgets and lanes: what ends each, when, and what helps.
 
 use groundswell_agent::control::approval::next_unapproved;
-use groundswell_agent::telemetry::describe::describe_hold;
+use groundswell_agent::telemetry::describe::describe_waiting;
 use groundswell_agent::telemetry::describe::gates::{
-    PIN_ENDS_SOON_S, clock_direction, current_ring, pins_of, urgency,
+    PIN_ENDS_SOON_S, clock_direction, current_ring, pins_of, urgency, waits_for_budget,
 };
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::event::Hold;
-use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, PinStatus, Wait, WindowStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::lane::Lane;
@@ -46,7 +45,7 @@ impl Gates<'_> {
             Hold::NoGoodMachine => self.unproven_ring(),
             Hold::Pinned => self.pinned(),
             Hold::Bundle => Some(self.bundle()),
-            Hold::WaitingForHealth if self.waits_for_budget() => Some(self.budget()),
+            Hold::WaitingForHealth if waits_for_budget(self.rollout) => Some(self.budget()),
             _ => None,
         }
     }
@@ -59,13 +58,6 @@ impl Gates<'_> {
             .all(|other| other.component != rollout.component || other.order <= rollout.order);
         let id = if is_newest { rollout.component.to_string() } else { rollout.rollout.0.short() };
         format!("swell rollout {verb} {id}")
-    }
-
-    /// A budget that is used up is no news while nobody else wants to begin.
-    pub(super) fn waits_for_budget(&self) -> bool {
-        let gates = &self.rollout.gates;
-        let is_wanted = self.rollout.ending.is_none() && self.rollout.tally.waiting > 0;
-        !gates.full.is_empty() && (is_wanted || matches!(gates.my_wait, Some(Wait::Lease { .. })))
     }
 
     fn window(&self) -> Reason {
@@ -266,7 +258,7 @@ impl Gates<'_> {
                 other.version,
                 other.open.min(other.members),
                 other.members,
-                describe_hold(other.hold)
+                describe_waiting(other)
             ),
             advice: format!(
                 "see why with `{}`, or abort it, which stops all parts",
@@ -361,7 +353,7 @@ impl Gates<'_> {
     }
 
     fn full_budgets(&self) -> Vec<String> {
-        let full = if self.waits_for_budget() { &self.rollout.gates.full[..] } else { &[] };
+        let full = if waits_for_budget(self.rollout) { &self.rollout.gates.full[..] } else { &[] };
         let mut lines: Vec<String> = full.iter().take(SHOWN).map(|budget| self.full_budget(budget)).collect();
         lines.extend(
             (full.len() > SHOWN).then(|| format!("So are those of {} more zones.", full.len() - SHOWN)),
@@ -451,9 +443,6 @@ impl Gates<'_> {
 
     /// An urgent release lists all pins that block it, others the first to end.
     pub(in crate::cli) fn pins(&self) -> Vec<String> {
-        if !matches!(self.rollout.ending, None | Some(Ending::Done)) {
-            return Vec::new();
-        }
         let (pins, urgency) = (pins_of(self.status, self.rollout), urgency(self.rollout));
         let lead = urgency.map_or_else(|| "Pinned".to_owned(), |what| format!("A pin blocks this {what}"));
         let line = |one: &&PinStatus| {

@@ -1,7 +1,9 @@
 //! `swell pins`: lists pins with the time left, and the releases that they block.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use groundswell_agent::telemetry::describe::gates::{PIN_ENDS_SOON_S, pins_in_force, urgency};
+use groundswell_agent::telemetry::describe::gates::{PIN_ENDS_SOON_S, pins_in_force, pins_of, urgency};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -48,12 +50,25 @@ pub(in crate::cli) fn run(args: &PinsArgs, screen: Screen) -> Result<CommandOutp
     let mut pins = pins_in_force(&status);
     pins.extend(status.pins.iter().filter(|one| args.all && !one.in_force));
     let text = render(&pins, &status, &args.names.wording(&status), screen);
-    let report = |pin| PinReport { pin, blocks: blocked(pin, &status).map(|one| one.rollout).collect() };
+    let blocked = blocked(&status);
+    let blocks = |one: &PinStatus| {
+        blocked.get(&one.pin.register).into_iter().flatten().map(|one| one.rollout).collect()
+    };
+    let report = |pin| PinReport { pin, blocks: blocks(pin) };
     Ok(CommandOutput::new(text, &PinsReport { pins: pins.into_iter().map(report).collect() }))
 }
 
-fn blocked<'a>(pin: &PinStatus, status: &'a Status) -> impl Iterator<Item = &'a RolloutStatus> {
-    status.rollouts.iter().filter(|rollout| rollout.gates.pins.contains(&pin.pin.register))
+/// By register, the releases that each pin blocks, urgent ones first.
+fn blocked(status: &Status) -> BTreeMap<u16, Vec<&RolloutStatus>> {
+    let mut rollouts: Vec<&RolloutStatus> = status.rollouts.iter().collect();
+    rollouts.sort_by_key(|rollout| urgency(rollout).is_none());
+    let mut blocked: BTreeMap<u16, Vec<&RolloutStatus>> = BTreeMap::new();
+    for rollout in rollouts {
+        for one in pins_of(status, rollout) {
+            blocked.entry(one.pin.register).or_default().push(rollout);
+        }
+    }
+    blocked
 }
 
 fn render(pins: &[&PinStatus], status: &Status, wording: &Wording, screen: Screen) -> String {
@@ -64,11 +79,11 @@ fn render(pins: &[&PinStatus], status: &Status, wording: &Wording, screen: Scree
         let urgency = urgency(rollout).map(|what| format!(" ({what})")).unwrap_or_default();
         format!("{} {}{urgency}", rollout.component, rollout.version)
     };
+    let blocked = blocked(status);
     let row = |one: &&PinStatus| {
         let pin = &one.pin;
-        let mut blocks: Vec<&RolloutStatus> = blocked(one, status).collect();
-        blocks.sort_by_key(|rollout| urgency(rollout).is_none());
-        let blocks: Vec<String> = blocks.into_iter().map(release).collect();
+        let blocks: Vec<String> =
+            blocked.get(&pin.register).into_iter().flatten().copied().map(release).collect();
         [
             pin.component.as_ref().map_or_else(|| "(all)".to_owned(), ToString::to_string),
             match &pin.machines {

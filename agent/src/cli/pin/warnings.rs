@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_agent::telemetry::describe::gates::urgency;
+use groundswell_agent::telemetry::describe::gates::{takes_no_part, urgency};
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::record::Ending;
@@ -98,7 +98,7 @@ fn rollouts(pin: &Pin, pinned: &[&MemberStatus], status: &Status, wording: &Word
         let (begun, others): (Vec<_>, Vec<_>) = rollout
             .votes
             .iter()
-            .filter(|vote| pinned.contains(&vote.node))
+            .filter(|vote| pinned.contains(&vote.node) && !takes_no_part(vote))
             .partition(|vote| matches!(vote.state, Some(VoteState::Trying | VoteState::Healthy)));
         let nodes: Vec<NodeId> = begun.iter().map(|vote| vote.node).collect();
         if rollout.ending.is_none() && !nodes.is_empty() {

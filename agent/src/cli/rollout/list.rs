@@ -19,8 +19,9 @@ use crate::cli::formatting::{count, truncated_list, when};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
 use groundswell_agent::history::RolloutRecord;
+use groundswell_agent::telemetry::describe::gates::pins_of;
 use groundswell_agent::telemetry::describe::{
-    describe_ending, describe_hold, describe_rollout_state, needs_operator,
+    describe_ending, describe_rollout_state, describe_waiting, needs_operator,
 };
 
 /// Rows shown without `--all`. Live rollouts are always shown.
@@ -119,13 +120,14 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
 fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let why = match rollout.ending {
         None => {
-            describe_hold(rollout.hold).trim_start_matches("held: ").to_owned()
+            describe_waiting(rollout).trim_start_matches("held: ").to_owned()
                 + &outlook(status, rollout, wording)
         }
         Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
     };
-    let pins = count(rollout.gates.pins.len() as u64, "pin");
-    match (rollout.gates.pins.is_empty() || rollout.hold == Hold::Pinned, why.is_empty()) {
+    let number = pins_of(status, rollout).len() as u64;
+    let pins = count(number, "pin");
+    match (number == 0 || rollout.hold == Hold::Pinned, why.is_empty()) {
         (true, _) => why,
         (false, true) => format!("kept from machines by {pins}"),
         (false, false) => format!("{why}; {pins}"),

@@ -2,35 +2,31 @@
 
 mod conditions;
 mod links;
+mod members;
 pub(super) mod membership;
 mod pins;
 pub(super) mod rollouts;
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
 use groundswell_agent::link::NoticeKind;
-use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
-use groundswell_protocol::node::status::{ComponentStatus, MemberStatus, RolloutStatus, Signing, Status};
+use groundswell_protocol::node::status::{ComponentStatus, RolloutStatus, Signing, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
-use groundswell_release::joining::admitted::Admitted;
 
 use super::component::list::notes;
 use super::daemon::SocketArgs;
 use super::explain::gates::wrong_clocks;
 use super::explain::{NamesArgs, Wording, describe_error, missing_lines};
 use super::failure::CliError;
-use super::formatting::{bar, bytes, count, span, thousandths, truncated_list, when};
-use super::members::Named;
+use super::formatting::{bar, bytes, count, thousandths, when};
 use super::screen::{CommandOutput, Screen, table};
 use groundswell_agent::component::api::{ComponentState, ComponentView};
 use groundswell_agent::control::api::{AgentStatus, FetchMethod, SwarmView, WrittenView};
-use groundswell_agent::telemetry::describe::describe_hold;
-use groundswell_agent::telemetry::member_health::MemberHealth;
+use groundswell_agent::telemetry::describe::describe_waiting;
 use groundswell_agent::transfer::Caps;
 
 /// Most `built` lines shown; `--json` has all.
@@ -40,8 +36,6 @@ const CHOICES_SHOWN: usize = 3;
 const MEMBERS_SHOWN: usize = 32;
 /// Components, live rollouts and pins shown without --all, each.
 const ITEMS_SHOWN: usize = 12;
-/// Releases named in a member's row without --all.
-const RUNS_SHOWN: usize = 4;
 const BAR_WIDTH: u32 = 20;
 
 /// Shows this agent's view: fleet, versions, members, live rollouts, pins
@@ -82,7 +76,7 @@ fn render(agent: &AgentStatus, wording: &Wording, shows_all: bool, screen: Scree
         return membership::before_admission(agent, screen);
     }
     let most = if shows_all { usize::MAX } else { ITEMS_SHOWN };
-    let mut text = header(agent, screen, wording.now);
+    let mut text = header(agent, screen, wording.now, most);
     text.extend(wrong_clocks(status, wording).map(|clocks| format!("clocks  {}\n", screen.warn(&clocks))));
     if !status.components.is_empty() {
         let shown = notable_components(&status.components, &agent.components, most);
@@ -103,7 +97,7 @@ fn render(agent: &AgentStatus, wording: &Wording, shows_all: bool, screen: Scree
     text.push_str(&rollouts::render(status, wording, most, screen));
     text.push_str(&pins::render(status, wording, most, screen));
     text.push('\n');
-    text.push_str(&members(status, &agent.swarm, &wording.names, shows_all, screen));
+    text.push_str(&members::render(status, &agent.swarm, &wording.names, shows_all, screen));
     text
 }
 
@@ -123,7 +117,7 @@ fn notable_components(all: &[ComponentStatus], views: &[ComponentView], most: us
     shown.into_iter().cloned().collect()
 }
 
-fn header(agent: &AgentStatus, screen: Screen, now: u64) -> String {
+fn header(agent: &AgentStatus, screen: Screen, now: u64, most: usize) -> String {
     let status = &agent.node;
     let mut text = String::new();
     let heard = status.members.iter().filter(|member| member.silent_ms.is_some()).count();
@@ -165,7 +159,10 @@ fn header(agent: &AgentStatus, screen: Screen, now: u64) -> String {
         bytes(agent.counters.link_sent_bytes),
         bytes(agent.counters.link_received_bytes),
     );
-    for transfer in &agent.transfers {
+    let mut transfers: Vec<_> = agent.transfers.iter().collect();
+    transfers.sort_by_key(|transfer| transfer.missing_blobs == 0);
+    let (transfers, hidden) = transfers.split_at(transfers.len().min(most));
+    for transfer in transfers {
         let _ = writeln!(
             text,
             "fetch   {}   {} of {} from {}",
@@ -177,6 +174,13 @@ fn header(agent: &AgentStatus, screen: Screen, now: u64) -> String {
         for line in missing_lines(transfer) {
             let _ = writeln!(text, "missing {}", screen.warn(&line));
         }
+    }
+    if !hidden.is_empty() {
+        let _ = writeln!(
+            text,
+            "fetch   {}",
+            screen.faint(&format!("and {} more: --all shows them", hidden.len()))
+        );
     }
     text.push_str(&swarm_lines(&agent.swarm, screen));
     text.push_str(&membership::lines(agent, screen));
@@ -375,7 +379,7 @@ pub(super) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
         Some(Ending::Stopped) => screen
             .bad(&format!("stopped: {}", rollout.stopped_why.as_deref().unwrap_or("no reason is known"))),
         Some(Ending::Superseded) => screen.faint("superseded"),
-        None => describe_hold(rollout.hold).to_owned(),
+        None => describe_waiting(rollout).to_owned(),
     };
     let others = [
         (rollout.tally.doubt, "doubtful"),
@@ -398,77 +402,6 @@ pub(super) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
         rollout.tally.good,
         rollout.tally.bad,
     )
-}
-
-/// Display names by rollout id.
-fn versions(status: &Status) -> BTreeMap<RolloutId, String> {
-    let rollouts = status
-        .rollouts
-        .iter()
-        .map(|rollout| (rollout.rollout, format!("{} {}", rollout.component, rollout.version)));
-    let slots = status.components.iter().flat_map(|component| {
-        let installed = &component.installed;
-        [&installed.active, &installed.previous, &installed.anchor, &installed.trial]
-            .into_iter()
-            .flatten()
-            .map(|slot| (slot.rollout, format!("{} {}", component.component, slot.version)))
-    });
-    slots.chain(rollouts).collect()
-}
-
-fn members(
-    status: &Status,
-    swarm: &SwarmView,
-    admitted: &Admitted,
-    shows_all: bool,
-    screen: Screen,
-) -> String {
-    let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
-    let names = versions(status);
-    let row = |member: &MemberStatus| {
-        let me = member.enrolment.node == status.node;
-        let heard = match member.silent_ms {
-            _ if me => "here".to_owned(),
-            Some(ms) => format!("{} ago", span(ms)),
-            None => "never".to_owned(),
-        };
-        let link = match swarm.routes.iter().find(|route| route.node == member.enrolment.node) {
-            Some(route) => format!("up, {route}"),
-            None => if member.linked { "up" } else { "-" }.to_owned(),
-        };
-        let mut runs: Vec<(bool, String)> = member
-            .installed
-            .iter()
-            .map(|installed| {
-                let name = names.get(&installed.rollout).cloned();
-                let name = name.unwrap_or_else(|| installed.rollout.0.short());
-                match MemberHealth::of(status, member, installed) {
-                    MemberHealth::Healthy => (true, name),
-                    other => (false, format!("{name} ({})", other.describe())),
-                }
-            })
-            .collect();
-        if runs.len() > most_runs {
-            runs.sort();
-        }
-        let runs: Vec<String> = runs.into_iter().map(|(_, name)| name).collect();
-        [
-            Named::of(member.enrolment.node, admitted).to_string(),
-            member.enrolment.zone.clone(),
-            member.enrolment.ring.clone(),
-            heard,
-            link,
-            member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string()),
-            truncated_list(&runs, most_runs),
-        ]
-    };
-    let rows: Vec<[String; 7]> = status.members.iter().take(most).map(row).collect();
-    let mut text = table(screen, ["MEMBER", "ZONE", "RING", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
-    let more = status.members.len().saturating_sub(most);
-    if more > 0 {
-        let _ = writeln!(text, "{}", screen.faint(&format!("and {more} more: --all shows them")));
-    }
-    text
 }
 
 #[cfg(test)]

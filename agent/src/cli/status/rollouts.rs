@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use groundswell_agent::control::approval::next_unapproved;
 use groundswell_agent::telemetry::describe::gates::{current_ring, describe_wait, marks};
-use groundswell_agent::telemetry::describe::{describe_hold, needs_operator};
+use groundswell_agent::telemetry::describe::{describe_waiting, needs_operator};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 
@@ -60,17 +60,13 @@ pub(in crate::cli) fn outlook(status: &Status, rollout: &RolloutStatus, wording:
 
 /// `60 × waits for its window; 3 × paused by an operator`, the commonest first.
 pub(in crate::cli) fn by_hold<'a>(rollouts: impl Iterator<Item = &'a RolloutStatus>) -> String {
-    let mut counts: BTreeMap<Hold, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for rollout in rollouts {
-        *counts.entry(rollout.hold).or_default() += 1;
+        *counts.entry(describe_waiting(rollout)).or_default() += 1;
     }
     let mut counts = Vec::from_iter(counts);
     counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    counts
-        .iter()
-        .map(|(hold, count)| format!("{count} × {}", describe_hold(*hold)))
-        .collect::<Vec<_>>()
-        .join("; ")
+    counts.iter().map(|(hold, count)| format!("{count} × {hold}")).collect::<Vec<_>>().join("; ")
 }
 
 /// ` (critical, part 1 of 2)`, or nothing.

@@ -62,7 +62,9 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let health = health::lines(model, usize::from(area.width) - 4, health_rows, palette);
     let health_rows = if health.is_empty() { 0 } else { u16::try_from(health.len() + 2).unwrap_or(0) };
     let fixed = fixed + health_rows;
-    let detail = detail.clamp(6, area.height.saturating_sub(fixed + 6).max(6));
+    // Rings, pins and windows matter more than the last events.
+    let tails = 6 - u16::try_from(gates.min(3)).unwrap_or(0);
+    let detail = detail.clamp(6, area.height.saturating_sub(fixed + tails).max(6));
     let [title_row, alarm_row, top_rows, health_area, detail_rows, tail_rows, key_row] = Layout::vertical([
         Constraint::Length(1),
         Constraint::Length(alarm_rows),

@@ -15,7 +15,7 @@ use super::{gates, heading, panel, waves};
 use crate::console::model::Model;
 use groundswell_agent::telemetry::describe::gates::{describe_wait, marks};
 use groundswell_agent::telemetry::describe::{
-    CONCERN_SERIOUS, describe_hold, describe_rollout_state, describe_stage, is_planned_wait, rule_concern,
+    CONCERN_SERIOUS, describe_rollout_state, describe_stage, describe_waiting, is_planned_wait, rule_concern,
 };
 
 /// From this width on, the list shows the wave.
@@ -159,10 +159,10 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
         }
         None if rollout.ballots.iter().any(|ballot| ballot.stop.is_some()) => describe_stop_ballots(rollout),
         None if rollout.paused => format!("{word} by an operator"),
-        None if is_planned_wait(rollout) => describe_hold(rollout.hold).to_owned(),
+        None if is_planned_wait(rollout) => describe_waiting(rollout).to_owned(),
         None => {
             let clock = rollout.hold_left_ms.map_or(String::new(), |left| format!(" or in {}", span(left)));
-            format!("{}; stops at {} bad{clock}", describe_hold(rollout.hold), rollout.tally.stop_at)
+            format!("{}; stops at {} bad{clock}", describe_waiting(rollout), rollout.tally.stop_at)
         }
     };
     Line::from(Span::styled(cut(&format!("{symbol} {text}"), columns), style))

@@ -1,8 +1,13 @@
 //! Short phrases for rings, lanes, bundles, pins and clocks.
 
+use std::collections::BTreeSet;
+
+use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus, Wait};
-use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
@@ -45,11 +50,46 @@ pub fn pins_in_force(status: &Status) -> Vec<&PinStatus> {
     pins
 }
 
-/// Those that keep the release from any of its members.
+/// Those that keep the release from a member that would take it.
 pub fn pins_of<'a>(status: &'a Status, rollout: &RolloutStatus) -> Vec<&'a PinStatus> {
+    if rollout.gates.pins.is_empty() || !matches!(rollout.ending, None | Some(Ending::Done)) {
+        return Vec::new();
+    }
+    let is_later = |id: RolloutId| {
+        let mut later = status.rollouts.iter().filter(|other| other.order >= rollout.order);
+        later.any(|other| other.rollout == id && other.component == rollout.component)
+    };
+    let skipping: BTreeSet<NodeId> =
+        rollout.votes.iter().filter(|vote| takes_no_part(vote)).map(|vote| vote.node).collect();
+    let runs_later = |node: &NodeId| {
+        let found = status.members.binary_search_by_key(node, |member| member.enrolment.node);
+        found.is_ok_and(|index| status.members[index].installed.iter().any(|one| is_later(one.rollout)))
+    };
     let mut pins = pins_in_force(status);
-    pins.retain(|one| rollout.gates.pins.contains(&one.pin.register));
+    pins.retain(|one| {
+        rollout.gates.pins.contains(&one.pin.register)
+            && !matches!(&one.pin.machines, Machines::One(node) if skipping.contains(node) || runs_later(node))
+    });
     pins
+}
+
+/// Whether the machine has no use for the release.
+pub fn takes_no_part(vote: &VoteStatus) -> bool {
+    matches!(vote.state, Some(VoteState::Skip(SkipReason::NoComponent | SkipReason::Newer)))
+}
+
+/// A budget that is used up is no news while nobody else wants to begin.
+pub fn waits_for_budget(rollout: &RolloutStatus) -> bool {
+    let gates = &rollout.gates;
+    let is_wanted = rollout.ending.is_none() && rollout.tally.waiting > 0;
+    !gates.full.is_empty() && (is_wanted || matches!(gates.my_wait, Some(Wait::Lease { .. })))
+}
+
+/// Whether silent machines alone use up a budget, so that no trial's end makes room.
+pub fn lacks_budget(rollout: &RolloutStatus) -> bool {
+    rollout.hold == Hold::WaitingForHealth
+        && waits_for_budget(rollout)
+        && rollout.gates.full.iter().any(|budget| budget.silent.len() >= budget.machines as usize)
 }
 
 /// What a release is called if no pin should block it unnoticed.
