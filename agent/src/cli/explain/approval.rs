@@ -61,7 +61,7 @@ pub(in crate::cli) fn remaining(
         if matches!(describe_rollout_state(part), "held" | "paused") {
             own.push(describe_waiting(part).to_owned());
         }
-        if part.gates.windows.iter().any(|window| !window.open) {
+        if !ring.plan.any_time && part.gates.windows.iter().any(|window| !window.open) {
             let gates = Gates { status, rollout: part, wording };
             own.extend(gates.schedule().map(|text| format!("its window: {text}")));
         }

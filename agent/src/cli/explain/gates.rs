@@ -1,10 +1,10 @@
 //! Explains waits for windows, rings, pins, bundles, budgets and lanes: what ends each, when, and what helps.
 
 use groundswell_agent::control::approval::next_unapproved;
-use groundswell_agent::telemetry::describe::describe_waiting;
 use groundswell_agent::telemetry::describe::gates::{
     PIN_ENDS_SOON_S, clock_direction, current_ring, pins_of, urgency, waits_for_budget,
 };
+use groundswell_agent::telemetry::describe::{describe_waiting, is_planned_wait};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, PinStatus, Wait, WindowStatus};
@@ -464,7 +464,9 @@ impl Gates<'_> {
     fn expiry(&self, reason: Option<&Reason>) -> Option<String> {
         let (expires, reason) = (self.rollout.gates.expires, reason?);
         let time = self.wording.time(expires);
-        let stops_first = self.rollout.hold_left_ms.is_some_and(|left| self.wording.after(left) < expires);
+        let is_stall = !is_planned_wait(self.rollout) && !waits_for_budget(self.rollout);
+        let stops_first =
+            is_stall && self.rollout.hold_left_ms.is_some_and(|left| self.wording.after(left) < expires);
         match reason.ends_at {
             _ if expires <= self.wording.now => None,
             Some(end) if end >= expires => Some(format!(
