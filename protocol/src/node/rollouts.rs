@@ -7,9 +7,17 @@ use crate::time::Time;
 use crate::trust::manifest::Manifest;
 use crate::trust::names::ComponentName;
 
-/// Sorted by id, which fixes the order of effects.
 #[derive(Default)]
-pub(super) struct Rollouts(Vec<(RolloutId, Box<Rollout>)>);
+pub(super) struct Rollouts {
+    /// Sorted by id, which fixes the order of effects.
+    all: Vec<(RolloutId, Box<Rollout>)>,
+    /// Sorted by a hash of the component's name. Every pass asks about the component of every rollout.
+    by_component: Vec<(u64, RolloutId)>,
+}
+
+fn name_hash(name: &ComponentName) -> u64 {
+    name.as_str().bytes().fold(0, |hash: u64, byte| hash.wrapping_mul(257).wrapping_add(byte.into()))
+}
 
 /// Where a rollout is in [`Rollouts`]. Valid until one is added or removed.
 #[derive(Clone, Copy)]
@@ -17,7 +25,7 @@ pub(super) struct Position(usize);
 
 impl Rollouts {
     fn search(&self, id: RolloutId) -> Result<usize, usize> {
-        self.0.binary_search_by(|(other, _)| other.cmp(&id))
+        self.all.binary_search_by(|(other, _)| other.cmp(&id))
     }
 
     pub(super) fn position(&self, id: RolloutId) -> Option<Position> {
@@ -25,15 +33,15 @@ impl Rollouts {
     }
 
     pub(super) fn positions(&self) -> impl Iterator<Item = Position> + use<> {
-        (0..self.0.len()).map(Position)
+        (0..self.all.len()).map(Position)
     }
 
     pub(super) fn at(&self, position: Position) -> &Rollout {
-        &self.0[position.0].1
+        &self.all[position.0].1
     }
 
     pub(super) fn at_mut(&mut self, position: Position) -> &mut Rollout {
-        &mut self.0[position.0].1
+        &mut self.all[position.0].1
     }
 
     pub(super) fn get(&self, id: RolloutId) -> Option<&Rollout> {
@@ -46,33 +54,43 @@ impl Rollouts {
 
     pub(super) fn insert(&mut self, rollout: Box<Rollout>) {
         match self.search(rollout.id) {
-            Ok(index) => self.0[index].1 = rollout,
+            Ok(index) => self.all[index].1 = rollout,
             Err(index) => {
                 // Most simulated nodes only ever hold one.
-                self.0.reserve_exact(1);
-                self.0.insert(index, (rollout.id, rollout));
+                self.all.reserve_exact(1);
+                self.by_component.reserve_exact(1);
+                let key = (name_hash(&rollout.manifest.component), rollout.id);
+                self.by_component.insert(self.by_component.partition_point(|other| *other < key), key);
+                self.all.insert(index, (rollout.id, rollout));
             }
         }
     }
 
     pub(super) fn remove(&mut self, position: Position) -> Box<Rollout> {
-        self.0.remove(position.0).1
+        let (id, rollout) = self.all.remove(position.0);
+        if let Ok(index) = self.by_component.binary_search(&(name_hash(&rollout.manifest.component), id)) {
+            self.by_component.remove(index);
+        }
+        rollout
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.all.len()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Rollout> {
-        self.0.iter().map(|(_, rollout)| &**rollout)
+        self.all.iter().map(|(_, rollout)| &**rollout)
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Rollout> {
-        self.0.iter_mut().map(|(_, rollout)| &mut **rollout)
+        self.all.iter_mut().map(|(_, rollout)| &mut **rollout)
     }
 
     pub(super) fn of_component(&self, name: &ComponentName) -> impl Iterator<Item = &Rollout> {
-        self.iter().filter(move |rollout| rollout.manifest.component == *name)
+        let hash = name_hash(name);
+        let from = &self.by_component[self.by_component.partition_point(|(other, _)| *other < hash)..];
+        let alike = from.iter().take_while(move |(other, _)| *other == hash);
+        alike.filter_map(|(_, id)| self.get(*id)).filter(move |rollout| rollout.manifest.component == *name)
     }
 
     /// Neither done nor stopped.
