@@ -27,7 +27,7 @@ pub(crate) struct Entry {
 pub(crate) struct Absent {
     pub(crate) node: NodeId,
     pub(crate) zone: u16,
-    /// Otherwise it is on trial in a rollout without a budget.
+    /// Otherwise it is on trial.
     pub(crate) is_silent: bool,
 }
 

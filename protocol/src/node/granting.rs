@@ -118,9 +118,10 @@ impl Node {
         let period =
             for_all.map(|rollout| rollout.manifest.plan.beacon_period()).min().unwrap_or(BEACON_IDLE);
         let silence = period.times(FRESH_PERIODS).max(DOWN_AFTER_MIN);
-        let unlimited =
-            self.rollouts.unfinished().filter(|rollout| rollout.manifest.plan.unavailable.is_empty());
-        let on_trial: BTreeSet<&NodeId> = unlimited
+        // Also under a budget: a machine that was off for long resumes its trial after its lease has run out.
+        let on_trial: BTreeSet<&NodeId> = self
+            .rollouts
+            .unfinished()
             .flat_map(|rollout| rollout.view.trying().filter_map(|rank| rollout.roster.members.get(rank)))
             .collect();
         let absent = census.members.iter().filter_map(|member| {

@@ -27,7 +27,7 @@ pub enum Impossible {
     BudgetUsedUp { version: String },
     /// Nobody approves a ring that needs it.
     NotApproved { version: String, ring: String },
-    /// A ring or the whole fleet is pinned until after the scenario's limit.
+    /// Jurors wait for machines that are pinned until after the scenario's limit.
     Pinned { version: String },
     /// The window of a machine does not open before the scenario's limit.
     WindowClosed { version: String },
@@ -58,7 +58,7 @@ impl fmt::Display for Impossible {
                 write!(f, "{version} waits for an error budget that is used up")
             }
             Self::NotApproved { version, ring } => write!(f, "nobody approves {version} for {ring}"),
-            Self::Pinned { version } => write!(f, "a pin keeps {version} from a whole ring"),
+            Self::Pinned { version } => write!(f, "{version} waits for machines that stay pinned"),
             Self::WindowClosed { version } => write!(f, "the window of {version} stays closed"),
             Self::NoPlace { version } => write!(f, "machines that are gone use up the budget of {version}"),
             Self::NoLease { machine, needed } => {

@@ -4,6 +4,7 @@
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Input;
+use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
@@ -120,7 +121,7 @@ impl World {
     pub(super) fn closed_gate(&self, release: &Release) -> Option<Impossible> {
         self.narrator.publisher(release.rollout)?;
         let version = release.spec.version.clone();
-        let is_there = |node: &u32| self.must_settle(*node) && self.machines[*node as usize].is_on();
+        let is_there = |node: &u32| self.must_settle(*node) && !self.machines[*node as usize].awaits_power_on;
         let waiting = || {
             let lacks = |node: &u32| active(&self.machines[*node as usize], release) != Some(release.tree);
             (0..self.scenario.nodes).filter(is_there).filter(lacks)
@@ -133,18 +134,9 @@ impl World {
                 if let Some(ring) = self.checkers.unapproved_ring(release.rollout) {
                     return Some(Impossible::NotApproved { version, ring });
                 }
-                // Single machines are left behind, unless no other is left.
+                // Single machines are left behind, unless no other of their ring runs the release.
                 let is_pinned = |node: u32| self.lasting_pins(release).any(|pin| self.is_under(pin, node));
-                let is_whole_ring = |node: u32| {
-                    let is_with = |other: &u32| {
-                        release.plan.rings.is_empty() || labels(*other).ring == labels(node).ring
-                    };
-                    (0..self.scenario.nodes).filter(is_there).filter(is_with).all(is_pinned)
-                };
-                let is_wide = |pin: &Pin| !matches!(pin.machines, Machines::One(_));
-                if self.lasting_pins(release).any(is_wide)
-                    || waiting().filter(|n| is_pinned(*n)).any(is_whole_ring)
-                {
+                if self.checkers.is_held(release.rollout, Hold::Pinned) && waiting().any(is_pinned) {
                     return Some(Impossible::Pinned { version });
                 }
             }
