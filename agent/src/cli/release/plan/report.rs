@@ -172,8 +172,10 @@ fn describe_runs(tried: &Durations, screen: Screen) -> String {
     if completed + stopped < runs {
         let _ = write!(text, ", {} without an end", runs - completed - stopped);
     }
+    // To the second: after a wait of days, the runs still differ by minutes only.
+    let exactly = |ms: u64| write_time(u32::try_from(ms / 1000).unwrap_or(u32::MAX));
     let [median, p5, p95, worst] =
-        [milliseconds.median, milliseconds.p5, milliseconds.p95, milliseconds.worst].map(span);
+        [milliseconds.median, milliseconds.p5, milliseconds.p95, milliseconds.worst].map(exactly);
     let _ = writeln!(
         text,
         "\n  median         {median}\n  middle 90 %    {p5} to {p95}\n  longest        {worst}"
