@@ -153,7 +153,7 @@ mutations! {
     /// The parts of a bundle do not wait for each other.
     PartsUnordered: ["S14"];
     /// The stop of one part leaves the others running.
-    BundleStopsInPart: ["S14"];
+    BundleStopsInPart: ["L1", "S14"];
     /// The parts of a bundle go back all at once.
     PartsRevertUnordered: ["S14"];
 }

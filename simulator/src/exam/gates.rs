@@ -22,7 +22,9 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
         return swarm::generate(seed, sizes, Extras { rules: false, gates: true });
     };
     if name == Some("wrong-clock") {
-        // While the window is closed, so that only its clock stands between each machine and its trial.
+        // Both while the window is closed, so that only its clock stands between each machine and its trial.
+        let publishes = scenario.steps.iter_mut().filter(|step| matches!(step.act, Act::Publish { .. }));
+        publishes.for_each(|step| step.when = When::At(40_000));
         let act = Act::Command { release: 1, order: Order::Promote(Count::Permille(1000)) };
         scenario.steps.push(Step { when: When::At(60_000), act });
     }

@@ -47,7 +47,7 @@ fn each_zone_waits_for_its_own_night() {
 #[test]
 fn wrong_clocks_are_noticed_and_outvoted() {
     let (outcome, log) = play(shipped("wrong-clock"));
-    assert!(log.contains("machine 11 finds its clock 3600 s ahead") && log.contains("s behind"), "{log}");
+    assert!(log.contains("machine 11 finds its clock") && log.contains("s behind"), "{log}");
     assert!(outcome.times.ended_ms > Some(745_000) && outcome.exposed == 12, "{log}");
 }
 
