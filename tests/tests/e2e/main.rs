@@ -9,6 +9,7 @@ mod disk_space;
 mod history;
 mod limits;
 mod operator_commands;
+mod organisation;
 mod partitions;
 mod releases;
 mod rollback;

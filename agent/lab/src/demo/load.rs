@@ -34,11 +34,11 @@ struct LastResults {
 
 /// Requests to one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Requests {
+pub struct Requests {
     /// Answered with 200.
-    pub(super) served: u64,
+    pub served: u64,
     /// Everything else.
-    pub(super) failed: u64,
+    pub failed: u64,
 }
 
 /// The clients stop on drop.
@@ -65,7 +65,7 @@ impl Load {
     }
 
     /// Request counts so far, by machine index.
-    pub(super) fn requests(&self) -> Vec<Requests> {
+    pub fn requests(&self) -> Vec<Requests> {
         let read = |counts: &Arc<ClientStats>| Requests {
             served: counts.served.load(Ordering::Relaxed),
             failed: counts.failed.load(Ordering::Relaxed),
