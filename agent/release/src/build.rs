@@ -28,7 +28,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
 use crate::bundle::Bundle;
-use crate::definition::{Definition, DefinitionSource};
+use crate::definition::{Definition, DefinitionSource, check_ring_programs};
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
@@ -166,6 +166,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let policy = request.fleet.newest_policy();
     limits::check_plan(policy, request.kind, &request.plan, count, "cannot build the release")?;
     rules::check_controls(&request.plan, count, "cannot build the release")?;
+    check_ring_programs(&request.plan, request.tree)?;
     reject_release_as_tree(request.tree)?;
     let pending = NewDirectory::begin(request.out)?;
     let paths = ReleasePaths(pending.path());

@@ -83,7 +83,7 @@ impl Worker {
         let (runner, stop) = (self.supervisor.runner(version.runner), CancellationToken::new());
         self.checking.running = Some((rollout, stop.clone()));
         self.checking.tasks.spawn(async move {
-            let (began, has_secrets) = (Instant::now(), !program.secrets.is_empty());
+            let began = Instant::now();
             let limit = Duration::from_secs(request.check.timeout_s.into());
             let ran = runner.run_until("check", program, limit, stop).await;
             let took = format!("{:.1} s", began.elapsed().as_secs_f64());
@@ -92,11 +92,8 @@ impl Worker {
                     CheckResult { passed: true, note: format!("it took {took}") },
                     format!("passed in {took}"),
                 ),
-                Err(ended) => {
-                    // The whole fleet reads the note.
-                    let note = if has_secrets { ended.exit.clone() } else { ended.describe() };
-                    (failure(&note), format!("failed: {}", ended.describe()))
-                }
+                // The whole fleet reads the note, so it has no output.
+                Err(ended) => (failure(&ended.exit), format!("failed: {}", ended.describe())),
             };
             Checked { rollout, result, what: format!("the ring's check of {} {how}", version.name) }
         });

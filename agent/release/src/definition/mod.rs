@@ -12,6 +12,7 @@ pub mod values;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use self::rules::check_ring_programs;
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use model::*;
 pub use needs::{find_cycle, needs_of};

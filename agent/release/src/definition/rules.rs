@@ -8,6 +8,9 @@ use std::time::Duration;
 use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::probe::ProbeAction;
 
+use groundswell_protocol::trust::plan::Plan;
+
+use crate::problem::Problem;
 use super::measuring::Scaling;
 use super::model::*;
 use crate::nearest::nearest;
@@ -282,6 +285,18 @@ fn bad_command(words: &[String]) -> Option<String> {
         }
         () => None,
     }
+}
+
+/// Otherwise the mistake would show only after the whole ring has the release.
+pub(crate) fn check_ring_programs(plan: &Plan, tree: &Path) -> Result<(), Problem> {
+    for ring in &plan.rings {
+        let Some(program) = ring.check.as_ref().and_then(|check| check.command.first()) else { continue };
+        check_program(tree, program).map_err(|why| {
+            let what = format!("the check of ring {} cannot run", ring.name);
+            Problem::bad_input(what, why, "correct `check` in the plan, or the file in the tree")
+        })?;
+    }
+    Ok(())
 }
 
 fn check_program(tree: &Path, program: &str) -> Result<(), String> {

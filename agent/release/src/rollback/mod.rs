@@ -23,6 +23,7 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::rings::Ring;
 use groundswell_protocol::trust::schedule::Schedule;
 use groundswell_protocol::trust::traffic::TrafficBy;
+use groundswell_protocol::trust::unavailable::Unavailable;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
@@ -153,6 +154,8 @@ fn at_once(own: &Plan) -> Plan {
         ladder: vec![Rung::Permille(1_000)],
         trial_s: short_trial_s(own, SHORT_TRIAL_S),
         rings: Vec::new(),
+        // The version that is being left may have taken down the machines that would use it up.
+        unavailable: Unavailable::default(),
         bake_s: 0,
         traffic: Vec::new(),
         traffic_by: TrafficBy::Random,

@@ -138,11 +138,9 @@ fn a_rollback_inherits_no_wait_and_no_critical_lane() {
     fleet.add(fleet.draft("2"));
     let [quick, careful] = [false, true].map(|waves| fleet.back_to("1", waves).plan);
     for back in [&quick, &careful] {
-        assert_eq!(
-            (back.schedule.is_empty(), back.lane, back.unavailable),
-            (true, Lane::High, plan.unavailable)
-        );
+        assert_eq!((back.schedule.is_empty(), back.lane), (true, Lane::High));
     }
+    assert_eq!((quick.unavailable, careful.unavailable), (Unavailable::default(), plan.unavailable));
     let plain = ["staging", "production"].map(|name| Ring { name: name.to_owned(), ..Ring::default() });
     assert_eq!((&quick.rings[..], &careful.rings[..]), (&[][..], &plain[..]));
     assert!(!measures_no_more(&plan, &careful), "a ring's check is a command");

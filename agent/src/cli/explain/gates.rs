@@ -365,7 +365,7 @@ impl Gates<'_> {
         let tally = &self.rollout.tally;
         let groups = [
             (tally.deferred, "for a window or a pin on a ring, which it comes back to"),
-            (tally.pinned, "with a pin of their own, which it can be done without"),
+            (tally.pinned, "with a pin of their own, which it can do without if another of their ring runs it"),
         ];
         let groups = groups.iter().filter(|(number, _)| *number > 0);
         let groups: Vec<String> = groups.map(|(number, why)| format!("{number} {why}")).collect();
@@ -377,6 +377,10 @@ impl Gates<'_> {
     pub(super) fn background(&self, reason: Option<&Reason>) -> Vec<String> {
         let gates = &self.rollout.gates;
         let mut lines = self.full_budgets();
+        lines.extend(gates.pause.iter().map(|(note, signers)| {
+            let keys: Vec<String> = signers.iter().map(ToString::to_string).collect();
+            format!("Paused by {}{}{note}.", keys.join(", "), if note.is_empty() { "" } else { ": " })
+        }));
         lines.extend(self.pins());
         if self.rollout.ending.is_some() {
             lines.extend(self.parts().map(|text| format!("Bundle: {text}.")));

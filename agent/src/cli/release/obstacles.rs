@@ -1,4 +1,4 @@
-//! Tells whoever publishes a release of the pins and the error budget that will hold it up.
+//! Tells whoever publishes a release of the pins and the error budget that will hold it up, and of a pause that will not.
 
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
@@ -27,7 +27,17 @@ fn selected<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Enrolment> {
 }
 
 pub(in crate::cli) fn warnings(node: &Status, manifest: &Manifest) -> Vec<String> {
-    describe_pins(node, manifest).into_iter().chain(describe_error_budget(node, manifest)).collect()
+    let all = [describe_pins, describe_error_budget, describe_pause];
+    all.into_iter().filter_map(|describe| describe(node, manifest)).collect()
+}
+
+fn describe_pause(node: &Status, manifest: &Manifest) -> Option<String> {
+    let mut earlier = node.rollouts.iter().filter(|one| one.component == manifest.component && one.order < manifest.order);
+    let paused = earlier.rfind(|one| one.paused && one.ending.is_none())?;
+    Some(format!(
+        "an operator has paused {0} {1}, and that does not hold this release: `swell rollout pause {0}` does, and `swell pin` holds all",
+        paused.component, paused.version
+    ))
 }
 
 /// An urgent release lists each.

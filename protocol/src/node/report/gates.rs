@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::facts::Key;
+use crate::facts::{Key, Statement};
+use crate::trust::command::CommandKind;
 use crate::identity::NodeId;
 use crate::lease::book::Absent;
-use crate::node::Node;
+use crate::node::{Node, SignedBy};
 use crate::node::event::Stage;
 use crate::node::rollout::Rollout;
 use crate::node::status::gates::{
@@ -61,8 +62,16 @@ impl Node {
             full: self.full_budgets(rollout, now),
             bundle: self.part_statuses(rollout),
             pins: pins.map(|pin| pin.register).collect(),
+            pause: self.pause_of(rollout),
             my_wait: self.own_wait(rollout, now),
         }
+    }
+
+    fn pause_of(&self, rollout: &Rollout) -> Option<(String, Vec<SignedBy>)> {
+        let key = Key::Command(rollout.id, CommandKind::Flow);
+        let fact = self.registers.get(&key).filter(|_| rollout.derived.paused && !rollout.ended())?;
+        let Statement::Command(command) = &fact.statement else { return None };
+        Some((command.note.clone(), self.signers(fact)))
     }
 
     /// Whether the pin covers a member that is not known to have tried the release.

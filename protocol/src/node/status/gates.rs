@@ -42,6 +42,9 @@ pub struct Gates {
     /// Registers of the pins in force that keep it from any of its members; see [`super::Status::pins`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pins: Vec<u16>,
+    /// The note of the pause that is in force, and who signed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<(String, Vec<SignedBy>)>,
     /// Why this machine does not begin although it has the release and its rank is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub my_wait: Option<Wait>,
