@@ -171,6 +171,7 @@ impl Agent {
         loop {
             let wake = self.node.next_deadline().map(|at| self.clock.instant(at));
             let wake = wake.unwrap_or_else(|| Instant::now() + IDLE_SLEEP);
+            let snapshot_at = self.history.deferred_until().map(Instant::from_std);
             tokio::select! {
                 Some(keep_running) = stop.recv() => return keep_running,
                 outcome = inboxes.journal.next() => self.handle_journal_outcome(outcome),
@@ -184,6 +185,7 @@ impl Agent {
                 _ = heartbeat.tick(), if self.launched.is_some() => {
                     self.launched.iter().for_each(|launched| launched.report(self.is_connected()));
                 }
+                () = sleep_until(snapshot_at.unwrap_or(wake)), if snapshot_at.is_some() => self.take_snapshot(false),
                 () = sleep_until(wake) => self.feed(Input::Wake),
                 () = sleep_until(self.hand_over_at.unwrap_or(wake)), if self.hand_over_at.is_some() => return true,
             }

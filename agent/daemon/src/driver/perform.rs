@@ -97,7 +97,7 @@ impl Agent {
         batch.flush(&self.journal);
         if snapshot_due {
             self.components.update_demands(&self.node);
-            self.take_snapshot(false);
+            self.take_snapshot_soon();
         }
         ended
     }

@@ -21,6 +21,9 @@ const FILE: &str = "history.jsonl";
 const REFRESH_EVERY: Duration = Duration::from_secs(5);
 /// A snapshot lists every member, so a large fleet takes them less often.
 const REFRESH_PER_MEMBER: Duration = Duration::from_millis(1);
+/// It also lists every rollout, and each of those causes several. Beyond this many, events share a snapshot.
+const FEW_ROLLOUTS_MAX: usize = 32;
+const SHARED_EVERY: Duration = Duration::from_secs(1);
 
 /// Appends to the rollout history.
 pub(super) struct History {
@@ -30,17 +33,31 @@ pub(super) struct History {
     conditions_due: Instant,
     /// Set while a rollout is live or waits here, or a pin is in force.
     snapshot_due: Option<Instant>,
+    /// With many rollouts, no event causes a snapshot before this.
+    quiet_until: Option<Instant>,
+    /// An event waits for that.
+    is_behind: bool,
 }
 
 impl History {
     pub(super) fn open(data: &Path) -> std::io::Result<Self> {
         let (writer, recorded) = HistoryWriter::start(history_path(data))?;
         let (tracker, archive) = (HistoryTracker::new(recorded), Archive::start(data)?);
-        Ok(Self { tracker, writer, archive, conditions_due: Instant::now(), snapshot_due: None })
+        Ok(Self {
+            tracker,
+            writer,
+            archive,
+            conditions_due: Instant::now(),
+            snapshot_due: None,
+            quiet_until: None,
+            is_behind: false,
+        })
     }
 
     fn update(&mut self, status: &Status, starting: bool) {
         self.writer.write(self.tracker.update(status, unix_ms(), starting));
+        let has_many = status.rollouts.len() > FEW_ROLLOUTS_MAX;
+        (self.quiet_until, self.is_behind) = (has_many.then(|| Instant::now() + SHARED_EVERY), false);
         let changes = status.rollouts.iter().any(|one| one.ending.is_none() || one.gates.my_wait.is_some());
         let pause = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
         let pin_ends = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until).min();
@@ -48,6 +65,11 @@ impl History {
         let due_in = if changes { Some(Duration::ZERO) } else { pin_left };
         self.snapshot_due =
             due_in.and_then(|due_in| Instant::now().checked_add(due_in.max(pause).max(REFRESH_EVERY)));
+    }
+
+    /// When the snapshot that events wait for is due.
+    pub(super) fn deferred_until(&self) -> Option<Instant> {
+        self.quiet_until.filter(|_| self.is_behind)
     }
 
     pub(super) fn add(&mut self, records: Vec<RolloutRecord>) {
@@ -93,6 +115,13 @@ pub(super) fn needs_snapshot(event: &Event) -> bool {
 }
 
 impl Agent {
+    pub(super) fn take_snapshot_soon(&mut self) {
+        match self.history.quiet_until {
+            Some(until) if Instant::now() < until => self.history.is_behind = true,
+            _ => self.take_snapshot(false),
+        }
+    }
+
     /// `starting` is true for the first snapshot after start-up.
     pub(super) fn take_snapshot(&mut self, starting: bool) {
         let status = self.node.status(self.clock.now());

@@ -139,6 +139,9 @@ pub async fn run(file: &Path, options: AgentOptions<'_>) -> Result<u8, AgentErro
     let (mut agent, inboxes, served, server_stop) = assemble(file, &config, options).await?;
     notify::notify(notify::READY);
     let leave = agent.run_loop(inboxes, stop).await;
+    if agent.history.deferred_until().is_some() {
+        agent.take_snapshot(false);
+    }
     tracing::info!(leave, "The agent is shutting down.");
     notify::notify(notify::STOPPING);
     agent.launched.iter().for_each(|launched| launched.report_stopping());
