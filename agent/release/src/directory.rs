@@ -97,7 +97,7 @@ impl ReleaseDirectory {
         if !manifest_path.exists() {
             return Err(Problem::not_found(
                 format!("cannot open the release {}", path.display()),
-                "there is no manifest in it",
+                if path.exists() { "there is no manifest in it" } else { "it does not exist" },
                 "name a directory that `swell release build` made",
             ));
         }

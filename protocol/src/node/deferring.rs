@@ -14,7 +14,7 @@ use crate::trust::census::Census;
 use crate::trust::lane::Lane;
 use crate::trust::manifest::Manifest;
 use crate::trust::pin::{Keeps, Machines, Pin};
-use crate::trust::rings::is_any_time;
+use crate::trust::rings::{is_any_time, position};
 
 /// Whom windows and pins keep from one release at one moment. Labels are those of the newest census.
 pub(super) struct Deferrals {
@@ -27,9 +27,17 @@ pub(super) struct Deferrals {
     /// By ring.
     is_pinned: Vec<bool>,
     pinned: BTreeSet<NodeId>,
+    /// By ring: the rollout has not got there.
+    is_ahead: Vec<bool>,
 }
 
 impl Deferrals {
+    /// For an open rank. Its machine may have been moved to a later ring since the release was built.
+    pub(super) fn of_open(&self, node: &NodeId) -> Option<Deferral> {
+        let is_moved = self.is_ahead.get(usize::from(self.census.member(node)?.ring)) == Some(&true);
+        if is_moved { Some(Deferral::Moved) } else { self.of(node) }
+    }
+
     pub(super) fn of(&self, node: &NodeId) -> Option<Deferral> {
         let member = self.census.member(node)?;
         let says = |list: &[bool], index: u16| list.get(usize::from(index)) == Some(&true);
@@ -45,15 +53,24 @@ impl Deferrals {
     }
 }
 
+impl Rollout {
+    /// Whether no rank of this census ring is open yet.
+    pub(super) fn is_ring_ahead(&self, label: &str) -> bool {
+        let ring = position(&self.manifest.plan.rings, label);
+        ring > 0 && self.derived.open <= self.roster.ring_ranks(ring).start
+    }
+}
+
 impl Node {
     /// `None` if nobody is kept from it.
     pub(super) fn deferrals(&self, rollout: &Rollout, now: Time) -> Option<Deferrals> {
         let manifest = &rollout.manifest;
         let pins: Vec<&Pin> = self.pins_against(manifest, now).collect();
-        if pins.is_empty() && manifest.plan.schedule.is_empty() {
+        let (newest, census) = self.trust.newest_census()?;
+        let may_have_moved = !manifest.plan.rings.is_empty() && newest != manifest.census;
+        if pins.is_empty() && manifest.plan.schedule.is_empty() && !may_have_moved {
             return None;
         }
-        let (_, census) = self.trust.newest_census()?;
         let is_closed = match manifest.plan.schedule.zone_times.is_empty() {
             true => vec![!self.is_window_open(manifest, "", now); census.zones.len()],
             false => census.zones.iter().map(|zone| !self.is_window_open(manifest, zone, now)).collect(),
@@ -73,6 +90,7 @@ impl Node {
         Some(Deferrals {
             census: Arc::clone(census),
             is_closed,
+            is_ahead: census.rings.iter().map(|ring| rollout.is_ring_ahead(ring)).collect(),
             is_before_start,
             is_any_time,
             is_pinned,

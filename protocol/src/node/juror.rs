@@ -38,7 +38,7 @@ impl Deferral {
         match self {
             Self::Window => Some(Hold::Window),
             Self::GroupPin => Some(Hold::Pinned),
-            Self::OwnPin | Self::Turn => None,
+            Self::Moved | Self::OwnPin | Self::Turn => None,
         }
     }
 }
@@ -358,7 +358,7 @@ impl Rollout {
     /// Returns why open members are deferred.
     fn count_members(&mut self, me: NodeId, deferrals: Option<&Deferrals>, now: Time) -> Option<Hold> {
         let (roster, open) = (&*self.roster, self.derived.open);
-        let cause = |rank: u32| deferrals?.of(roster.members.get(rank as usize)?);
+        let cause = |rank: u32| deferrals?.of_open(roster.members.get(rank as usize)?);
         let defers = deferrals.is_some() || self.view.has_deferred();
         let strongest = defers.then(|| self.view.defer(open.min(roster.count()), cause)).flatten();
         let context = ViewContext { roster, plan: &self.manifest.plan, me, open, now };

@@ -1,16 +1,17 @@
 //! Promotion from ring to ring.
 
-use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::{Input, InputVerdict, Refusal};
 use groundswell_protocol::time::Span;
+use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::rings::{Check, CheckResult, Ring};
 
 use super::fleet::Fleet;
 use super::fleet::fixtures::plan;
-use super::fleet::labelled::MINUTE;
+use super::fleet::labelled::{MINUTE, MONDAY};
 
 /// The first `staging` nodes are in staging.
 pub(crate) fn fleet(count: usize, staging: usize) -> Fleet {
@@ -108,4 +109,26 @@ fn a_ring_that_went_well_does_not_hide_failures_in_the_next() {
     let rollout = fleet.publish_plan(Plan { hold_permille: 400, stop_permille: 400, ladder, ..two_rings() });
     assert!(fleet.await_stop(rollout).contains("enough nodes failed"));
     assert_eq!(fleet.tried(rollout).len(), 12);
+}
+
+#[test]
+fn a_machine_that_is_moved_to_production_waits_for_its_approval() {
+    let mut fleet = fleet(6, 3);
+    let mut plan = two_rings();
+    (plan.rings[1].approve, plan.schedule.start) = (true, Some(MONDAY + 10));
+    let rollout = fleet.publish_plan(plan);
+    let moved = fleet.rank_order(rollout)[0];
+    let Statement::Census(census) = &fleet.fixtures.census.statement else { unreachable!() };
+    let mut members = census.enrolments();
+    members
+        .iter_mut()
+        .filter(|one| one.node == fleet.machines[moved].id)
+        .for_each(|one| one.ring = "production".into());
+    let census = Statement::Census(Census::new(2, 1, fleet.fixtures.census.id, &members).into());
+    fleet.submit(0, Fact::sign(fleet.fixtures.fleet, census, &[&fleet.fixtures.enrol]).signed);
+    fleet.await_hold(rollout, Hold::Approval);
+    fleet.advance(Span::seconds(30));
+    assert!(fleet.tried(rollout).len() == 2 && !fleet.tried(rollout).contains(&moved));
+    fleet.command(0, rollout, Instruction::Approve(1));
+    fleet.await_all(rollout, Stage::Confirmed);
 }

@@ -10,10 +10,10 @@ use groundswell_protocol::trust::probe::ProbeAction;
 
 use groundswell_protocol::trust::plan::Plan;
 
-use crate::problem::Problem;
 use super::measuring::Scaling;
 use super::model::*;
 use crate::nearest::nearest;
+use crate::problem::Problem;
 use crate::tree_files::is_executable;
 
 const PORTS_MAX: usize = 16;

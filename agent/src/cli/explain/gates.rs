@@ -365,7 +365,10 @@ impl Gates<'_> {
         let tally = &self.rollout.tally;
         let groups = [
             (tally.deferred, "for a window or a pin on a ring, which it comes back to"),
-            (tally.pinned, "with a pin of their own, which it can do without if another of their ring runs it"),
+            (
+                tally.pinned,
+                "with a pin of their own, which it can do without if another of their ring runs it",
+            ),
         ];
         let groups = groups.iter().filter(|(number, _)| *number > 0);
         let groups: Vec<String> = groups.map(|(number, why)| format!("{number} {why}")).collect();

@@ -32,7 +32,8 @@ pub(in crate::cli) fn warnings(node: &Status, manifest: &Manifest) -> Vec<String
 }
 
 fn describe_pause(node: &Status, manifest: &Manifest) -> Option<String> {
-    let mut earlier = node.rollouts.iter().filter(|one| one.component == manifest.component && one.order < manifest.order);
+    let mut earlier =
+        node.rollouts.iter().filter(|one| one.component == manifest.component && one.order < manifest.order);
     let paused = earlier.rfind(|one| one.paused && one.ending.is_none())?;
     Some(format!(
         "an operator has paused {0} {1}, and that does not hold this release: `swell rollout pause {0}` does, and `swell pin` holds all",

@@ -415,7 +415,11 @@ impl Node {
 
     pub(super) fn is_open_for_me(&self, rollout: &Rollout) -> bool {
         match self.participation(rollout) {
-            Participation::Member(rank) => rank < rollout.derived.open && !rollout.is_limited_at(rank),
+            Participation::Member(rank) => {
+                let is_moved =
+                    !rollout.manifest.plan.rings.is_empty() && rollout.is_ring_ahead(self.own_labels().1);
+                rank < rollout.derived.open && !rollout.is_limited_at(rank) && !is_moved
+            }
             Participation::Late => rollout.admits_late_joiners(),
             Participation::None => false,
         }

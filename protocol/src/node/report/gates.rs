@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::facts::{Key, Statement};
-use crate::trust::command::CommandKind;
 use crate::identity::NodeId;
 use crate::lease::book::Absent;
-use crate::node::{Node, SignedBy};
 use crate::node::event::Stage;
 use crate::node::rollout::Rollout;
 use crate::node::status::gates::{
     FullBudget, Gates, PartStatus, PinStatus, RingState, RingStatus, Wait, WindowStatus,
 };
+use crate::node::{Node, SignedBy};
 use crate::time::{Time, UnixSeconds};
+use crate::trust::command::CommandKind;
 use crate::trust::pin::{Machines, Pin};
 use crate::trust::plan::Rung;
 use crate::trust::rings::Ring;

@@ -7,6 +7,8 @@ use super::{MemberClass, View, phase};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Deferral {
+    /// It now belongs to a ring that is not open.
+    Moved,
     /// Its own pin. The rollout can be done without it.
     OwnPin,
     /// The cause is gone, and it waits for room in the wave.
@@ -18,7 +20,11 @@ pub enum Deferral {
 
 impl Deferral {
     pub(super) fn class(self) -> MemberClass {
-        if self == Self::OwnPin { MemberClass::Pinned } else { MemberClass::Deferred }
+        match self {
+            Self::Moved => MemberClass::Lost,
+            Self::OwnPin => MemberClass::Pinned,
+            Self::Turn | Self::Window | Self::GroupPin => MemberClass::Deferred,
+        }
     }
 }
 
