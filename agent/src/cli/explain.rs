@@ -520,7 +520,7 @@ fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
         _ if !matches!(rollout.my_stage, Stage::NotMine | Stage::Skipped | Stage::Healthy | Stage::Confirmed) => {
             "It is done in the fleet, but has not passed a trial on this node: `swell status` shows what runs here."
         }
-        _ => "Nothing is left to do; going back to an older version means releasing it again with a higher sequence.",
+        _ => "Nothing is left to do; `swell rollback` goes back to an older version.",
     }
     .to_owned()
 }

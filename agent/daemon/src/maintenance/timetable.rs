@@ -101,7 +101,8 @@ impl LocalWindow {
             .take(DAYS_SEARCHED)
             .filter(|day| days >> day.weekday().to_monday_zero_offset() & 1 == 1)
             .filter_map(|day| Some((moment(day, from_s.into())?, moment(day, to_s)?)))
-            .filter(|(start, end)| start < end)
+            // A window that the clocks skip whole opens when they have, as with cron.
+            .map(|(start, end)| (start, if start < end { end } else { start + to_s - u64::from(from_s) }))
             .collect()
     }
 }
@@ -195,6 +196,8 @@ mod tests {
 
     #[test]
     fn a_change_of_the_clocks_neither_drops_nor_doubles_a_run() {
+        let skipped = in_paris(Window::EVERY_DAY, [120, 180], Some(DAY));
+        assert_eq!(runs(&skipped, "2027-03-27T00:00:00", 3), ["Sat 27 01:00", "Sun 28 01:00", "Mon 29 00:00"]);
         let nightly = in_paris(Window::EVERY_DAY, [150, 240], Some(DAY));
         assert_eq!(
             runs(&nightly, "2027-03-27T00:00:00", 3),

@@ -52,8 +52,9 @@ async fn a_check_is_killed_at_its_limit_and_the_fleet_learns_why() {
     story.publish("web", "1", SLEEPS, "");
     until_gone(story.until_check_runs().await).await;
     let log = story.fleet.machines()[1].log();
-    let note = "it did not end within 2s; its last output: loading";
+    let note = "it did not end within 2s";
     story.until(note, async || read(&log).contains(note).then_some(())).await;
+    assert!(!read(&log).contains("its last output: loading"), "output stays on its machine");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
