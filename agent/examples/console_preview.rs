@@ -32,7 +32,7 @@ use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{InputVerdict, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{RolePlan, create_fleet};
 use groundswell_release::problem::Problem;
@@ -45,7 +45,7 @@ const STEP: Duration = Duration::from_millis(700);
 #[derive(Clone)]
 struct Preview {
     scenario: Arc<Mutex<SampleFleet>>,
-    bundle: Bundle,
+    bundle: FleetBundle,
     log: EventLog,
     metrics: Metrics,
     started_unix_ms: u64,
@@ -214,7 +214,7 @@ impl Operator for SampleOperator {
         Ok(vec![Box::new(sample_key())])
     }
 
-    fn bundle(&self, _: &[PublicKey], _: FleetId) -> Result<Option<Bundle>, Problem> {
+    fn bundle(&self, _: &[PublicKey], _: FleetId) -> Result<Option<FleetBundle>, Problem> {
         Ok(None)
     }
 }

@@ -27,7 +27,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::definition::{Definition, DefinitionSource, check_ring_programs};
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
@@ -43,7 +43,7 @@ use crate::{limits, size};
 
 #[derive(Clone, Debug)]
 pub struct BuildRequest<'a> {
-    pub fleet: &'a Bundle,
+    pub fleet: &'a FleetBundle,
     pub component: ComponentName,
     pub kind: ComponentKind,
     /// Human-readable version.

@@ -5,7 +5,7 @@
 //! | 11 | `GSWBUNDLE1` and a line feed |
 //! | rest | the policies by version, then at most one census: a list of signed facts in the codec's form |
 //!
-//! A [`Bundle`] is always verified. The first policy defines the fleet and is signed by its own root role. Each later
+//! A [`FleetBundle`] is always verified. The first policy defines the fleet and is signed by its own root role. Each later
 //! one meets both the previous and its own root threshold (The Update Framework 1.0.33, section 5.3.4). The census is
 //! signed by the enrol role of the policy that it names. A bundle contains no secrets.
 
@@ -44,13 +44,13 @@ pub fn decode_facts(bytes: &[u8]) -> Result<Vec<SignedFact>, String> {
 
 /// The fleet's verified documents.
 #[derive(Clone, Debug)]
-pub struct Bundle {
+pub struct FleetBundle {
     fleet: FleetId,
     policies: Vec<(Arc<Policy>, Fact)>,
     census: Option<(Arc<Census>, Fact)>,
 }
 
-impl Bundle {
+impl FleetBundle {
     /// Creates a bundle from a fleet's first policy.
     pub fn from_first_policy(first: Fact) -> Result<Self, String> {
         let Statement::Policy(policy) = &first.statement else {
@@ -220,7 +220,7 @@ impl Bundle {
         })
     }
 
-    /// Like [`Bundle::read`], but returns documents that need a newer agent separately, unverified. This lets an old
+    /// Like [`FleetBundle::read`], but returns documents that need a newer agent separately, unverified. This lets an old
     /// agent continue with those that it supports.
     pub fn read_supported(path: &Path) -> Result<(Self, Vec<SignedFact>), Problem> {
         let bytes = read_bounded(path, BUNDLE_MAX)?;
@@ -294,9 +294,9 @@ mod tests {
     use groundswell_protocol::version::AgentVersion;
     use proptest::prelude::*;
 
-    fn bundle() -> (Keys, Bundle) {
+    fn bundle() -> (Keys, FleetBundle) {
         let keys = Keys::new(1);
-        let mut bundle = Bundle::from_first_policy(first_policy(&keys)).expect("founds");
+        let mut bundle = FleetBundle::from_first_policy(first_policy(&keys)).expect("founds");
         let census = census_of(&bundle, &keys, &[1, 2, 3]);
         bundle.add(census).expect("census");
         (keys, bundle)
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn bundle_round_trips() {
         let (_, bundle) = bundle();
-        let again = Bundle::decode(&bundle.encode()).expect("decodes");
+        let again = FleetBundle::decode(&bundle.encode()).expect("decodes");
         assert_eq!(again.fleet(), bundle.fleet());
         assert_eq!(again.facts(), bundle.facts());
     }
@@ -315,12 +315,12 @@ mod tests {
         let (_, bundle) = bundle();
         let bytes = bundle.encode();
         for end in 0..bytes.len() {
-            assert!(Bundle::decode(&bytes[..end]).is_err(), "cut at {end}");
+            assert!(FleetBundle::decode(&bytes[..end]).is_err(), "cut at {end}");
         }
         for index in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[index] ^= 1 << (index % 8);
-            assert!(Bundle::decode(&flipped).is_err(), "flipped at {index}");
+            assert!(FleetBundle::decode(&flipped).is_err(), "flipped at {index}");
         }
     }
 
@@ -338,7 +338,10 @@ mod tests {
         rotated.add(next_policy(&bundle, &new, &[&keys.root, &new.root])).expect("both signed");
         assert_eq!(rotated.newest_policy().version, 2);
         // The census stays valid: the policy that it names is still in the chain.
-        assert_eq!(Bundle::decode(&rotated.encode()).expect("decodes").census().expect("census").version, 1);
+        assert_eq!(
+            FleetBundle::decode(&rotated.encode()).expect("decodes").census().expect("census").version,
+            1
+        );
     }
 
     #[test]
@@ -348,7 +351,7 @@ mod tests {
         let why = bundle.clone().add(census_of(&bundle, &stranger, &[1])).expect_err("wrong key");
         assert!(why.contains("enrol"), "{why}");
 
-        let founded = Bundle::from_first_policy(first_policy(&keys)).expect("founds");
+        let founded = FleetBundle::from_first_policy(first_policy(&keys)).expect("founds");
         let duplicate = census_of(&founded, &keys, &[4]);
         let why = bundle.clone().add(duplicate).expect_err("duplicate version");
         assert!(why.contains("two censuses"), "{why}");
@@ -370,12 +373,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("fleet.bundle");
         std::fs::write(&path, encode_facts(&facts)).expect("written");
-        let why = Bundle::read(&path).expect_err("tools need all of it").why;
+        let why = FleetBundle::read(&path).expect_err("tools need all of it").why;
         assert!(why.contains("needs version 9.0.0"), "{why}");
-        let (understood, later) = Bundle::read_supported(&path).expect("read");
+        let (understood, later) = FleetBundle::read_supported(&path).expect("read");
         assert_eq!((understood.newest_policy().version, &later[..]), (1, &facts[1..]));
         std::fs::write(&path, bundle.encode()).expect("written");
-        let (understood, later) = Bundle::read_supported(&path).expect("read");
+        let (understood, later) = FleetBundle::read_supported(&path).expect("read");
         assert_eq!((understood.facts(), later), (bundle.facts(), Vec::new()));
     }
 
@@ -392,14 +395,14 @@ mod tests {
         let mut fork = old.clone();
         fork.add(next_policy(&old, &Keys::new(1).renamed("fork"), &[&keys.root])).expect("policy 2");
         assert!(new.clone().newer_of(&fork).expect_err("fork").contains("two policies of version 2"));
-        let other = Bundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
+        let other = FleetBundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
         assert!(new.newer_of(&other).expect_err("other fleet").contains("fleet"));
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
-            let _ = Bundle::decode(&[BUNDLE_MAGIC, &bytes].concat());
+            let _ = FleetBundle::decode(&[BUNDLE_MAGIC, &bytes].concat());
         }
     }
 }

@@ -12,7 +12,7 @@ use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
 use crate::restores::version_after_restore;
@@ -55,7 +55,7 @@ impl CensusChange {
 ///
 /// Fails, leaving the bundle unchanged, if a label is invalid or `signers` has too few enrol keys.
 pub fn enrol<S: Signer>(
-    bundle: &mut Bundle,
+    bundle: &mut FleetBundle,
     nodes: &[Enrolment],
     needs: AgentVersion,
     signers: &[S],
@@ -79,7 +79,7 @@ pub fn enrol<S: Signer>(
 /// Fails, leaving the bundle unchanged, if a node is not enrolled, the fleet would be empty, or `signers` has too few
 /// enrol keys.
 pub fn retire<S: Signer>(
-    bundle: &mut Bundle,
+    bundle: &mut FleetBundle,
     nodes: &[NodeId],
     needs: AgentVersion,
     signers: &[S],
@@ -111,7 +111,7 @@ pub fn retire<S: Signer>(
 /// Enrols and retires in one census, for the same minimum agent version. `may_be_behind`: the bundle comes from
 /// a backup, and no member is left to ask for a newer one.
 pub fn exchange<S: Signer>(
-    bundle: &mut Bundle,
+    bundle: &mut FleetBundle,
     coming: &[Enrolment],
     leaving: &BTreeSet<NodeId>,
     may_be_behind: bool,
@@ -125,7 +125,7 @@ pub fn exchange<S: Signer>(
 }
 
 /// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
-pub fn renew<S: Signer>(bundle: &mut Bundle, signers: &[S]) -> Result<bool, Problem> {
+pub fn renew<S: Signer>(bundle: &mut FleetBundle, signers: &[S]) -> Result<bool, Problem> {
     let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {
         return Ok(false);
     };
@@ -133,13 +133,13 @@ pub fn renew<S: Signer>(bundle: &mut Bundle, signers: &[S]) -> Result<bool, Prob
     Ok(true)
 }
 
-fn has_valid_signers(bundle: &Bundle) -> bool {
+fn has_valid_signers(bundle: &FleetBundle) -> bool {
     let role = bundle.newest_policy().role(RoleName::Enrol);
     bundle.census_fact().is_some_and(|fact| fact.role_signed(role))
 }
 
 fn replace_census<S: Signer>(
-    bundle: &mut Bundle,
+    bundle: &mut FleetBundle,
     nodes: &[Enrolment],
     needs_agent: AgentVersion,
     may_be_behind: bool,
@@ -241,7 +241,7 @@ mod tests {
     fn the_first_enrolment_makes_the_first_census() {
         let (keys, bundle) = small_fleet();
         let policies = bundle.facts().into_iter().take(1).collect();
-        let mut bundle = Bundle::from_facts(policies).expect("policy alone");
+        let mut bundle = FleetBundle::from_facts(policies).expect("policy alone");
         enrol(&mut bundle, &[enrolment(1)], AgentVersion::FIRST, &[keys.enrol]).expect("enrolled");
         assert_eq!(bundle.census().expect("census").version, 1);
     }
@@ -292,6 +292,6 @@ mod tests {
         retire(&mut bundle, &[thief], AgentVersion::FIRST, &[new.enrol]).expect("retired");
         let census = bundle.census().expect("census");
         assert_eq!((census.policy, census.version, census.members.len()), (2, 2, 3));
-        assert_eq!(Bundle::decode(&bundle.encode()).expect("decodes").census(), Some(census));
+        assert_eq!(FleetBundle::decode(&bundle.encode()).expect("decodes").census(), Some(census));
     }
 }

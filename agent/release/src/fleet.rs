@@ -9,7 +9,7 @@ use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::policy::RoleName;
 use rustix::fs::{FlockOperation, flock};
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::disk::NewDirectory;
 use crate::keys;
 use crate::policy::{RolePlan, create_fleet};
@@ -113,7 +113,7 @@ impl FleetDirectory {
         new_roles: &[NewRole<R>],
         expires: UnixSeconds,
         storage: &KeyStorage,
-    ) -> Result<(Bundle, Vec<PathBuf>), Problem> {
+    ) -> Result<(FleetBundle, Vec<PathBuf>), Problem> {
         let pending = NewDirectory::begin(&self.path)?;
         let inside = Self::at(pending.path());
         fs::create_dir(inside.keys_path())
@@ -153,7 +153,7 @@ impl FleetDirectory {
     }
 
     /// Reads and verifies the bundle.
-    pub fn read_bundle(&self) -> Result<Bundle, Problem> {
+    pub fn read_bundle(&self) -> Result<FleetBundle, Problem> {
         let path = self.bundle_path();
         if !path.exists() {
             return Err(Problem::not_found(
@@ -162,7 +162,7 @@ impl FleetDirectory {
                 "name the fleet directory with --dir, or make one with `swell fleet init`",
             ));
         }
-        Bundle::read(&path)
+        FleetBundle::read(&path)
     }
 
     /// Reads all keys. Fails if any is locked with a passphrase.

@@ -1,6 +1,6 @@
 //! Keys, fleet documents (policy and census), and building, signing and publishing releases.
 //!
-//! 1. [`fleet::FleetDirectory`] holds the [`keys`] and the [`bundle::Bundle`], which [`policy`] and [`census`] extend.
+//! 1. [`fleet::FleetDirectory`] holds the [`keys`] and the [`bundle::FleetBundle`], which [`policy`] and [`census`] extend.
 //! 2. [`build::build`] makes a [`directory::ReleaseDirectory`] from files and a [`plan_file`], and
 //!    [`release_set::combine`] makes a bundle of several.
 //! 3. [`review::Review`] shows signers the release, and [`sign::sign`] adds their signatures.

@@ -13,7 +13,7 @@ use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::policy::{EndedRollout, Policy, Role, RoleName, Roles};
 use groundswell_protocol::version::AgentVersion;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::keys::{self, Signer};
 use crate::limits::check_approvers;
 use crate::problem::Problem;
@@ -97,7 +97,7 @@ pub fn create_fleet<S: Signer, R: Into<KeyRole> + Copy>(
     plans: &[RolePlan<R>],
     expires: UnixSeconds,
     signers: &[&S],
-) -> Result<Bundle, Problem> {
+) -> Result<FleetBundle, Problem> {
     if !is_label(name) {
         return Err(Problem::usage(
             format!("cannot name the fleet {name:?}"),
@@ -120,7 +120,7 @@ pub fn create_fleet<S: Signer, R: Into<KeyRole> + Copy>(
     check_approvers(&policy, "cannot create the fleet")?;
     let fleet = policy.founds();
     let fact = keys::sign_statement(fleet, Statement::Policy(Arc::new(policy)), signers)?;
-    Bundle::from_first_policy(fact).map_err(|why| {
+    FleetBundle::from_first_policy(fact).map_err(|why| {
         Problem::refused(
             "cannot create the fleet",
             why,
@@ -179,7 +179,7 @@ fn of_role<T: Copy>(list: &[(KeyRole, T)], role: KeyRole) -> Vec<T> {
 ///
 /// Fails, leaving the bundle unchanged, if a role is invalid or either root threshold is not met.
 pub fn rotate<S: Signer>(
-    bundle: &mut Bundle,
+    bundle: &mut FleetBundle,
     rotation: &Rotation,
     expires: UnixSeconds,
     signers: &[&S],

@@ -9,7 +9,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::trust::policy::Policy;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::directory::{NamedBlob, ReleaseDirectory};
 use crate::disk::read_bounded;
 use crate::problem::Problem;
@@ -148,9 +148,9 @@ fn upload<R: Recipient>(
     Ok(sent)
 }
 
-fn fetch_bundle<R: Recipient>(recipient: &mut R) -> Result<Bundle, R::Error> {
+fn fetch_bundle<R: Recipient>(recipient: &mut R) -> Result<FleetBundle, R::Error> {
     let facts = recipient.trust()?;
-    Ok(Bundle::from_facts(facts).map_err(|why| {
+    Ok(FleetBundle::from_facts(facts).map_err(|why| {
         Problem::bad_input(
             "cannot use the agent's fleet documents",
             why,
@@ -200,7 +200,7 @@ fn check_present(release: &ReleaseDirectory, blobs: &[NamedBlob]) -> Result<(), 
 /// An agent needs the pinned census before it can accept the manifest.
 fn submit_census<R: Recipient>(
     release: &ReleaseDirectory,
-    trust: &Bundle,
+    trust: &FleetBundle,
     recipient: &mut R,
 ) -> Result<(), R::Error> {
     if trust.census_fact().is_some_and(|fact| fact.id == release.manifest().census) {

@@ -6,7 +6,7 @@
 
 use groundswell_protocol::bounds::SEQUENCE_LEAD_MAX;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 
 const CENSUS_STEP: u32 = 1_000_000;
 const SEQUENCE_STEP: u64 = 10_000;
@@ -16,7 +16,7 @@ pub(crate) fn version_after_restore(version: u32) -> u32 {
 }
 
 /// The sequence for the release after `highest`.
-pub(crate) fn next_sequence(highest: u64, fleet: &Bundle) -> Option<u64> {
+pub(crate) fn next_sequence(highest: u64, fleet: &FleetBundle) -> Option<u64> {
     let first = fleet.census().map_or(0, |census| u64::from(census.version / CENSUS_STEP) * SEQUENCE_STEP);
     // Jurors would take a longer jump for a theft.
     if (1..SEQUENCE_LEAD_MAX - SEQUENCE_STEP).contains(&first.saturating_sub(highest)) {

@@ -22,7 +22,7 @@ use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_protocol::trust::schedule::TimeZone;
 use serde::Serialize;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::census::CensusChange;
 use crate::changes::Changes;
 use crate::directory::ReleaseDirectory;
@@ -205,7 +205,10 @@ impl SignatureReview {
 }
 
 /// The policy that `release` names. Fails if the bundle is too old or belongs to another fleet.
-pub fn policy_of<'a>(release: &ReleaseDirectory, bundle: &'a Bundle) -> Result<&'a Arc<Policy>, Problem> {
+pub fn policy_of<'a>(
+    release: &ReleaseDirectory,
+    bundle: &'a FleetBundle,
+) -> Result<&'a Arc<Policy>, Problem> {
     let what = format!("cannot verify the release {}", release.path().display());
     if release.fleet() != bundle.fleet() {
         return Err(Problem::bad_input(
@@ -228,7 +231,7 @@ pub fn policy_of<'a>(release: &ReleaseDirectory, bundle: &'a Bundle) -> Result<&
 }
 
 /// Fails if the release belongs to another fleet, names an unknown policy or contains a damaged document.
-pub fn review(release: &ReleaseDirectory, bundle: &Bundle, now: UnixSeconds) -> Result<Review, Problem> {
+pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds) -> Result<Review, Problem> {
     let manifest = release.manifest();
     let policy = policy_of(release, bundle)?;
     let signatures = SignatureReview::of(release, policy, bundle.newest_policy());
@@ -286,7 +289,7 @@ fn left_out(census: &Census, manifest: &Manifest) -> Vec<NodeId> {
 }
 
 /// The census that is pinned: from the bundle, or from the release itself if enough enrol keys have signed it.
-fn pinned_census(release: &ReleaseDirectory, bundle: &Bundle) -> Result<Option<Arc<Census>>, Problem> {
+fn pinned_census(release: &ReleaseDirectory, bundle: &FleetBundle) -> Result<Option<Arc<Census>>, Problem> {
     if let (Some(census), Some(fact)) = (bundle.census(), bundle.census_fact())
         && fact.id == release.manifest().census
     {
@@ -307,7 +310,7 @@ fn pinned_census(release: &ReleaseDirectory, bundle: &Bundle) -> Result<Option<A
 fn census_review(
     release: &ReleaseDirectory,
     pinned: Option<&Census>,
-    bundle: &Bundle,
+    bundle: &FleetBundle,
 ) -> Result<CensusReview, Problem> {
     let Some(pinned) = pinned else {
         return Ok(CensusReview { version: None, nodes: None, electors: None, change: None });
@@ -332,7 +335,7 @@ fn census_review(
     })
 }
 
-fn warn_of_policy(manifest: &Manifest, bundle: &Bundle, now: UnixSeconds, warnings: &mut Vec<String>) {
+fn warn_of_policy(manifest: &Manifest, bundle: &FleetBundle, now: UnixSeconds, warnings: &mut Vec<String>) {
     let newest = bundle.newest_policy();
     if manifest.policy < newest.version {
         warnings.push(format!(
@@ -377,7 +380,7 @@ fn warn_of_time_zones(manifest: &Manifest, now: UnixSeconds) -> impl Iterator<It
     })
 }
 
-fn warn_of_census(pinned: Option<&Census>, bundle: &Bundle, warnings: &mut Vec<String>) {
+fn warn_of_census(pinned: Option<&Census>, bundle: &FleetBundle, warnings: &mut Vec<String>) {
     if let (Some(pinned), Some(newest)) = (pinned, bundle.census()) {
         // Versions may restart under a newer policy.
         let order = (pinned.policy, pinned.version).cmp(&(newest.policy, newest.version));

@@ -6,7 +6,7 @@ use groundswell_protocol::facts::fact::signed_message;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::RoleName;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::directory::ReleaseDirectory;
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
@@ -26,7 +26,7 @@ pub struct SignOutcome {
 /// Fails, leaving the manifest unchanged, if a key may neither sign nor approve the release.
 pub fn sign<S: Signer>(
     release: &mut ReleaseDirectory,
-    bundle: &Bundle,
+    bundle: &FleetBundle,
     keys: &[S],
 ) -> Result<SignOutcome, Problem> {
     let policy = policy_of(release, bundle)?;

@@ -13,7 +13,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::{Policy, Role, Roles};
 use groundswell_protocol::version::AgentVersion;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::sample::rollout;
 
 /// One key per role, derived from a number.
@@ -64,7 +64,7 @@ pub fn first_policy(keys: &Keys) -> Fact {
     Fact::sign(fleet, Statement::Policy(Arc::new(policy)), &[&keys.root])
 }
 
-pub fn next_policy(bundle: &Bundle, keys: &Keys, signers: &[&KeyPair]) -> Fact {
+pub fn next_policy(bundle: &FleetBundle, keys: &Keys, signers: &[&KeyPair]) -> Fact {
     let policy = keys.policy(bundle.newest_policy().version + 1, bundle.newest_policy_id());
     Fact::sign(bundle.fleet(), Statement::Policy(Arc::new(policy)), signers)
 }
@@ -79,7 +79,7 @@ pub fn enrolment(number: u8) -> Enrolment {
     }
 }
 
-pub fn census_of(bundle: &Bundle, keys: &Keys, numbers: &[u8]) -> Fact {
+pub fn census_of(bundle: &FleetBundle, keys: &Keys, numbers: &[u8]) -> Fact {
     let nodes: Vec<_> = numbers.iter().map(|number| enrolment(*number)).collect();
     let (version, previous) = match bundle.census_fact() {
         Some(fact) => (bundle.census().expect("census").version + 1, fact.id),
@@ -90,16 +90,16 @@ pub fn census_of(bundle: &Bundle, keys: &Keys, numbers: &[u8]) -> Fact {
 }
 
 /// A fleet with three members.
-pub fn small_fleet() -> (Keys, Bundle) {
+pub fn small_fleet() -> (Keys, FleetBundle) {
     let keys = Keys::new(1);
-    let mut bundle = Bundle::from_first_policy(first_policy(&keys)).expect("founds");
+    let mut bundle = FleetBundle::from_first_policy(first_policy(&keys)).expect("founds");
     let census = census_of(&bundle, &keys, &[1, 2, 3]);
     bundle.add(census).expect("census");
     (keys, bundle)
 }
 
 /// The status that an honest agent would report for a release of `component`, and its signed manifest.
-pub fn released(bundle: &Bundle, component: &str, key: &KeyPair) -> (RolloutStatus, SignedFact) {
+pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (RolloutStatus, SignedFact) {
     let manifest = Manifest {
         component: ComponentName::new(component).expect("a name"),
         kind: ComponentKind::Service,

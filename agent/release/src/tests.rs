@@ -14,7 +14,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 
 use crate::build::{BuildRequest, BuiltRelease, build};
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::census::enrol;
 use crate::directory::{NamedBlob, ReleaseDirectory};
 use crate::problem::{Problem, ProblemKind};
@@ -26,7 +26,7 @@ use crate::testing::{Keys, enrolment, small_fleet};
 pub(crate) struct Fixture {
     dir: tempfile::TempDir,
     pub(crate) keys: Keys,
-    pub(crate) fleet: Bundle,
+    pub(crate) fleet: FleetBundle,
 }
 
 impl Fixture {
@@ -362,7 +362,7 @@ fn keys_of_other_roles_and_other_fleets_are_refused() {
     let stranger = KeyPair::from_seed(&[200; 32]);
     let problem = sign(&mut release, &fixture.fleet, &[stranger]).expect_err("stranger");
     assert!(problem.why.contains("in no role"), "{problem}");
-    let other = Bundle::from_first_policy(super::testing::first_policy(&Keys::new(9))).expect("founds");
+    let other = FleetBundle::from_first_policy(super::testing::first_policy(&Keys::new(9))).expect("founds");
     let problem =
         sign(&mut release, &other, std::slice::from_ref(&fixture.keys.release)).expect_err("other fleet");
     assert!(problem.why.contains("belongs to fleet"), "{problem}");

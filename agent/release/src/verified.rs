@@ -10,7 +10,7 @@ use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::trust::policy::RoleName;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 
 /// The most pauses and resumes that are plausible for one rollout. Signing a pause with the highest possible counter
 /// would leave none for resuming.
@@ -34,7 +34,7 @@ impl VerifiedRelease {
     pub fn check(
         claimed: &RolloutStatus,
         documents: Vec<SignedFact>,
-        bundle: &Bundle,
+        bundle: &FleetBundle,
     ) -> Result<Self, String> {
         let [manifest, census] = <[SignedFact; 2]>::try_from(documents)
             .map_err(|_| "the agent did not return a manifest and its census".to_owned())?;
@@ -90,7 +90,7 @@ impl fmt::Display for VerifiedRelease {
 }
 
 /// Parses a document after checking that it has the expected `id`.
-fn read(bundle: &Bundle, signed: SignedFact, id: Digest) -> Result<Fact, String> {
+fn read(bundle: &FleetBundle, signed: SignedFact, id: Digest) -> Result<Fact, String> {
     if body_id(&signed.body) != id {
         return Err("the agent returned another document instead of the one it names".to_owned());
     }
@@ -111,7 +111,7 @@ mod tests {
         let (keys, mut bundle) = small_fleet();
         let census = bundle.census_fact().expect("a census").signed.clone();
         let (claimed, manifest) = released(&bundle, "web", &keys.release);
-        let check = |bundle: &Bundle| {
+        let check = |bundle: &FleetBundle| {
             VerifiedRelease::check(&claimed, vec![manifest.clone(), census.clone()], bundle)
                 .expect("vouched for")
         };

@@ -25,7 +25,7 @@ use super::screen::{CommandOutput, Screen};
 use groundswell_agent::config::{ComponentConfig, Config, ConfigError, Diagnostic, runs_as_root_warning};
 use groundswell_agent::control::check_socket_path;
 use groundswell_agent::link::Multiaddr;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
 
 #[derive(Debug, Default, Serialize)]
@@ -143,7 +143,7 @@ impl CheckReport {
             }
             Ok(_) => {}
         }
-        let bundle = match Bundle::read_supported(&config.fleet) {
+        let bundle = match FleetBundle::read_supported(&config.fleet) {
             Ok((bundle, _)) => bundle,
             Err(problem) => {
                 return self.add_unmet(

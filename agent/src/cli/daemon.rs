@@ -19,7 +19,7 @@ use super::remote;
 use groundswell_agent::control::Client;
 use groundswell_agent::control::api::{AgentStatus, ReloadOutcome, SubmitOutcome};
 use groundswell_agent::control::command::CommandTarget;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::NamedBlob;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::Recipient;
@@ -149,7 +149,7 @@ impl Daemon {
     }
 
     /// The policy chain and the newest census as the agent knows them, verified.
-    pub(super) fn bundle(&self) -> Result<Bundle, CliError> {
+    pub(super) fn bundle(&self) -> Result<FleetBundle, CliError> {
         let facts = self.runtime.block_on(self.client.trust())?;
         if facts.is_empty() {
             return Err(CliError::new(
@@ -159,7 +159,7 @@ impl Daemon {
                 "run `swell fleet admit`, or name a member's agent",
             ));
         }
-        Bundle::from_facts(facts).map_err(|why| {
+        FleetBundle::from_facts(facts).map_err(|why| {
             CliError::new(
                 Code::BadInput,
                 "cannot use the agent's fleet documents",
@@ -173,7 +173,7 @@ impl Daemon {
     pub(super) fn subject(
         &self,
         claimed: &RolloutStatus,
-        own: Option<&Bundle>,
+        own: Option<&FleetBundle>,
     ) -> Result<CommandTarget, CliError> {
         Ok(self.runtime.block_on(CommandTarget::look_up(&self.client, claimed, own))?)
     }
@@ -189,7 +189,7 @@ impl Daemon {
     }
 
     /// Submits the policies and census that the agent lacks.
-    pub(super) fn submit_bundle(&self, bundle: &Bundle) -> Result<(), CliError> {
+    pub(super) fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), CliError> {
         let known = self.runtime.block_on(self.client.trust())?;
         for fact in bundle.facts() {
             if known.iter().all(|known| known.body != fact.body) {

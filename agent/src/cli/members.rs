@@ -2,7 +2,7 @@
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -80,7 +80,7 @@ pub(super) fn list(machines: &[Named]) -> String {
 /// A whole id stands for itself, and anything else for a member.
 pub(super) fn find_nodes(
     texts: &[String],
-    bundle: &Bundle,
+    bundle: &FleetBundle,
     directory: &FleetDirectory,
 ) -> Result<Vec<NodeId>, Problem> {
     let member = |text: &str, expected: String| {

@@ -12,7 +12,7 @@ use super::own_bundle::{LocalBundle, LocalBundleArgs};
 use super::prompt;
 use super::signers::SignerArgs;
 use crate::console::commands::Operator;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
 use groundswell_release::problem::Problem;
 
@@ -118,7 +118,7 @@ impl Operator for ConsoleOperator {
         Ok(signers)
     }
 
-    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<Bundle>, Problem> {
+    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<FleetBundle>, Problem> {
         let own = self.args.local_bundle(keys, agent_fleet)?;
         self.has_trusted.set(self.has_trusted.get() || own.is_none());
         Ok(own.map(|own| own.bundle))

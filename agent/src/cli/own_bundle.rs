@@ -7,7 +7,7 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
 
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 
@@ -27,12 +27,12 @@ pub(super) struct LocalBundleArgs {
 
 pub(super) struct LocalBundle {
     pub(super) path: PathBuf,
-    pub(super) bundle: Bundle,
+    pub(super) bundle: FleetBundle,
 }
 
 impl LocalBundle {
     fn read(path: PathBuf) -> Result<Self, Problem> {
-        Ok(Self { bundle: Bundle::read(&path)?, path })
+        Ok(Self { bundle: FleetBundle::read(&path)?, path })
     }
 }
 

@@ -14,7 +14,7 @@ use groundswell_agent::control::Client;
 use groundswell_agent::control::api::SubmitOutcome;
 use groundswell_agent::control::approval;
 use groundswell_agent::control::command::{self, CommandTarget};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 
@@ -27,7 +27,7 @@ pub trait Operator {
     fn keys(&self) -> Result<Vec<AnySigner>, Problem>;
 
     /// The bundle to verify the agent's claims against. `None` means that the agent is trusted.
-    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<Bundle>, Problem>;
+    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<FleetBundle>, Problem>;
 }
 
 pub(super) enum CommandStep {

@@ -11,7 +11,7 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::Client;
 use super::client::{ClientError, ClientErrorKind};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, Signer};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
@@ -23,7 +23,7 @@ pub struct CommandTarget {
     /// If `vouched` is set, the signed fields come from the verified documents.
     pub rollout: RolloutStatus,
     /// The fleet's documents.
-    pub bundle: Bundle,
+    pub bundle: FleetBundle,
     /// The verified release; `None` if the agent was trusted without verification.
     pub vouched: Option<VerifiedRelease>,
 }
@@ -37,7 +37,7 @@ impl CommandTarget {
     pub async fn look_up(
         client: &Client,
         claimed: &RolloutStatus,
-        own: Option<&Bundle>,
+        own: Option<&FleetBundle>,
     ) -> Result<Self, ClientError> {
         let bundle = fleet_documents(client, own).await?;
         if own.is_none() {
@@ -105,8 +105,8 @@ impl CommandTarget {
 }
 
 /// The agent's policies and census. With the operator's `own` bundle, the newer of the two, which must agree.
-pub async fn fleet_documents(client: &Client, own: Option<&Bundle>) -> Result<Bundle, ClientError> {
-    let theirs = Bundle::from_facts(client.trust().await?).map_err(|why| {
+pub async fn fleet_documents(client: &Client, own: Option<&FleetBundle>) -> Result<FleetBundle, ClientError> {
+    let theirs = FleetBundle::from_facts(client.trust().await?).map_err(|why| {
         let todo = "check the agent's log and its fleet bundle";
         bad_input("cannot use the agent's fleet documents", why, todo)
     })?;
@@ -118,7 +118,11 @@ pub async fn fleet_documents(client: &Client, own: Option<&Bundle>) -> Result<Bu
 }
 
 /// An approval names its ring by position, so an agent that renamed rings could get the wrong one approved.
-fn check_gates(claimed: &RolloutStatus, manifest: Option<SignedFact>, bundle: &Bundle) -> Result<(), String> {
+fn check_gates(
+    claimed: &RolloutStatus,
+    manifest: Option<SignedFact>,
+    bundle: &FleetBundle,
+) -> Result<(), String> {
     let fact = manifest.and_then(|signed| Fact::read(bundle.fleet(), signed).ok());
     let Some(Statement::Manifest(manifest)) = fact.as_ref().map(|fact| &fact.statement) else {
         return Err("the document is not a manifest".to_owned());
@@ -133,7 +137,7 @@ fn check_gates(claimed: &RolloutStatus, manifest: Option<SignedFact>, bundle: &B
 }
 
 /// Whether an agent of this version may be unable to serve the signed documents.
-fn may_be_too_old(agent: &str, bundle: &Bundle) -> bool {
+fn may_be_too_old(agent: &str, bundle: &FleetBundle) -> bool {
     let is_old = agent.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::EXTENSIBLE);
     is_old && bundle.newest_policy().needs_agent < AgentVersion::EXTENSIBLE
 }
@@ -186,7 +190,7 @@ mod tests {
         let refused =
             CommandTarget::look_up(&server.client, &renamed, Some(&bundle)).await.expect_err("a lie");
         assert!(refused.why.contains("other rings"), "{refused:?}");
-        let other = Bundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
+        let other = FleetBundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
         let refused = look_up(Some(&other)).await.expect_err("another fleet");
         assert!(refused.todo.contains("--bundle"), "{refused:?}");
         server.stop().await;

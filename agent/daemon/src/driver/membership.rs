@@ -7,7 +7,7 @@ use std::time::Duration;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::node::{Event, Node};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -28,7 +28,7 @@ const PASS_ON_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) struct Membership {
     pub(super) identity: KeyPair,
-    pub(super) documents: watch::Sender<Option<Arc<Bundle>>>,
+    pub(super) documents: watch::Sender<Option<Arc<FleetBundle>>>,
     pub(super) hearing: Arc<Hearing>,
     pub(super) recovery_key: Option<PublicKey>,
     pub(super) challenges: Challenges,
@@ -68,12 +68,12 @@ impl Membership {
 
     /// Conflicting policies make no bundle. The core reports them.
     fn update(&self, node: &Node) {
-        if let Ok(bundle) = Bundle::from_facts(node.trust_facts()) {
+        if let Ok(bundle) = FleetBundle::from_facts(node.trust_facts()) {
             self.documents.send_replace(Some(Arc::new(bundle)));
         }
     }
 
-    pub(super) fn bundle(&self) -> Option<Arc<Bundle>> {
+    pub(super) fn bundle(&self) -> Option<Arc<FleetBundle>> {
         self.documents.borrow().clone()
     }
 
@@ -82,7 +82,7 @@ impl Membership {
     }
 
     pub(super) fn awaits_state(&self) -> bool {
-        let ring = |bundle: Arc<Bundle>| {
+        let ring = |bundle: Arc<FleetBundle>| {
             Some(bundle.census()?.enrolment(bundle.census()?.member(&self.identity.public())?)?.ring)
         };
         self.bundle().and_then(ring).is_some_and(|ring| ring == RESTORING_RING)

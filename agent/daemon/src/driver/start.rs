@@ -50,7 +50,7 @@ use crate::store::{ContentLocation, ContentLocator};
 use crate::telemetry::logs::{self, LogSetupError};
 use crate::telemetry::metrics::Metrics;
 use crate::transfer::{Caps, Transfer, TransferLimits};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 
@@ -316,7 +316,7 @@ fn first_documents(
         return Ok((join.token.invitation.fleet, Vec::new()));
     }
     let (bundle, later) =
-        Bundle::read_supported(&config.fleet).map_err(|problem| match config.fleet.exists() {
+        FleetBundle::read_supported(&config.fleet).map_err(|problem| match config.fleet.exists() {
             true => problem,
             false => Problem {
                 todo: "run `swell join TOKEN`, or copy the fleet's bundle there".to_owned(),

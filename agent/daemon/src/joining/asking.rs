@@ -12,7 +12,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::wire::codec;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -139,7 +139,7 @@ impl Asking {
         submit: &impl Fn(SignedFact) -> F,
     ) -> Outcome {
         let Ok((node, Answer::Admitted(bytes))) = outcome else { return outcome };
-        let bundle = Bundle::decode(&bytes)
+        let bundle = FleetBundle::decode(&bytes)
             .map_err(|why| io::Error::other(format!("its fleet documents cannot be used: {why}")))?;
         if bundle.fleet() != self.record.token.invitation.fleet {
             return Ok((node, Answer::OtherFleet));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::joining::{BadToken, Machine, Request};
 use groundswell_release::signed::Signed;
 
@@ -131,7 +131,7 @@ impl Hearing {
         self.record.as_ref().filter(|record| record.token.invitation.guest == guest && !self.is_enrolled())
     }
 
-    fn bundle(&self) -> Option<Arc<Bundle>> {
+    fn bundle(&self) -> Option<Arc<FleetBundle>> {
         self.documents.borrow().clone()
     }
 

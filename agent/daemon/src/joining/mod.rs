@@ -14,12 +14,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use groundswell_protocol::identity::NodeId;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
 
 /// The fleet's newest documents; `None` until this machine has any.
-pub(crate) type Documents = tokio::sync::watch::Receiver<Option<Arc<Bundle>>>;
+pub(crate) type Documents = tokio::sync::watch::Receiver<Option<Arc<FleetBundle>>>;
 
 /// A request that waits for `swell fleet admit`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::nearest::nearest;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -45,7 +45,7 @@ pub(crate) struct Surroundings {
     pub(crate) node: NodeId,
     pub(crate) data: PathBuf,
     pub(crate) socket: PathBuf,
-    pub(crate) documents: watch::Receiver<Option<Arc<Bundle>>>,
+    pub(crate) documents: watch::Receiver<Option<Arc<FleetBundle>>>,
     pub(crate) statuses: Statuses,
     pub(crate) demands: BTreeMap<ComponentName, watch::Receiver<Demand>>,
     pub(crate) requests: mpsc::Sender<Request>,

@@ -197,7 +197,10 @@ mod tests {
     #[test]
     fn a_change_of_the_clocks_neither_drops_nor_doubles_a_run() {
         let skipped = in_paris(Window::EVERY_DAY, [120, 180], Some(DAY));
-        assert_eq!(runs(&skipped, "2027-03-27T00:00:00", 3), ["Sat 27 01:00", "Sun 28 01:00", "Mon 29 00:00"]);
+        assert_eq!(
+            runs(&skipped, "2027-03-27T00:00:00", 3),
+            ["Sat 27 01:00", "Sun 28 01:00", "Mon 29 00:00"]
+        );
         let nightly = in_paris(Window::EVERY_DAY, [150, 240], Some(DAY));
         assert_eq!(
             runs(&nightly, "2027-03-27T00:00:00", 3),

@@ -5,14 +5,14 @@ use groundswell_protocol::identity::KeyPair;
 use super::admitted::Admitted;
 use super::peer::parse_peer;
 use super::*;
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::policy::{RolePlan, create_fleet};
 
 fn key(seed: u8) -> KeyPair {
     KeyPair::from_seed(&[seed; 32])
 }
 
-fn fleet(name: &str) -> Bundle {
+fn fleet(name: &str) -> FleetBundle {
     let role = |role| RolePlan { role, keys: vec![key(1).public()], threshold: 1 };
     create_fleet(name, &RoleName::ALL.map(role), 1_000, &[&key(1)]).unwrap()
 }

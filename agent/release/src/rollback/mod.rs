@@ -27,7 +27,7 @@ use groundswell_protocol::trust::unavailable::Unavailable;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
 use crate::lanes::short_trial_s;
@@ -45,7 +45,7 @@ const SEQUENCE_GAP_MAX: u64 = 1_000_000;
 const WHAT: &str = "cannot make the rollback";
 
 pub struct Rollback<'a> {
-    pub bundle: &'a Bundle,
+    pub bundle: &'a FleetBundle,
     pub past: &'a Past,
     pub target: &'a PastRelease,
     /// The releases that machines may be running.
@@ -198,7 +198,10 @@ fn within(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) 
 }
 
 /// Checks that a rollback repeats the signed release in its directory. Returns a warning for its signers.
-pub(crate) fn check_original(release: &ReleaseDirectory, bundle: &Bundle) -> Result<Option<String>, Problem> {
+pub(crate) fn check_original(
+    release: &ReleaseDirectory,
+    bundle: &FleetBundle,
+) -> Result<Option<String>, Problem> {
     if !release.is_rollback() {
         return Ok(None);
     }

@@ -10,7 +10,7 @@ use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
 
 use super::NOTE;
-use crate::bundle::Bundle;
+use crate::bundle::FleetBundle;
 use crate::nearest::nearest;
 use crate::problem::Problem;
 
@@ -41,16 +41,16 @@ pub struct PastRelease {
 }
 
 impl PastRelease {
-    pub(super) fn verify(archived: &ArchivedRelease, bundle: &Bundle) -> Option<Self> {
+    pub(super) fn verify(archived: &ArchivedRelease, bundle: &FleetBundle) -> Option<Self> {
         Self::with_claims(codec::decode(&archived.signed).ok()?, archived, bundle)
     }
 
     /// Verifies a manifest that no agent says anything about.
-    pub fn of(signed: SignedFact, bundle: &Bundle) -> Option<Self> {
+    pub fn of(signed: SignedFact, bundle: &FleetBundle) -> Option<Self> {
         Self::with_claims(signed, &ArchivedRelease::default(), bundle)
     }
 
-    fn with_claims(signed: SignedFact, archived: &ArchivedRelease, bundle: &Bundle) -> Option<Self> {
+    fn with_claims(signed: SignedFact, archived: &ArchivedRelease, bundle: &FleetBundle) -> Option<Self> {
         let fact = Fact::read(bundle.fleet(), signed).ok()?;
         let Statement::Manifest(manifest) = &fact.statement else { return None };
         let (policy, newest) = (bundle.policy(manifest.policy)?, bundle.newest_policy());
@@ -101,7 +101,7 @@ pub struct Past {
 }
 
 impl Past {
-    pub fn verify(component: &ComponentName, archived: &[ArchivedRelease], bundle: &Bundle) -> Self {
+    pub fn verify(component: &ComponentName, archived: &[ArchivedRelease], bundle: &FleetBundle) -> Self {
         let verified = archived.iter().filter_map(|one| PastRelease::verify(one, bundle));
         let mut releases: Vec<_> = verified.filter(|one| one.manifest.component == *component).collect();
         releases.sort_by_key(|one| std::cmp::Reverse(one.manifest.order));

@@ -13,7 +13,7 @@ use crate::testing::{Keys, next_policy, released, small_fleet};
 
 struct Fleet {
     keys: Keys,
-    bundle: Bundle,
+    bundle: FleetBundle,
     archive: Vec<ArchivedRelease>,
 }
 

@@ -10,7 +10,7 @@ use groundswell_agent::control::api::AgentStatus;
 use groundswell_agent::joining::Waiting;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::census::exchange;
 use groundswell_release::fleet::{FleetDirectory, FleetLock};
 use groundswell_release::joining::admitted::Admitted;
@@ -58,7 +58,7 @@ pub(super) struct Editor {
     pub(super) daemon: Daemon,
     /// As it was at the start.
     pub(super) status: AgentStatus,
-    pub(super) bundle: Bundle,
+    pub(super) bundle: FleetBundle,
     pub(super) admitted: Admitted,
     /// Lost machines may know later censuses and releases.
     pub(super) may_be_behind: bool,

@@ -9,14 +9,14 @@ use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
 use groundswell_protocol::version::AgentVersion;
 
 use crate::cli::agents::{OutdatedAgents, describe_members};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::roles::KeyRole;
 
 /// Roles that can start or stop a rollout.
 const ROLLOUT_ROLES: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
 
 /// Whether an earlier rotation removed such a key. If it ran without an agent, the list can be added now.
-fn has_removed_key(bundle: &Bundle) -> bool {
+fn has_removed_key(bundle: &FleetBundle) -> bool {
     let newest = bundle.newest_policy();
     let mut earlier = (1..newest.version).filter_map(|version| bundle.policy(version));
     earlier.any(|policy| {
@@ -38,7 +38,7 @@ impl PolicyEndings {
     /// cannot read it, so it is not added while any may remain, unless `without_old_agents` is set.
     pub(super) fn for_rotation(
         remove: &[(KeyRole, PublicKey)],
-        bundle: &Bundle,
+        bundle: &FleetBundle,
         status: Option<&Status>,
         without_old_agents: bool,
     ) -> Self {

@@ -14,7 +14,7 @@ use crate::cli::formatting::count;
 use crate::cli::members::find_nodes;
 use crate::cli::screen::CommandOutput;
 use crate::cli::signers::SignerArgs;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::census::{CensusChange, enrol};
 use groundswell_release::fleet::FleetDirectory;
 
@@ -92,7 +92,7 @@ pub(super) fn run(args: &EnrolArgs) -> Result<CommandOutput, CliError> {
 /// Writes the bundle, submits it to the agent and reports the changes.
 pub(super) fn finish(
     directory: &FleetDirectory,
-    bundle: &Bundle,
+    bundle: &FleetBundle,
     change: CensusChange,
     handover: &Handover,
 ) -> Result<CommandOutput, CliError> {
@@ -134,7 +134,7 @@ fn render(answer: &CensusReport, change: CensusChange) -> String {
 
 impl EnrolArgs {
     /// Options that were not given keep their previous values.
-    fn enrolment(&self, node: NodeId, bundle: &Bundle) -> Enrolment {
+    fn enrolment(&self, node: NodeId, bundle: &FleetBundle) -> Enrolment {
         let before = bundle
             .census()
             .and_then(|census| census.member(&node).and_then(|member| census.enrolment(member)));

@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::cli::daemon::{Daemon, agent_of_options, agent_of_variable};
 use crate::cli::failure::{CliError, Code};
 use groundswell_agent::control::api::AgentStatus;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 
 /// The agent given with `--socket`, `--agent` or `$SWELL_AGENT`, if any.
 pub(super) struct Handover {
@@ -30,7 +30,7 @@ impl Handover {
     }
 
     /// Returns the newer of `bundle` and the agent's. A change based on an older one would fork the chain.
-    pub(super) fn newest(&self, bundle: Bundle) -> Result<Bundle, CliError> {
+    pub(super) fn newest(&self, bundle: FleetBundle) -> Result<FleetBundle, CliError> {
         match &self.daemon {
             Some(daemon) => newest(daemon, bundle),
             None => Ok(bundle),
@@ -38,14 +38,14 @@ impl Handover {
     }
 
     /// Returns false if no agent was given.
-    pub(super) fn submit(&self, bundle: &Bundle) -> Result<bool, CliError> {
+    pub(super) fn submit(&self, bundle: &FleetBundle) -> Result<bool, CliError> {
         let Some(daemon) = &self.daemon else { return Ok(false) };
         submit(daemon, bundle)?;
         Ok(true)
     }
 }
 
-pub(super) fn newest(daemon: &Daemon, bundle: Bundle) -> Result<Bundle, CliError> {
+pub(super) fn newest(daemon: &Daemon, bundle: FleetBundle) -> Result<FleetBundle, CliError> {
     bundle.newer_of(&daemon.bundle()?).map_err(|why| {
             CliError::new(
                 Code::Refused,
@@ -57,7 +57,7 @@ pub(super) fn newest(daemon: &Daemon, bundle: Bundle) -> Result<Bundle, CliError
         })
 }
 
-pub(super) fn submit(daemon: &Daemon, bundle: &Bundle) -> Result<(), CliError> {
+pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliError> {
     daemon.submit_bundle(bundle).map_err(|mut failure| {
         failure.todo = format!(
             "{}; the fleet bundle on disk has the change: `swell fleet sync` hands it over",

@@ -7,13 +7,13 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 
 use crate::cli::formatting::{count, truncated_list};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 
 /// Members named in one note.
 const NAMED_MAX: usize = 32;
 
 /// Lists members enrolled or retired outside the `own` fleet directory, which may indicate a stolen enrol key.
-pub(super) fn of_census(own: &Bundle, newest: &Bundle) -> Vec<String> {
+pub(super) fn of_census(own: &FleetBundle, newest: &FleetBundle) -> Vec<String> {
     let (Some(own), Some(newest)) = (own.census(), newest.census()) else { return Vec::new() };
     let note = |has: &Census, lacks: &Census, done: &str, undo: &str| {
         let mut nodes = has.members.iter().map(|one| one.node).filter(|node| lacks.member(node).is_none());

@@ -18,7 +18,7 @@ use crate::cli::clock;
 use crate::cli::failure::CliError;
 use crate::cli::formatting::{KINDS, count, seconds, thousandths, when};
 use crate::cli::screen::{CommandOutput, Screen, table};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;
 use groundswell_release::problem::ProblemKind;
@@ -74,7 +74,7 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliE
 }
 
 impl FleetReport {
-    fn of(bundle: &Bundle, here: &BTreeSet<PublicKey>) -> Self {
+    fn of(bundle: &FleetBundle, here: &BTreeSet<PublicKey>) -> Self {
         let policy = bundle.newest_policy();
         let role = |role: KeyRole| {
             let Role { keys, threshold } = role.in_policy(policy)?;

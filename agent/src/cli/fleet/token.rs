@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, value_parser};
 use groundswell_protocol::trust::policy::RoleName;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::values::Time;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::peer::parse_peer;
@@ -65,7 +65,7 @@ impl Terms {
     pub(super) fn sign(
         &self,
         directory: &FleetDirectory,
-        bundle: &Bundle,
+        bundle: &FleetBundle,
         keys: &[AnySigner],
         expires: u64,
         guest: bool,

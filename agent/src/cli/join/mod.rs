@@ -20,7 +20,7 @@ use groundswell_agent::joining::record::JoinRecord;
 use groundswell_agent::service::OWN_BINARY;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::joining::Token;
 use groundswell_release::joining::peer::{parse_ip_and_port, parse_peer};
 use groundswell_release::problem::Problem;
@@ -348,7 +348,7 @@ fn check_fleet(token: &Token, config: &Config, running: Option<&AgentStatus>) ->
         Err(Problem::refused("cannot join", "this machine belongs to another fleet than the token", todo))
     };
     if config.fleet_id.is_some_and(|id| id != fleet)
-        || Bundle::read_supported(&config.fleet).is_ok_and(|(bundle, _)| bundle.fleet() != fleet)
+        || FleetBundle::read_supported(&config.fleet).is_ok_and(|(bundle, _)| bundle.fleet() != fleet)
     {
         return refuse(format!(
             "to move it, remove {} and any `fleet_id` in agent.toml",

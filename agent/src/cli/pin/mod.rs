@@ -15,7 +15,7 @@ use groundswell_protocol::trust::names::{ComponentName, is_note};
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use serde::Serialize;
@@ -182,7 +182,7 @@ fn releases_of(
     component: &ComponentName,
     daemon: &Daemon,
     status: &Status,
-    bundle: &Bundle,
+    bundle: &FleetBundle,
 ) -> Result<Vec<PastRelease>, CliError> {
     let mut archived = match daemon.request(async |client| client.releases(component).await) {
         Err(error) if error.code == Code::NotFound => Vec::new(),

@@ -9,7 +9,7 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::trust::policy::RoleName;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
@@ -28,7 +28,7 @@ const COUNTER_MAX: u32 = 1_000_000;
 
 pub(super) struct PinSigner {
     keys: Vec<AnySigner>,
-    pub(super) bundle: Bundle,
+    pub(super) bundle: FleetBundle,
 }
 
 impl PinSigner {

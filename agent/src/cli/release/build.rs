@@ -34,7 +34,7 @@ use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
 };
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::{Definition, DefinitionSource, Need, is_foreign};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::nearest::nearest;
@@ -359,7 +359,7 @@ fn choose_plan(
     args: &BuildArgs,
     written: Option<PlanFile>,
     has_definition: bool,
-    (fleet, select, left_out): (&Bundle, &Select, &[NodeId]),
+    (fleet, select, left_out): (&FleetBundle, &Select, &[NodeId]),
     warnings: &mut Vec<String>,
 ) -> Result<(Plan, u64), CliError> {
     let (policy, now) = (fleet.newest_policy(), clock::now());
@@ -389,7 +389,7 @@ fn choose_plan(
     Ok((plan, expires))
 }
 
-pub(super) fn check_members(fleet: &Bundle, leave_out: &[NodeId]) -> Result<(), CliError> {
+pub(super) fn check_members(fleet: &FleetBundle, leave_out: &[NodeId]) -> Result<(), CliError> {
     let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
     let Some(stranger) = leave_out.iter().find(|node| !is_member(node)) else { return Ok(()) };
     Err(CliError::new(
@@ -433,7 +433,7 @@ fn read_definition(
 /// Rejects a release that might never reach a quorum. Outdated jurors never receive it, and jurors of unknown version
 /// may be outdated.
 pub(in crate::cli) fn check_jury(
-    fleet: &Bundle,
+    fleet: &FleetBundle,
     agents: &OutdatedAgents,
     leave_out: &[NodeId],
     needs: AgentVersion,
@@ -471,7 +471,7 @@ fn min_agent_for_requirements(node: &Status, requires: &[Requirement]) -> AgentV
 }
 
 /// The highest of the requested version and those that the policy and census need.
-fn min_agent(asked: Option<AgentVersion>, fleet: &Bundle) -> AgentVersion {
+fn min_agent(asked: Option<AgentVersion>, fleet: &FleetBundle) -> AgentVersion {
     let census = fleet.census().map(|census| census.needs_agent).unwrap_or_default();
     asked.unwrap_or_default().max(fleet.newest_policy().needs_agent).max(census)
 }

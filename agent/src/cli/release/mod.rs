@@ -25,7 +25,7 @@ use super::daemon::Daemon;
 use super::failure::{CliError, Code};
 use super::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 
 /// Builds, shows, signs and publishes releases
 #[derive(Subcommand, Debug)]
@@ -41,7 +41,7 @@ pub(super) enum ReleaseVerb {
 pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         ReleaseVerb::Build(args) => build::run(&args, screen),
-        ReleaseVerb::Bundle(args) => bundle::run(&args, screen),
+        ReleaseVerb::FleetBundle(args) => bundle::run(&args, screen),
         ReleaseVerb::Show(args) => show::run(&args, screen),
         ReleaseVerb::Sign(args) => sign::run(&args, screen),
         ReleaseVerb::Publish(args) => publish::run(&args, screen),
@@ -50,7 +50,7 @@ pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, Cl
 }
 
 /// The newer of the fleet directory's documents and the agent's.
-fn newest_documents(own: Bundle, daemon: &Daemon) -> Result<Bundle, CliError> {
+fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle, CliError> {
     own.newer_of(&daemon.bundle()?).map_err(|why| {
         let todo = "name the fleet directory and the socket of one fleet";
         CliError::new(Code::Refused, "the fleet directory and the agent disagree", why, todo)

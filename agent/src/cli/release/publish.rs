@@ -20,7 +20,7 @@ use crate::cli::release::surroundings::{Surroundings, refuse_fatal};
 use crate::cli::release::{check_agent_knows_all_releases, known_releases, obstacles, render_warnings};
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::limits;
 use groundswell_release::publish::{PublishSummary, publish_set};
@@ -123,7 +123,7 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, C
 fn check_release(
     release: &ReleaseDirectory,
     status: &AgentStatus,
-    fleet: &Bundle,
+    fleet: &FleetBundle,
     force: bool,
 ) -> Result<Vec<String>, CliError> {
     let manifest = release.manifest();

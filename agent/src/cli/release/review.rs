@@ -16,7 +16,7 @@ use crate::cli::daemon::{Daemon, agent_of_options, named_agent};
 use crate::cli::failure::{CliError, Code};
 use crate::cli::formatting::{bytes, count, when};
 use crate::cli::screen::{CommandOutput, Screen};
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::changes::{Changes, describe_selection};
 use groundswell_release::dependencies::Finding;
 use groundswell_release::fleet::FleetDirectory;
@@ -36,7 +36,7 @@ pub(super) struct InspectionArgs {
 
 /// What a review needs besides the release.
 pub(super) struct Inspection {
-    pub(super) fleet: Bundle,
+    pub(super) fleet: FleetBundle,
     pub(super) findings: Vec<Finding>,
     /// For each release.
     changes: Vec<Option<Changes>>,

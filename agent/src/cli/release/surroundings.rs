@@ -8,7 +8,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::{Manifest, Requirement};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::Need;
 use groundswell_release::dependencies::{self, Finding, KnownRelease, Standing};
 use groundswell_release::directory::ReleaseDirectory;
@@ -24,13 +24,13 @@ use crate::cli::failure::{CliError, Code};
 const ENTRIES_MAX: usize = 4_096;
 
 pub(in crate::cli) struct Surroundings<'a> {
-    fleet: &'a Bundle,
+    fleet: &'a FleetBundle,
     agent: Option<(&'a Daemon, &'a Status)>,
     local: Vec<ReleaseDirectory>,
 }
 
 impl<'a> Surroundings<'a> {
-    pub(in crate::cli) fn new(fleet: &'a Bundle, agent: Option<(&'a Daemon, &'a Status)>) -> Self {
+    pub(in crate::cli) fn new(fleet: &'a FleetBundle, agent: Option<(&'a Daemon, &'a Status)>) -> Self {
         Self { fleet, agent, local: Vec::new() }
     }
 

@@ -10,7 +10,7 @@ use clap::Args;
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::publish_set;
 use groundswell_release::release_set::{ReleaseSet, combine};
@@ -115,7 +115,7 @@ struct OtherPart {
 
 /// What is known of the fleet.
 struct Fleet {
-    bundle: Bundle,
+    bundle: FleetBundle,
     has_own_bundle: bool,
     status: AgentStatus,
 }

@@ -15,7 +15,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::wire::codec;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -131,7 +131,7 @@ pub(super) fn make(
 
 impl Run<'_> {
     /// Builds on the backup of before, so that an agent that has lost its data cannot empty it.
-    fn begin(&self, mut bundle: Bundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
+    fn begin(&self, mut bundle: FleetBundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
         let (mut machines, mut releases) = (Admitted::read(directory)?, Vec::new());
         let mut history = self.daemon.request(async |client| client.rollouts().await)?;
         if let Some(before) = self.folder.contents()? {

@@ -21,7 +21,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::{read_json, write_json, write_many};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -170,8 +170,8 @@ impl BackupFolder {
         }
     }
 
-    pub(super) fn bundle(&self, contents: &Contents) -> Result<Bundle, Problem> {
-        Bundle::decode(&self.read(&contents.bundle)?).map_err(|why| self.damage(why))
+    pub(super) fn bundle(&self, contents: &Contents) -> Result<FleetBundle, Problem> {
+        FleetBundle::decode(&self.read(&contents.bundle)?).map_err(|why| self.damage(why))
     }
 
     pub(super) fn facts(&self, release: &SavedRelease) -> Result<Vec<SignedFact>, Problem> {

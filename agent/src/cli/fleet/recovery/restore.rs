@@ -7,7 +7,7 @@ use clap::Args;
 use groundswell_agent::calls::{BATCH_BYTES, BATCH_ITEMS, Call};
 use groundswell_agent::copies::RESTORING_RING;
 use groundswell_protocol::digest::Digest;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -141,7 +141,7 @@ pub(in crate::cli) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandO
 /// Adds to what is there, and never goes back.
 pub(super) fn restore_directory(
     directory: &FleetDirectory,
-    saved: &Bundle,
+    saved: &FleetBundle,
     machines: &Admitted,
 ) -> Result<(), Problem> {
     std::fs::create_dir_all(directory.path()).map_err(|error| Problem::writing(directory.path(), &error))?;

@@ -9,7 +9,7 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 
 use super::PlanArgs;
-use groundswell_release::bundle::Bundle;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::limits;
 use groundswell_release::plan_file::{Fleet, PlanFile, rules};
@@ -18,7 +18,7 @@ use groundswell_release::problem::Problem;
 pub(super) struct KnownFleet {
     pub(super) fleet: Fleet,
     /// `None` if only the size is known.
-    pub(super) bundle: Option<Bundle>,
+    pub(super) bundle: Option<FleetBundle>,
 }
 
 impl KnownFleet {
@@ -44,7 +44,7 @@ impl KnownFleet {
             (format!("cannot use the plan {}", file.path.display()), self.fleet.machines());
         let warnings = file.check(&self.fleet, now, expires)?;
         rules::check_controls(&file.plan, machines, &what)?;
-        if let Some(policy) = self.bundle.as_ref().map(Bundle::newest_policy) {
+        if let Some(policy) = self.bundle.as_ref().map(FleetBundle::newest_policy) {
             // A plan has no kind, so any that is allowed will do.
             let kind = policy.limits.as_ref().and_then(|limits| limits.kinds.first().copied());
             limits::check_plan(policy, kind.unwrap_or(ComponentKind::Service), &file.plan, machines, &what)?;
@@ -64,7 +64,7 @@ impl KnownFleet {
                 elector: true,
             }
         };
-        match self.bundle.as_ref().and_then(Bundle::census) {
+        match self.bundle.as_ref().and_then(FleetBundle::census) {
             Some(census) => census.enrolments(),
             None => (0..self.fleet.machines()).map(made_up).collect(),
         }
