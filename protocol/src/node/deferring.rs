@@ -80,7 +80,7 @@ impl Node {
             match &pin.machines {
                 Machines::One(node) => drop(pinned.insert(*node)),
                 Machines::Ring(name) => {
-                    census.rings.binary_search(name).into_iter().for_each(|ring| is_pinned[ring] = true)
+                    census.rings.binary_search(name).into_iter().for_each(|ring| is_pinned[ring] = true);
                 }
                 Machines::All => is_pinned.fill(true),
             }

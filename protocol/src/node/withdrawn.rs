@@ -64,7 +64,7 @@ impl Node {
             }
             Some(Ruling::Stopped | Ruling::Void) => derived.stop = derived.stop.or(Some(Stop::Policy)),
             None if derived.stop.is_none() && self.is_other_part_stopped(rollout) => {
-                derived.stop = Some(Stop::Bundle)
+                derived.stop = Some(Stop::Bundle);
             }
             None => {}
         }

@@ -71,7 +71,7 @@ impl Checkers {
         &self,
         rollout: RolloutId,
         machine: u32,
-        gone: impl Iterator<Item = u32> + Clone,
+        gone: &(impl Iterator<Item = u32> + Clone),
     ) -> bool {
         self.scopes(machine).into_iter().any(|scope| {
             let taken = gone.clone().filter(|other| self.is_in(scope, *other)).count();

@@ -72,7 +72,7 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
         }
     }
     let plan = &scenario.plan;
-    if !scenario.liars.is_empty() && !(plan.rings.is_empty() && plan.unavailable.is_empty()) {
+    if !(scenario.liars.is_empty() || plan.rings.is_empty() && plan.unavailable.is_empty()) {
         // A liar may be alone in its ring, or take up a place.
         allow_stop(scenario);
     }

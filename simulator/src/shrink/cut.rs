@@ -148,7 +148,7 @@ fn releases_of(step: &mut Step) -> Vec<&mut usize> {
     }
     match &mut step.act {
         Act::Publish { release, .. } | Act::Command { release, .. } | Act::Approve { release, .. } => {
-            releases.push(release)
+            releases.push(release);
         }
         Act::Pin(pin) => releases.extend(&mut pin.release),
         Act::Fault(_)

@@ -167,7 +167,7 @@ impl World {
             return Some(Impossible::NoLease { machine, needed });
         }
         let gone = || (0..self.scenario.nodes).filter(|node| !is_there(node));
-        let is_full = |node: u32| self.checkers.fills_budget(release.rollout, node, gone());
+        let is_full = |node: u32| self.checkers.fills_budget(release.rollout, node, &gone());
         waiting().any(is_full).then_some(Impossible::NoPlace { version })
     }
 }

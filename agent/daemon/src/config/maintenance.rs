@@ -176,7 +176,7 @@ fn at<T>(value: &Spanned<T>, what: impl Into<String>) -> Mistake {
 
 /// Records the first mistake of each section, and returns the others.
 pub(super) fn check(
-    sections: Vec<Spanned<JobFile>>,
+    sections: &[Spanned<JobFile>],
     components: &BTreeSet<ComponentName>,
     base: &Path,
     diagnostics: &mut Diagnostics<'_>,

@@ -283,7 +283,7 @@ impl Config {
             trials_at_once: file.trials_at_once,
             log: check_log(file.log, diagnostics),
             components,
-            maintenance: maintenance::check(file.maintenance, &names, base, diagnostics),
+            maintenance: maintenance::check(&file.maintenance, &names, base, diagnostics),
             raw: written,
             warnings: diagnostics.take_warnings(),
         }

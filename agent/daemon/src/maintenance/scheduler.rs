@@ -190,7 +190,7 @@ impl Scheduler {
                 let set = self.timer.set(slot.at, &self.surroundings.socket).await;
                 is_set = set
                     .inspect_err(|error| {
-                        tracing::warn!(job = self.job.name, "The agent starts a job itself: {error}.")
+                        tracing::warn!(job = self.job.name, "The agent starts a job itself: {error}.");
                     })
                     .is_ok();
             }

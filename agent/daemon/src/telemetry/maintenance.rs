@@ -59,7 +59,7 @@ impl MaintenanceMetrics {
     pub(crate) fn set(&self, view: &MaintenanceView, token_expires: Option<u64>) {
         let mut now: Vec<(usize, Labels, f64)> = Vec::new();
         let mut add = |gauge, labels: &Labels, value: Option<f64>| {
-            now.extend(value.map(|value| (gauge, labels.clone(), value)))
+            now.extend(value.map(|value| (gauge, labels.clone(), value)));
         };
         let whole = |number: Option<u64>| number.map(|number| number as f64);
         for job in &view.jobs {

@@ -365,7 +365,7 @@ impl EventMetrics {
             Event::Health { report, .. } => count_case(&self.health, health_case(report.health)),
             Event::Pinned { pin } => count_case(&self.commands, if pin.until == 0 { "unpin" } else { "pin" }),
             Event::Checked { passed, .. } => {
-                count_case(&self.ring_checks, if *passed { "passed" } else { "failed" })
+                count_case(&self.ring_checks, if *passed { "passed" } else { "failed" });
             }
             // These are visible in the node's status.
             Event::Recovered { .. }

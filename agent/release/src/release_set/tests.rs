@@ -166,10 +166,10 @@ fn publishing_can_be_cut_off_anywhere_and_repeated() {
     let mut set = bundle(&fixture, &[("db", ""), ("web", "db >= 2")]).unwrap();
     let agent =
         |calls_left| Flaky { trust: fixture.fleet.facts(), blobs: Vec::new(), facts: Vec::new(), calls_left };
-    sign(&mut set.releases_mut()[0], &fixture.fleet, &[fixture.keys.release.clone()]).unwrap();
+    sign(&mut set.releases_mut()[0], &fixture.fleet, std::slice::from_ref(&fixture.keys.release)).unwrap();
     let unsigned = publish_set(&set, &mut agent(0), None, &|_, _| {}).unwrap_err();
     assert!(unsigned.why.contains("its part web has 0 of the 1 signatures"), "{unsigned}");
-    sign(&mut set.releases_mut()[1], &fixture.fleet, &[fixture.keys.release.clone()]).unwrap();
+    sign(&mut set.releases_mut()[1], &fixture.fleet, std::slice::from_ref(&fixture.keys.release)).unwrap();
     for calls in 0..4 {
         let mut agent = agent(calls);
         assert_eq!(publish_set(&set, &mut agent, None, &|_, _| {}).unwrap_err().why, "cut off");

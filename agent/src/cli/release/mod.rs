@@ -41,7 +41,7 @@ pub(super) enum ReleaseVerb {
 pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, CliError> {
     match verb {
         ReleaseVerb::Build(args) => build::run(&args, screen),
-        ReleaseVerb::FleetBundle(args) => bundle::run(&args, screen),
+        ReleaseVerb::Bundle(args) => bundle::run(&args, screen),
         ReleaseVerb::Show(args) => show::run(&args, screen),
         ReleaseVerb::Sign(args) => sign::run(&args, screen),
         ReleaseVerb::Publish(args) => publish::run(&args, screen),
