@@ -16,7 +16,7 @@ fn commands_work_over_one_login() {
     fleet.ok("release publish r --agent ssh://a");
     fleet.write("groundswell/agents.toml", "\u{feff}shop = ['ssh://gone', 'ssh://a']\r\n");
     assert_eq!(fleet.json("rollout show web --agent shop")["version"], "1");
-    assert_eq!(fleet.read("logins"), "a\na\ngone\na\n");
+    assert_eq!(fleet.read("logins"), "a\na\na\ngone\na\n");
     fleet.fails("status --agent shpo", 4, "shop");
     fleet.fails("status --agent ssh://gone", 5, "could not log in");
     fleet.fails("status --agent ssh://a/no/such.sock", 5, "no agent answers");

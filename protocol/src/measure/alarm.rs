@@ -154,7 +154,7 @@ pub fn blames_release(rule: &Rule, failed: Value, old: &Series) -> Option<bool> 
         let is_better = missing > 0 && missing * missing >= 10_000 * expected;
         // A healthy version's first few hundred requests are often beyond the limit, and doubt costs a whole new trial.
         let excess = made - i128::from(share_allowed(rule).unwrap_or(0)) * i128::from(count) / 1000;
-        let is_surely_beyond = excess * excess >= 10_000 * made;
+        let is_surely_beyond = excess.saturating_mul(excess) >= 10_000 * made;
         return match rule.is_beyond(value) {
             true if is_better && value < failed / 4 => (made >= 5_000).then_some(true),
             true => is_surely_beyond.then_some(false),

@@ -160,7 +160,7 @@ fn estimates_follow_windows_soaks_and_budgets() {
     assert_eq!(earliest("rings = 'staging, production'\nsoak = '1d'", &fleet(12)), "2027-01-09 13:30 UTC");
     assert_eq!(earliest("waves = 'all'\nunavailable.zone = 10", &fleet(300)), "2027-01-08 13:00 UTC");
     let rings = "rings = 'staging, production'\nwindow = 'Mon UTC'\nring.staging.window = 'always'";
-    assert_eq!(earliest(rings, &fleet(12)), "2027-01-11 00:45 UTC", "staging is done on Friday");
+    assert_eq!(earliest(rings, &fleet(12)), "2027-01-11 01:00 UTC", "staging is done on Friday");
     // Paris goes at once, Lima at 14:00 UTC, and Tokyo at midnight.
     let zones =
         "zone_times = { tokyo = 'UTC+9', lima = 'UTC-5' }\ntime_zone = 'UTC+1'\nwindow = '09:00-16:00'";

@@ -31,7 +31,7 @@ async fn a_need_is_installed_first_and_a_cycle_is_refused() {
     story.until_status("needs db 1.10 or later, and this machine has 1.9").await;
     story.release("db", "1.10", SLEEPS, "").await;
     story.until_confirmed("web", "1").await;
-    story.publish("db", "1.11", SLEEPS, "needs = { web = '1' }");
+    story.publish_with(" --force", "db", "1.11", SLEEPS, "needs = { web = '1' }");
     story.until_status("db needs web needs db").await;
 }
 

@@ -55,6 +55,11 @@ impl Story {
 
     /// Publishes a tree whose program is the shell script `server`.
     fn publish(&self, component: &str, version: &str, server: &str, definition: &str) {
+        self.publish_with("", component, version, server, definition);
+    }
+
+    /// `flags` go to `sign` and `publish`, each after a space.
+    fn publish_with(&self, flags: &str, component: &str, version: &str, server: &str, definition: &str) {
         let name = format!("{component}-{version}");
         let tree = self.directory.path().join(&name);
         std::fs::create_dir(&tree).expect("tree");
@@ -73,8 +78,8 @@ impl Story {
         std::fs::set_permissions(tree.join("server"), std::fs::Permissions::from_mode(0o755))
             .expect("executable");
         self.swell(&format!("release build --component {component} --release-version {version} --tree {name} --plan plan.toml --out {name}.release --dir FLEET --socket SOCKET"));
-        self.swell(&format!("release sign {name}.release --key KEY --dir FLEET"));
-        self.swell(&format!("release publish {name}.release --socket SOCKET"));
+        self.swell(&format!("release sign {name}.release --key KEY --dir FLEET{flags}"));
+        self.swell(&format!("release publish {name}.release --socket SOCKET{flags}"));
     }
 
     /// Publishes, and waits until the rollout is complete.
