@@ -49,7 +49,7 @@ pub(super) fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &W
     lines.extend(rollout.local_error.iter().map(|error| format!("It {}", describe_error(error))));
     match &reason {
         Some(reason) if rollout.ballots.iter().all(|ballot| ballot.stop.is_none()) => {
-            lines.push(reason.sentence.clone())
+            lines.push(reason.sentence.clone());
         }
         Some(reason) => lines.push(format!("{} {}", reason.sentence, describe_ballots(rollout))),
         None if rollout.ending.is_some() => {}

@@ -1,5 +1,6 @@
 //! Tells whoever publishes a release of the pins and the error budget that will hold it up, and of a pause that will not.
 
+use groundswell_protocol::measure::Budget;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::lane::Lane;
@@ -68,7 +69,7 @@ fn describe_pins(node: &Status, manifest: &Manifest) -> Option<String> {
 /// An agent knows only its own machine's share before the rollout begins.
 fn describe_error_budget(node: &Status, manifest: &Manifest) -> Option<String> {
     let component = node.components.iter().find(|one| one.component == manifest.component)?;
-    let budget = component.condition.as_ref()?.budget.filter(|budget| budget.is_used_up())?;
+    let budget = component.condition.as_ref()?.budget.filter(Budget::is_used_up)?;
     let effect = match manifest.plan.objective {
         Some(objective) if objective.wait && !manifest.rolls_back => {
             "the release waits if the fleet's is too"
