@@ -7,7 +7,7 @@
 //! The grantors are the first [`JURY_MAX`](crate::bounds::JURY_MAX) electors of the newest census. A rollout's jury
 //! would not do, since the budget covers all rollouts.
 //!
-//! [`book`] is a grantor's side. `node/leasing.rs` is the machine's, and `node/granting.rs` connects the book.
+//! `book.rs` is a grantor's side. `node/leasing.rs` is the machine's, and `node/granting.rs` connects the book.
 
 pub(crate) mod book;
 
