@@ -1,6 +1,8 @@
 //! Golden wire-format vectors for every statement and frame type. Older agents depend on these exact bytes.
 //! `GROUNDSWELL_REWRITE=1` regenerates them.
 
+mod gates;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,6 +13,7 @@ use groundswell_protocol::facts::{
     Ballot, BallotValue, Beacon, BeaconActive, BeaconInstalled, Fact, Failure, Heads, Propose, RolloutId,
     SkipReason, Statement, Vote, VoteState,
 };
+use groundswell_protocol::lease::{Answer, Claim, Place};
 use groundswell_protocol::measure::{Missing, Objective, Reading, Readings, RuleState, Served};
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::manifest::{DeltaOffer, Manifest, Requirement, Select};
@@ -103,7 +106,8 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         Readings { period: 5, rules: vec![reading], served: Some(Served { over_s: 60, bad: 1, total: 2 }) };
     let with_readings = Vote { readings: Some(Box::new(readings)), ..vote.clone() };
     let propose = Propose { rollout, term: 3, leader: node, open: 4 };
-    vec![
+    let of_gates = gates::statements(fixtures, &vote, &beacon);
+    let mut all = vec![
         ("policy", fixtures.policy_fact.clone()),
         ("census", fixtures.census.clone()),
         ("manifest", manifest),
@@ -124,7 +128,9 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         ("command", command),
         ("beacon", fixtures.sign_as_node(0, Statement::Beacon(beacon))),
         ("beacon-extended", fixtures.sign_as_node(0, Statement::Beacon(later_beacon))),
-    ]
+    ];
+    all.extend(of_gates);
+    all
 }
 
 /// One frame of each type.
@@ -136,6 +142,11 @@ pub(crate) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
     };
     let entry = Entry { key: 1 << 62 | 5, rank: 6, id: 7 };
     let (beacon, digest) = (Some(signed("beacon")), Digest::of(b"state"));
+    let claim = Claim {
+        zone: Some(Place { number: 1, of: 2 }),
+        fleet: Some(Place { number: 3, of: 4 }),
+        lasts_s: 600,
+    };
     vec![
         ("gossip", Frame::Gossip(signed("ballot"))),
         ("digest", Frame::Digest { digest, beacon: beacon.clone(), yours: None, equal: false }),
@@ -152,6 +163,12 @@ pub(crate) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
                 frame: Frame::Want { keys: vec![1, 2] }.encode(),
             },
         ),
+        ("lease-request", Frame::LeaseRequest { round: 1 << 33 | 2, claim: Some(claim) }),
+        ("lease-release", Frame::LeaseRequest { round: 1 << 33 | 3, claim: None }),
+        ("lease-granted", Frame::LeaseAnswer { round: 4, answer: Answer::Granted }),
+        ("lease-taken", Frame::LeaseAnswer { round: 4, answer: Answer::Taken { zone: 5, fleet: 6 } }),
+        ("lease-full", Frame::LeaseAnswer { round: 4, answer: Answer::Full }),
+        ("check-request", Frame::CheckRequest { rollout: RolloutId(Digest::of(b"rollout")) }),
     ]
 }
 
@@ -236,6 +253,23 @@ mod mirror {
         Seen { entries: Vec<Entry> },
         Missed { rollout: [u8; 32], seats: u64, ranks: Vec<u32> },
         ForAgents { version: [u16; 3], frame: Vec<u8> },
+        LeaseRequest { round: u64, claim: Option<Claim> },
+        LeaseAnswer { round: u64, answer: Answer },
+        CheckRequest { rollout: [u8; 32] },
+    }
+
+    #[derive(Encode)]
+    pub(super) struct Claim {
+        pub(super) zone: Option<(u32, u32)>,
+        pub(super) fleet: Option<(u32, u32)>,
+        pub(super) lasts_s: u32,
+    }
+
+    #[derive(Encode)]
+    pub(super) enum Answer {
+        Granted,
+        Taken { zone: u32, fleet: u32 },
+        Full,
     }
 }
 
@@ -279,7 +313,17 @@ fn the_codec_is_byte_compatible_with_bincode() {
         mirror::Frame::Seen { entries: vec![entry()] },
         mirror::Frame::Missed { rollout: Digest::of(b"rollout").0, seats: 5, ranks: vec![1, 7] },
         mirror::Frame::ForAgents { version: [0, 2, 0], frame: Frame::Want { keys: vec![1, 2] }.encode() },
+        mirror::Frame::LeaseRequest {
+            round: 1 << 33 | 2,
+            claim: Some(mirror::Claim { zone: Some((1, 2)), fleet: Some((3, 4)), lasts_s: 600 }),
+        },
+        mirror::Frame::LeaseRequest { round: 1 << 33 | 3, claim: None },
+        mirror::Frame::LeaseAnswer { round: 4, answer: mirror::Answer::Granted },
+        mirror::Frame::LeaseAnswer { round: 4, answer: mirror::Answer::Taken { zone: 5, fleet: 6 } },
+        mirror::Frame::LeaseAnswer { round: 4, answer: mirror::Answer::Full },
+        mirror::Frame::CheckRequest { rollout: Digest::of(b"rollout").0 },
     ];
+    assert_eq!(frames(&fixtures).len(), mirrors.len());
     for ((name, frame), mirror) in frames(&fixtures).into_iter().zip(mirrors) {
         assert_eq!(frame.encode()[1..], bincode_bytes(&mirror), "{name}");
     }
