@@ -92,3 +92,32 @@ fn a_machine_on_which_the_first_part_failed_does_not_take_the_second() {
     fleet.advance(Span::seconds(10));
     assert_eq!(Vec::from_iter(fleet.tried(web)), [0, 1, 2, 3, 4, 6]);
 }
+
+#[test]
+fn a_part_that_is_refused_until_the_first_runs_still_goes_in_waves() {
+    let mut fleet = fleet(7, 2);
+    let [base, web] = parts(&fleet);
+    let (needed, web) = (base.tree, fleet.publish_manifest(web));
+    fleet.needs.insert(web, needed);
+    // The third try has just failed, and the next is due in 20 s.
+    fleet.advance(Span::seconds(16));
+    fleet.publish_manifest(base);
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.seen(web).open > 0));
+    fleet.advance(Span::seconds(1));
+    assert_eq!((fleet.seen(web).open, fleet.tried(web).len()), (1, 1));
+    fleet.await_all(web, Stage::Confirmed);
+}
+
+#[test]
+fn a_part_that_is_still_refused_when_the_first_runs_or_has_failed_is_skipped() {
+    for has_failed in [false, true] {
+        let mut fleet = fleet(7, 2);
+        fleet.set_unhealthy(5, "base-1", has_failed);
+        let [base, web] = parts(&fleet);
+        let needed = if has_failed { base.tree } else { Digest::of(b"never released") };
+        let [_, web] = [base, web].map(|part| fleet.publish_manifest(part));
+        fleet.needs.insert(web, needed);
+        let skips = |fleet: &Fleet| fleet.stage(if has_failed { 5 } else { 0 }, web) == Some(Stage::Skipped);
+        assert!(fleet.run_until(MINUTE, skips), "{has_failed}");
+    }
+}

@@ -80,6 +80,8 @@ pub(super) struct Install {
     /// There is a new holder since the last `fetch`.
     pub(super) holders_grew: bool,
     work: Option<Work>,
+    /// An earlier part of its bundle was still to come when `work` began.
+    awaited_part: bool,
     recipe_index: usize,
     retries: u32,
     /// When fetching or building first failed.
@@ -123,6 +125,7 @@ impl Default for Install {
             deadline: None,
             holders_grew: false,
             work: None,
+            awaited_part: false,
             recipe_index: 0,
             retries: 0,
             failing_since: None,

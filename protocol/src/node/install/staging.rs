@@ -17,7 +17,9 @@ use crate::trust::manifest::Manifest;
 impl<O: Outbox> Installer<'_, O> {
     pub(super) fn begin_staging(&mut self) {
         let rollout = self.rollout();
-        if rollout.is_stopped() || rollout.install.is_waiting(self.now) {
+        let awaits_part = self.awaits_earlier_part();
+        let has_part_come = rollout.install.awaited_part && !awaits_part;
+        if rollout.is_stopped() || rollout.install.is_waiting(self.now) && !has_part_come {
             return;
         }
         match self.node.participation(rollout) {
@@ -64,11 +66,18 @@ impl<O: Outbox> Installer<'_, O> {
         }
         self.state_mut().work = Some(work);
         self.state_mut().holders_grew = false;
+        self.state_mut().awaited_part = awaits_part;
+    }
+
+    /// Whether an earlier part of its bundle is still to come here.
+    fn awaits_earlier_part(&self) -> bool {
+        matches!(self.node.missing_part(self.rollout(), self.now), Some((_, false)))
     }
 
     pub(super) fn skip(&mut self, reason: SkipReason, note: &str) {
         note.clone_into(&mut self.state_mut().note);
         self.state_mut().last_error = None;
+        self.state_mut().awaited_part = false;
         self.ensure_vote(VoteState::Skip(reason));
         self.enter(Stage::Skipped, None, note);
     }
@@ -134,6 +143,10 @@ impl<O: Outbox> Installer<'_, O> {
         let pause_max = if is_refused { REFUSED_RETRY_MAX } else { STAGE_RETRY_MAX };
         let retry_at = now + STAGE_RETRY.times(1 << state.retries.min(8)).min(pause_max);
         state.retries = state.retries.saturating_add(1);
+        // The earlier part may bring what is missing, and a vote to skip cannot be taken back before the trial.
+        if is_refused && state.awaited_part {
+            return self.enter(Stage::Known, Some(retry_at), message);
+        }
         let timed_out = now >= *state.failing_since.get_or_insert(now) + timeout;
         let is_blocked = matches!(error, DriverError::NoSpace(_) | DriverError::Refused(_));
         if !is_blocked {

@@ -75,6 +75,15 @@ impl Fleet {
         }
     }
 
+    pub(super) fn check_needs(&self, node: usize, rollout: RolloutId) -> Result<(), DriverError> {
+        match self.needs.get(&rollout) {
+            Some(needed) if self.machines[node].runs.values().all(|tree| tree != needed) => {
+                Err(DriverError::Refused("it needs another component".into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Gossips a frame to all agents, or only to those that understand extensions if `agents` requires it.
     fn gossip(&mut self, from: usize, agents: AgentVersion, frame: &[u8]) {
         let least = agents.min(AgentVersion::EXTENSIBLE);

@@ -78,6 +78,8 @@ pub(crate) struct Fleet {
     pub(crate) crashing: BTreeSet<(usize, Digest)>,
     /// Nodes on which fetching and staging fail for lack of space.
     pub(crate) disk_full: BTreeSet<usize>,
+    /// Releases that nodes refuse to fetch unless they run this tree.
+    pub(crate) needs: BTreeMap<RolloutId, Digest>,
     /// Fetch duration by node; the default is 5 ms.
     pub(crate) fetch_ms: BTreeMap<usize, u64>,
     /// How long a version takes to start.
@@ -165,6 +167,7 @@ impl Fleet {
             unstartable: BTreeSet::new(),
             crashing: BTreeSet::new(),
             disk_full: BTreeSet::new(),
+            needs: BTreeMap::new(),
             fetch_ms: BTreeMap::new(),
             start_ms: 10,
             wall_clocks: BTreeMap::new(),
@@ -461,7 +464,7 @@ impl Fleet {
         match event {
             MachineEvent::Flush(id) => self.flush(to, id),
             MachineEvent::Stored(rollout) => {
-                let outcome = self.check_free_space(to);
+                let outcome = self.check_needs(to, rollout).and(self.check_free_space(to));
                 self.input(to, Input::Stored { rollout, outcome });
             }
             MachineEvent::Staged(rollout) => {
