@@ -10,7 +10,7 @@ use crate::identity::NodeId;
 use crate::mutations::swappable;
 use crate::rollout::view::Deferral;
 use crate::time::Time;
-use crate::trust::census::Census;
+use crate::trust::census::{Census, Member};
 use crate::trust::lane::Lane;
 use crate::trust::manifest::Manifest;
 use crate::trust::pin::{Keeps, Machines, Pin};
@@ -32,9 +32,10 @@ pub(super) struct Deferrals {
 }
 
 impl Deferrals {
-    /// For an open rank. Its machine may have been moved to a later ring since the release was built.
+    /// For an open rank. Its machine may have been retired, or moved to a later ring, since the release was built.
     pub(super) fn of_open(&self, node: &NodeId) -> Option<Deferral> {
-        let is_moved = self.is_ahead.get(usize::from(self.census.member(node)?.ring)) == Some(&true);
+        let is_ahead = |member: &Member| self.is_ahead.get(usize::from(member.ring)) == Some(&true);
+        let is_moved = self.census.member(node).is_none_or(is_ahead);
         if is_moved { Some(Deferral::Moved) } else { self.of(node) }
     }
 
@@ -67,8 +68,7 @@ impl Node {
         let manifest = &rollout.manifest;
         let pins: Vec<&Pin> = self.pins_against(manifest, now).collect();
         let (newest, census) = self.trust.newest_census()?;
-        let may_have_moved = !manifest.plan.rings.is_empty() && newest != manifest.census;
-        if pins.is_empty() && manifest.plan.schedule.is_empty() && !may_have_moved {
+        if pins.is_empty() && manifest.plan.schedule.is_empty() && newest == manifest.census {
             return None;
         }
         let is_closed = match manifest.plan.schedule.zone_times.is_empty() {

@@ -3,8 +3,12 @@
 use groundswell_protocol::bounds::CENSUSES_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::time::Span;
+use groundswell_protocol::trust::plan::Plan;
 
 use crate::fleet::Fleet;
+use crate::fleet::fixtures::plan;
 use crate::lifecycle::MINUTE;
 
 #[test]
@@ -29,4 +33,23 @@ fn an_old_census_that_fills_a_frame_waits_for_its_manifest() {
     fleet.advance(MINUTE);
     fleet.start(1);
     assert!(fleet.run_until(MINUTE.times(5), |fleet| fleet.rollout(1, rollout).is_some()));
+}
+
+#[test]
+fn a_machine_that_is_retired_before_its_trial_is_not_waited_for() {
+    for is_running in [false, true] {
+        let mut fleet = Fleet::labelled(5, |_| ("z", "r"));
+        fleet.fetch_ms.insert(0, 3_600_000);
+        let rollout = fleet.publish_plan(Plan { stage_s: 600, hold_s: 900, ..plan() });
+        fleet.advance(Span::seconds(30));
+        if !is_running {
+            fleet.crash(0);
+        }
+        assert_eq!(fleet.seen(rollout).ending, None);
+        let others: Vec<NodeId> = fleet.machines[1..].iter().map(|machine| machine.id).collect();
+        let (census, _) = fleet.fixtures.next_census(2, 1, &others, &fleet.fixtures.enrol);
+        fleet.submit(4, census.signed);
+        let is_done = |fleet: &Fleet| (1..5).all(|node| fleet.stage(node, rollout) == Some(Stage::Confirmed));
+        assert!(fleet.run_until(Span::seconds(30), is_done), "{:?}", fleet.seen(rollout).tally);
+    }
 }

@@ -7,7 +7,7 @@ use super::{MemberClass, View, phase};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Deferral {
-    /// It now belongs to a ring that is not open.
+    /// It now belongs to a ring that is not open, or was retired.
     Moved,
     /// Its own pin. The rollout can be done without it.
     OwnPin,
