@@ -247,7 +247,7 @@ fn reason_to_wait(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &
     let has_rings = roster.ring_ranks(0).end < roster.count();
     match blockers.deferred_by {
         Some(hold) if tally.deferred > 0 && tally.good + tally.lost >= derived.open => hold,
-        _ if lacks_evidence && tally.pinned > 0 => Hold::Pinned,
+        _ if lacks_evidence && tally.pinned > tally.earlier_pinned => Hold::Pinned,
         _ if lacks_evidence && has_rings => Hold::NoGoodMachine,
         _ => Hold::WaitingForHealth,
     }

@@ -238,6 +238,7 @@ impl View {
             not_known: self.counts.unmeasured,
             earlier_good: earlier.good,
             earlier_lost: earlier.all_lost(),
+            earlier_pinned: earlier.pinned,
             hold_at: limit(context.plan.hold_permille, earlier.failures()),
             stop_at: limit(context.plan.stop_permille, earlier.bad + earlier.silent),
             ..Tally::default()

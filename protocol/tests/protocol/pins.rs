@@ -15,7 +15,7 @@ use groundswell_protocol::version::AgentVersion;
 use super::fleet::Fleet;
 use super::fleet::fixtures::{plan, web};
 use super::fleet::labelled::{MINUTE, MONDAY};
-use super::rings::fleet;
+use super::rings::{fleet, two_rings};
 
 fn pin(machines: Machines, seconds: u64) -> Pin {
     let (component, reason) = (Some(web()), "an audit".to_owned());
@@ -71,6 +71,16 @@ fn a_pinned_ring_gets_its_waves_when_the_pin_ends() {
     fleet.run_until(MINUTE, |fleet| fleet.now >= Time(102_500));
     assert_eq!(fleet.tried(rollout).len(), 3);
     fleet.await_all(rollout, Stage::Confirmed);
+}
+
+#[test]
+fn a_pin_in_an_earlier_ring_does_not_keep_a_dead_ring_waiting() {
+    let mut fleet = Fleet::labelled(7, |node| ("z", if node < 2 { "production" } else { "staging" }));
+    let pin = pin(Machines::One(fleet.machines[3].id), 3_600);
+    set(&mut fleet, pin);
+    (0..2).for_each(|node| fleet.crash(node));
+    let rollout = fleet.publish_plan(two_rings());
+    assert!(fleet.await_stop(rollout).contains("no machine of a ring"));
 }
 
 #[test]

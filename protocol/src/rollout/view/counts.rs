@@ -45,6 +45,9 @@ pub struct Tally {
     /// The same of the lost. They are not replaced.
     #[serde(default)]
     pub earlier_lost: u32,
+    /// The same of the pinned.
+    #[serde(skip)]
+    pub earlier_pinned: u32,
     /// Bad and doubtful nodes at which nothing more opens.
     pub hold_at: u32,
     /// Bad nodes at which it ends.
