@@ -132,6 +132,8 @@ mutations! {
     TooFewUnsaid: ["L6"];
     /// Windows count as always open.
     WindowIgnored: ["S11"];
+    /// A node goes by its own clock although most electors disagree.
+    WrongClockTrusted: ["S11"];
     /// A pinned machine begins a release.
     PinIgnored: ["S11"];
     /// A ring without a good machine opens the next.
@@ -144,6 +146,8 @@ mutations! {
     LeaseIgnored: ["S13"];
     /// Every lease is granted.
     PlaceGivenTwice: ["S13"];
+    /// A grantor forgets its leases when it restarts.
+    LeasesForgotten: ["S13"];
     /// A critical release needs no emergency role.
     EmergencyUnsigned: ["S1"];
     /// The parts of a bundle do not wait for each other.

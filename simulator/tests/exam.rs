@@ -35,6 +35,19 @@ fn stored_seed(mutation: Mutation) -> Option<u64> {
     row.filter(|row| row.clone().nth(1) == Some(&name)).find_map(|mut row| row.nth(5)?.parse().ok())
 }
 
+#[test]
+fn every_mutation_has_a_stored_seed() {
+    let missing: Vec<_> = Mutation::ALL.iter().filter(|mutation| stored_seed(**mutation).is_none()).collect();
+    assert!(missing.is_empty(), "not in EXAM.md: {missing:?}");
+}
+
+#[test]
+fn every_safety_property_has_a_mutation_that_only_it_may_catch() {
+    for property in (1..=14).map(|number| format!("S{number}")) {
+        assert!(Mutation::ALL.iter().any(|mutation| mutation.caught_by() == [&property]), "{property}");
+    }
+}
+
 fn is_caught(mutation: Mutation, seed: u64) -> bool {
     let (_, outcome) = play(Some(mutation), &scenario_for(mutation, seed, scenarios::SIZES), seed);
     let properties = outcome.map(|outcome| outcome.violations).unwrap_or_default();
@@ -96,6 +109,15 @@ fn the_unmodified_core_passes_a_sample_of_exam_scenarios() {
     assert_unmodified_core_passes([51]);
     // A canary dies, then all other machines lose power, one permanently.
     assert_unmodified_core_passes([297]);
+}
+
+/// Otherwise they would catch any mutation.
+#[test]
+fn the_unmodified_core_passes_the_varied_scenarios() {
+    for (mutation, seed) in [(Mutation::WrongClockTrusted, 7), (Mutation::LeasesForgotten, 8)] {
+        let (end, _) = play(None, &scenario_for(mutation, seed, scenarios::SIZES), seed);
+        assert_eq!(end, RunResult::Held, "seed {seed}");
+    }
 }
 
 #[test]

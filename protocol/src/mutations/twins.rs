@@ -80,12 +80,14 @@ twins! {
 
     // Windows, pins, rings, budgets, lanes and bundles
     is_window_open() -> bool { WindowIgnored => true }
+    correction() -> i64 { WrongClockTrusted => 0 }
     own_pin<T>() -> Option<T> { PinIgnored => None }
     ring_is_complete(is_settled: bool) -> bool { DeadRingPasses => is_settled }
     soak_and_check<T>() -> Option<T> { SoakAndCheckSkipped => None }
     lacks_approval() -> bool { ApprovalIgnored => false }
     has_lease_for() -> bool { LeaseIgnored => true }
     judge() -> Answer { PlaceGivenTwice => Answer::Granted }
+    restore_lease() -> () { LeasesForgotten => () }
     allows_lane() -> bool { EmergencyUnsigned => true }
     awaits<T>() -> Option<T> { PartsUnordered => None }
     is_other_part_stopped() -> bool { BundleStopsInPart => false }

@@ -6,6 +6,7 @@ use super::outbox::Outbox;
 use super::status::gates::ClockStatus;
 use crate::bounds::{CLOCK_READING_KEPT, CLOCK_TOLERANCE_S, CLOCKS_COMPARED_WITHIN, JURY_MAX};
 use crate::identity::NodeId;
+use crate::mutations::swappable;
 use crate::small_map::SmallMap;
 use crate::time::{Time, UnixSeconds};
 
@@ -45,7 +46,12 @@ impl Clocks {
     }
 
     pub(super) fn corrected(&self, now: Time) -> Option<UnixSeconds> {
-        self.own(now).map(|own| own.saturating_add_signed(self.correction))
+        self.own(now).map(|own| own.saturating_add_signed(self.correction()))
+    }
+
+    fn correction(&self) -> i64 {
+        swappable!(correction());
+        self.correction
     }
 
     /// Of an even number, the middle one that is nearer to the own clock: it takes a majority to overrule that.

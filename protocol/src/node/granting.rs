@@ -10,6 +10,7 @@ use crate::bounds::{BEACON_IDLE, DOWN_AFTER_MIN, FRESH_PERIODS, JURY_MAX, PENDIN
 use crate::identity::NodeId;
 use crate::lease::book::{Absent, Entry};
 use crate::lease::{Answer, Claim};
+use crate::mutations::swappable;
 use crate::time::Time;
 use crate::wire::frame::Frame;
 
@@ -95,6 +96,7 @@ impl Node {
     }
 
     pub(super) fn restore_lease(&mut self, node: NodeId, round: u64, claim: Claim) {
+        swappable!(restore_lease());
         let (asked_at, reminded_at) = (Time(0), Time(0));
         let entry =
             Entry { round, claim: Some(claim), zone: 0, asked_at, reminded_at, is_being_written: false };
