@@ -481,6 +481,9 @@ impl Checkers {
             Event::Holding { rollout, hold } => self.node_rollout(now, machine, *rollout).hold = (*hold, now),
             Event::Stage { rollout, to, .. } => {
                 self.track_trial(machine, *rollout, *to);
+                if *to == Stage::Reverted && !self.node_rollout(now, machine, *rollout).stopped {
+                    self.releases.entry(*rollout).and_modify(|model| model.record_making_way(&me));
+                }
                 let model = self.releases.get(rollout);
                 if model.is_some_and(|model| progress::stage_bound(*to, &model.plan).is_some()) {
                     self.timed_stages.insert((machine, *rollout), (*to, now));

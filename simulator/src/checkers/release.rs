@@ -309,6 +309,11 @@ impl ReleaseModel {
         (is_in_ring(&&node) && begun as u64 > most).then_some(begun)
     }
 
+    /// A member that went back for a critical release leaves its place in the wave, and needs one to begin again.
+    pub(super) fn record_making_way(&mut self, node: &NodeId) {
+        self.begun.remove(node);
+    }
+
     /// When all members are jurors, a quorum of them must stay off trial.
     fn max_on_trial(&self) -> u64 {
         self.jury.len().saturating_sub(self.quorum).max(1) as u64

@@ -49,14 +49,12 @@ impl WallClocks {
     }
 
     /// Moments around the right time and around that of the wrong clocks that `count`. A time that may have been
-    /// corrected, or have been too nearly right for that, is less exact.
-    fn times(&self, now: Moment, is_corrected: bool, count: impl Fn(u32) -> bool) -> Vec<i64> {
+    /// corrected, or have been too nearly right for that, is less exact. They are `step` seconds apart.
+    fn times(&self, now: Moment, is_corrected: bool, step: usize, count: impl Fn(u32) -> bool) -> Vec<i64> {
         let (right, slack) =
             (self.right(now), TOLERANCE_S + if is_corrected { signed(CLOCK_TOLERANCE_S) } else { 0 });
         let errors = self.recent_errors(now).filter(|(of, _)| count(*of)).map(|(_, ahead)| ahead);
-        let around = |ahead| {
-            (-slack / TOLERANCE_S..=slack / TOLERANCE_S).map(move |step| right + ahead + step * TOLERANCE_S)
-        };
+        let around = |ahead| (right + ahead - slack..=right + ahead + slack).step_by(step);
         errors.chain([0]).flat_map(around).collect()
     }
 }
@@ -111,14 +109,15 @@ impl Checkers {
         let wrong: BTreeSet<u32> = self.clocks.recent_errors(now).map(|(of, _)| of).collect();
         let is_outvoted = !model.schedule.is_empty() && 2 * wrong.len() <= model.confirmers();
         let is_corrected = wrong.contains(&machine) || !is_outvoted && wrong.iter().any(|of| *of != ALL);
-        self.clocks.times(now, is_corrected, |of| of == ALL || !is_outvoted)
+        // Every second, since a window may be that short.
+        self.clocks.times(now, is_corrected, 1, |of| of == ALL || !is_outvoted)
     }
 
     /// Notes the zones whose members some juror may now count as waiting for their window.
     pub(super) fn note_closed_windows(&mut self, now: Moment) {
         for model in self.releases.values_mut().filter(|model| !model.closed_at.is_empty()) {
             let times =
-                self.clocks.times(now, self.clocks.recent_errors(now).any(|(of, _)| of != ALL), |_| true);
+                self.clocks.times(now, self.clocks.recent_errors(now).any(|(of, _)| of != ALL), 5, |_| true);
             for (zone, closed_at) in &mut model.closed_at {
                 if !times.iter().all(|at| is_open(&model.schedule, *at, zone)) {
                     *closed_at = now;
