@@ -96,11 +96,16 @@ impl Swarm {
                 })
             })
             .collect();
+        let impossible: Vec<_> = runs
+            .iter()
+            .filter_map(|run| Some(serde_json::json!({ "seed": run.seed, "why": run.impossible.as_ref()? })))
+            .collect();
         serde_json::json!({
             "ok": failures.is_empty(),
             "first": first,
             "played": runs.len(),
             "failures": failures,
+            "impossible": impossible,
             "events": runs.iter().map(|run| run.events).sum::<u64>(),
             "virtual_ms": runs.iter().map(|run| run.virtual_ms).sum::<u64>(),
             "real_ms": real_ms,
@@ -131,9 +136,13 @@ fn summary(runs: &[SeedRun], real_ms: u64, first: u64) -> String {
     let verdict = if failed == 0 { "every property held".to_owned() } else { format!("{failed} failed") };
     let rate = events.saturating_mul(1000) / real_ms.max(1);
     let (count, s, tenth) = (runs.len(), real_ms / 1000, real_ms % 1000 / 100);
+    let impossible = match runs.iter().filter(|run| run.impossible.is_some()).count() {
+        0 => String::new(),
+        count => format!("\n  {count} of them made it impossible to finish; --json says why"),
+    };
     format!(
         "{count} scenarios from seed {first}: {verdict}\n  \
-         {virtual_s} s virtual in {s}.{tenth} s, {events} events ({rate}/s)"
+         {virtual_s} s virtual in {s}.{tenth} s, {events} events ({rate}/s){impossible}"
     )
 }
 

@@ -9,6 +9,7 @@ mod result;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::checkers::impossible::Impossible;
 use crate::determinism;
 use crate::report::Outcome;
 use crate::scenario::{self, Scenario, random};
@@ -53,6 +54,8 @@ pub struct SeedRun {
     pub seed: u64,
     pub nodes: u32,
     pub end: RunResult,
+    /// Why the fleet could not settle, which is no violation.
+    pub impossible: Option<Impossible>,
     pub events: u64,
     pub virtual_ms: u64,
 }
@@ -141,9 +144,10 @@ impl SeedBatch {
         let scenario = generate(seed, &self.sizes, self.extras);
         let nodes = scenario.nodes;
         let (end, outcome) = play(&scenario, seed, self.twice);
+        let impossible = outcome.as_ref().and_then(|outcome| outcome.impossible.clone());
         let (events, virtual_ms) =
             outcome.map_or((0, 0), |outcome| (outcome.counters.happenings, outcome.virtual_ms));
-        SeedRun { seed, nodes, end, events, virtual_ms }
+        SeedRun { seed, nodes, end, impossible, events, virtual_ms }
     }
 }
 

@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn most_severe_result_sets_the_exit_code() {
-        let run = |end| SeedRun { seed: 1, nodes: 4, end, events: 0, virtual_ms: 0 };
+        let run = |end| SeedRun { seed: 1, nodes: 4, end, impossible: None, events: 0, virtual_ms: 0 };
         let crash = || RunResult::Crashed { what: String::new() };
         assert_eq!(worst_exit_code(&[run(RunResult::Held)]), 0);
         assert_eq!(worst_exit_code(&[run(violation(Property::L1)), run(crash())]), 4);

@@ -1,18 +1,12 @@
-//! The world's side of rings and pins: the operator approves and pins, and machines run checks. Also tells when one of
-//! these, a window or a budget keeps a release from ever ending.
+//! The world's side of rings and pins: the operator approves and pins, and machines run checks.
 
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Input;
-use groundswell_protocol::node::event::Hold;
-use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::trust::rings::{Check, CheckResult};
 
-use super::settled::active;
 use super::{SimEvent, World};
-use crate::checkers::impossible::Impossible;
 use crate::fleet::{CheckModel, Release};
 use crate::report::trace::OPERATOR;
 use crate::scenario::{Keep, PinSpec, Selector};
@@ -115,59 +109,5 @@ impl World {
             self.checkers.on_check_passed(node, rollout);
         }
         self.deliver(node, Input::Checked { rollout, result: CheckResult { passed, note: note.to_owned() } });
-    }
-
-    /// What the scenario has put before a published release for good, if anything.
-    pub(super) fn closed_gate(&self, release: &Release) -> Option<Impossible> {
-        self.narrator.publisher(release.rollout)?;
-        let version = release.spec.version.clone();
-        let is_there = |node: &u32| self.must_settle(*node) && !self.machines[*node as usize].awaits_power_on;
-        let waiting = || {
-            let lacks = |node: &u32| active(&self.machines[*node as usize], release) != Some(release.tree);
-            (0..self.scenario.nodes).filter(is_there).filter(lacks)
-        };
-        let labels = |node: u32| &self.fleet.labels[node as usize];
-        match self.ending_of(release) {
-            Some(Ending::Done) => {}
-            Some(_) => return None,
-            None => {
-                if let Some(ring) = self.checkers.unapproved_ring(release.rollout) {
-                    return Some(Impossible::NotApproved { version, ring });
-                }
-                // Single machines are left behind, unless no other of their ring runs the release.
-                let is_pinned = |node: u32| self.lasting_pins(release).any(|pin| self.is_under(pin, node));
-                if self.checkers.is_held(release.rollout, Hold::Pinned) && waiting().any(is_pinned) {
-                    return Some(Impossible::Pinned { version });
-                }
-            }
-        }
-        let end = self.wall_start + self.scenario.limit_seconds;
-        let stays_closed = |node: u32| {
-            release
-                .schedule
-                .next_opening(self.wall_time(), &labels(node).zone)
-                .is_none_or(|opens| opens > end)
-        };
-        if !release.schedule.is_empty() && !self.scenario.calendar.skip_waits && waiting().any(stays_closed) {
-            return Some(Impossible::WindowClosed { version });
-        }
-        if release.plan.unavailable.is_empty() {
-            return None;
-        }
-        // Requests for a lease are not passed on.
-        let electors = (0..self.scenario.nodes).filter(|node| labels(*node).elector);
-        let grantors: Vec<u32> = electors.take(JURY_MAX).collect();
-        let needed = (grantors.len() + grantors.len().saturating_sub(1) / 3 + 1).div_ceil(2);
-        let reached = |node: u32| {
-            let answers =
-                |other: &&u32| is_there(other) && (**other == node || self.links.connected(node, **other));
-            grantors.iter().filter(answers).count()
-        };
-        if let Some(machine) = waiting().find(|node| reached(*node) < needed) {
-            return Some(Impossible::NoLease { machine, needed });
-        }
-        let gone = || (0..self.scenario.nodes).filter(|node| !is_there(node));
-        let is_full = |node: u32| self.checkers.fills_budget(release.rollout, node, &gone());
-        waiting().any(is_full).then_some(Impossible::NoPlace { version })
     }
 }

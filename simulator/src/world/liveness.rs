@@ -165,7 +165,7 @@ impl World {
         if self.ending().is_none() && self.is_budget_beyond_reach(goal) {
             return Some(Impossible::BudgetUsedUp { version });
         }
-        if let Some(gate) = self.outstanding().find_map(|release| self.closed_gate(release)) {
+        if let Some(gate) = self.closed_gates() {
             return Some(gate);
         }
         let stopped = self.ending() == Some(groundswell_protocol::node::record::Ending::Stopped);

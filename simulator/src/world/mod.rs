@@ -8,7 +8,9 @@
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
 //! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
 //! - `gates` plays approvals, pins and ring checks; `skip` jumps over long waits; `settled` judges the final state.
+//! - `closed_gates` tells when the plan or the operator keeps a fleet from settling.
 
+mod closed_gates;
 mod event;
 mod faults;
 pub mod fetch;

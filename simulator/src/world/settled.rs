@@ -133,7 +133,7 @@ impl World {
     }
 
     /// Whether a lasting pin, or an earlier part of its bundle that the machine lacks, keeps a release from it.
-    fn stays_behind(&self, machine: &Machine, release: &Release) -> bool {
+    pub(super) fn stays_behind(&self, machine: &Machine, release: &Release) -> bool {
         let lacks = |part: &Release| active(machine, part) != Some(part.tree);
         let mut earlier = self.releases.iter().take_while(|part| part.rollout != release.rollout);
         let is_kept = self.lasting_pins(release).any(|pin| self.is_under(pin, machine.index))
