@@ -55,7 +55,7 @@ impl BundleProgress {
 
 impl Rollout {
     /// The parts before this one, and those after it.
-    fn other_parts(&self) -> (&[Part], &[Part]) {
+    pub(super) fn other_parts(&self) -> (&[Part], &[Part]) {
         let Some(bundle) = &self.manifest.bundle else { return (&[], &[]) };
         let index = bundle.position(&self.manifest).unwrap_or(0);
         (&bundle.parts[..index], bundle.parts.get(index + 1..).unwrap_or_default())

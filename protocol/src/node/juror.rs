@@ -333,6 +333,7 @@ impl Rollout {
             _ if tally.blocked > 0 && around.used_in_progress && !blockers.expired => true,
             _ => tally.waiting > 0 || receives || runs_elsewhere || blockers.requirements_in_progress,
         };
+        self.timers.waits = waits;
         if more && !alone || is_planned && ceiling.is_some_and(|ceiling| ceiling.hold == self.allowed.hold) {
             self.timers.stalled_for = Span(0);
         } else if !self.derived.paused && !blockers.superseded && !waits {

@@ -250,7 +250,8 @@ impl Node {
                 .as_ref()
                 .and_then(|review| review.outside_limits.as_ref())
                 .map(OutsideLimits::to_string),
-            hold_left_ms: (ending.is_none() && rollout.view.clock_runs()).then_some(hold_left),
+            hold_left_ms: (ending.is_none() && rollout.view.clock_runs() && !rollout.timers.waits)
+                .then_some(hold_left),
             my_rank: rollout.my_rank,
             my_stage: rollout.install.stage,
             trial_wait: self.trial_wait(rollout),

@@ -76,6 +76,8 @@ pub(super) struct JurorTimers {
     pub(super) clock: Span,
     /// How long nothing could be opened, or too few jurors joined this one's opening.
     pub(super) stalled_for: Span,
+    /// It waits for something that is no stall, so `stalled_for` stands still.
+    pub(super) waits: bool,
     /// When the fetch last made progress.
     pub(super) received_at: Option<Time>,
     /// Since when this juror would allow more ranks than are open.
@@ -132,6 +134,7 @@ impl Rollout {
                 term_since: now,
                 clock: Span(0),
                 stalled_for: Span(0),
+                waits: false,
                 received_at: None,
                 awaiting_leader_since: None,
                 leader_timeout: LEADER_TIMEOUT,

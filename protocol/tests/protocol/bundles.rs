@@ -13,7 +13,7 @@ use super::fleet::labelled::MINUTE;
 use super::rings::{fleet, two_rings};
 
 /// `base`, then `web`.
-fn parts(fleet: &Fleet) -> [Manifest; 2] {
+pub(crate) fn parts(fleet: &Fleet) -> [Manifest; 2] {
     let manifests = ["base", "web"].map(|name| fleet.manifest_of(name, 1, two_rings()));
     let parts =
         manifests.iter().map(|one| Part { component: one.component.clone(), order: one.order }).collect();

@@ -123,3 +123,16 @@ fn registers_run_out_only_while_all_pins_are_in_force() {
     assert_eq!(known.len(), 1_024);
     assert_eq!(numbered(5_000).place(&known, MONDAY + 60).unwrap().counter, 2);
 }
+
+#[test]
+fn a_pin_on_one_part_of_a_bundle_is_named_for_the_later_parts_too() {
+    let mut fleet = fleet(5, 1);
+    let [base, web] = super::bundles::parts(&fleet);
+    let on_base =
+        Pin { component: Some(base.component.clone()), ..pin(Machines::One(fleet.machines[3].id), 3_600) };
+    set(&mut fleet, on_base);
+    let [_, web] = [base, web].map(|part| fleet.publish_manifest(part));
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.seen(web).ending == Some(Ending::Done)));
+    assert_eq!(Vec::from_iter(fleet.tried(web)), [0, 1, 2, 4]);
+    assert_eq!(fleet.seen(web).gates.pins.len(), 1);
+}

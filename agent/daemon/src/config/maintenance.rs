@@ -134,6 +134,13 @@ impl JobConfig {
             crate::service::systemd::is_available().map_err(|why| format!("{why}: leave `runner` out"))?;
         }
         self.run_as().map(|wanted| wanted.look_up_blocking()).transpose()?;
+        if let JobKind::CheckDisks { paths, .. } = &self.kind {
+            for path in paths {
+                path.metadata().map_err(|error| {
+                    format!("{} cannot be measured ({error}): mount it, or change `paths`", path.display())
+                })?;
+            }
+        }
         let JobKind::Command(command) = &self.kind else { return Ok(()) };
         match command.run.first().filter(|program| program.contains('/')) {
             Some(program) => rustix::fs::access(program, rustix::fs::Access::EXEC_OK)
@@ -186,7 +193,13 @@ pub(super) fn check(
             .add_error(Some(surplus.span()), format!("a machine has at most {JOBS_MAX} maintenance jobs"));
     }
     let mut jobs: Vec<JobConfig> = Vec::new();
-    for section in sections.iter().take(JOBS_MAX) {
+    let written = diagnostics.table();
+    for (index, section) in sections.iter().enumerate().take(JOBS_MAX) {
+        // A `run` that could not be read has its own message.
+        let run = written.get("maintenance").and_then(|all| all.get(index)?.get("run"));
+        if run.is_some_and(|run| command_line(run.clone()).is_err()) {
+            continue;
+        }
         match section.get_ref().check(components, base) {
             Ok(job) if jobs.iter().any(|other| other.name == job.name) => diagnostics.add_error(
                 Some(section.span()),
@@ -398,6 +411,22 @@ mod tests {
             jobs[2].kind,
             JobKind::CheckDisks { paths: vec!["/srv".into()], free: Some(FreeSpace::Percent(15)) }
         );
+    }
+
+    #[test]
+    fn a_command_with_arguments_in_one_string_is_one_mistake() {
+        let text = "data = 'd'\nfleet = 'f'\n[[maintenance]]\nname = 'x'\nrun = '/bin/true -x'";
+        let mistakes = Config::parse(text, Path::new("/")).unwrap_err();
+        assert!(matches!(&mistakes[..], [one] if one.what.contains("write a list")), "{mistakes:?}");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_folder_that_cannot_be_measured_is_found_before_the_first_run() {
+        let lacks =
+            |path| read(&format!("job = 'check-disks'\npaths = '{path}'")).unwrap()[0].check_machine();
+        assert!(lacks("/no/such").unwrap_err().contains("/no/such cannot be measured"));
+        assert_eq!(lacks("/"), Ok(()));
     }
 
     #[test]

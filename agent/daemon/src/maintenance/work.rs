@@ -28,6 +28,8 @@ const COMMAND_GRACE: Duration = Duration::from_secs(5);
 /// A mount whose server is gone may never answer.
 const DISKS_TIMEOUT: Duration = Duration::from_secs(60);
 const STOPPED: &str = "it was stopped";
+const NOTHING_SAVED: &str =
+    "nothing was saved, since no installed component has [state]: name some in `components`";
 
 pub(super) fn uses_systemd(job: &JobConfig) -> bool {
     job.runner != Some(RunnerKind::Agent) && systemd::is_available().is_ok()
@@ -117,7 +119,12 @@ impl Attempt<'_> {
         };
         let left_out = pending.iter().map(|component| format!("{component}: left out, since it is on trial"));
         let all: Vec<String> = failed.into_iter().chain(left_out).chain(done).collect();
-        (outcome, if all.is_empty() { "there was nothing to do".to_owned() } else { list(&all) })
+        match self.job.kind {
+            _ if !all.is_empty() => (outcome, list(&all)),
+            // Whoever set it up believes that something is saved.
+            JobKind::Backup { .. } => (Outcome::Failed, NOTHING_SAVED.to_owned()),
+            _ => (outcome, "there was nothing to do".to_owned()),
+        }
     }
 
     async fn step(&self, component: &ComponentName) -> Step {

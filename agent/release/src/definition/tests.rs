@@ -2,6 +2,9 @@
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::rings::{Check, Ring};
+
 use super::*;
 
 #[test]
@@ -131,6 +134,9 @@ fn a_new_definition_fits_its_tree_and_wrong_files_are_named() {
     ] {
         let found = Definition::parse_for(&format!("run = '{program}'"), Some(tree)).unwrap_err();
         assert!(found[0].what.contains(why), "{found:?}");
+        let check = Some(Check { command: vec![program.to_owned()], timeout_s: 1 });
+        let plan = Plan { rings: vec![Ring { check, ..Ring::default() }], ..Plan::default() };
+        assert!(check_ring_programs(&plan, tree).unwrap_err().why.contains(why), "as a ring's check");
     }
 }
 

@@ -2,6 +2,7 @@
 
 use groundswell_agent::telemetry::describe::{describe_waiting, needs_operator};
 use groundswell_protocol::facts::{SkipReason, VoteState};
+use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::gates::{
@@ -86,6 +87,15 @@ Votes of the open nodes: 3 healthy: 00000000, 01010101, 02020202.
 It would be stopped by 2 bad nodes (0 now), by no progress for 60 min (this timer is paused), by 4 jurors saying so, or by an operator.
 An operator can approve it with `swell rollout approve web`, or abort it."
     );
+}
+
+#[test]
+fn a_pause_is_told_with_its_note_and_its_signer() {
+    let mut status = held(Hold::Paused);
+    let signer = SignedBy { key: node(1), role: "operator".to_owned() };
+    status.rollouts[0].paused = true;
+    status.rollouts[0].gates.pause = Some(("errors in Paris".to_owned(), vec![signer]));
+    assert_says(&status, &["Paused by 01010101 (operator): errors in Paris."]);
 }
 
 #[test]

@@ -96,6 +96,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_pause_of_an_earlier_release_is_said_not_to_hold_this_one() {
+        let (keys, fleet) = testing::small_fleet();
+        let signed = testing::released(&fleet, "web", &keys.release).1;
+        let mut manifest = Manifest::clone(&PastRelease::of(signed, &fleet).unwrap().manifest);
+        let mut node = sample::status(vec![sample::rollout("web", 1)]);
+        manifest.order = sample::rollout("web", 2).order;
+        assert_eq!(warnings(&node, &manifest).concat(), "");
+        node.rollouts[0].paused = true;
+        assert!(warnings(&node, &manifest).concat().contains("has paused web 1.1.0"));
+    }
+
+    #[test]
     fn only_an_error_budget_that_is_used_up_is_mentioned() {
         let (keys, fleet) = testing::small_fleet();
         let signed = testing::released(&fleet, "web", &keys.release).1;

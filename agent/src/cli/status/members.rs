@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use groundswell_agent::control::api::SwarmView;
+use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::telemetry::member_health::MemberHealth;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{MemberStatus, Status};
@@ -17,8 +18,16 @@ use crate::cli::screen::{Screen, table};
 /// Releases named in a member's row without --all.
 const RUNS_SHOWN: usize = 4;
 
+/// Whether a member runs a release that only the history can name, as a pinned one may.
+pub(super) fn needs_history(status: &Status) -> bool {
+    let names = versions(status, &[]);
+    status.members.iter().flat_map(|member| &member.installed).any(|one| !names.contains_key(&one.rollout))
+}
+
 /// Display names by rollout id.
-fn versions(status: &Status) -> BTreeMap<RolloutId, String> {
+fn versions(status: &Status, history: &[RolloutRecord]) -> BTreeMap<RolloutId, String> {
+    let past =
+        history.iter().map(|record| (record.rollout, format!("{} {}", record.component, record.version)));
     let rollouts = status
         .rollouts
         .iter()
@@ -30,18 +39,19 @@ fn versions(status: &Status) -> BTreeMap<RolloutId, String> {
             .flatten()
             .map(|slot| (slot.rollout, format!("{} {}", component.component, slot.version)))
     });
-    slots.chain(rollouts).collect()
+    past.chain(slots).chain(rollouts).collect()
 }
 
 pub(super) fn render(
     status: &Status,
     swarm: &SwarmView,
     admitted: &Admitted,
+    history: &[RolloutRecord],
     shows_all: bool,
     screen: Screen,
 ) -> String {
     let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
-    let names = versions(status);
+    let names = versions(status, history);
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
         let heard = match member.silent_ms {
@@ -86,4 +96,21 @@ pub(super) fn render(
         let _ = writeln!(text, "{}", screen.faint(&format!("and {more} more: --all shows them")));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::facts::BeaconInstalled;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn a_release_that_is_no_longer_tracked_is_named_from_the_history() {
+        let (old, mut status) = (sample::rollout("db", 4), sample::status(Vec::new()));
+        assert!(!needs_history(&status));
+        status.members[0].installed = vec![BeaconInstalled { rollout: old.rollout, healthy: true }];
+        assert!(needs_history(&status));
+        assert_eq!(versions(&status, &[RolloutRecord::of(&old)])[&old.rollout], "db 1.4.0");
+    }
 }

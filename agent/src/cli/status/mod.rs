@@ -10,6 +10,7 @@ pub(super) mod rollouts;
 use std::fmt::Write;
 
 use clap::Args;
+use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::link::NoticeKind;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::measure::condition::AlertLevel;
@@ -59,18 +60,31 @@ pub(super) struct StatusArgs {
 
 pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let most = if args.all { usize::MAX } else { MEMBERS_SHOWN };
+    let daemon = args.socket.daemon()?;
     if args.links {
-        return links::run(&args.socket.daemon()?, most, screen);
+        return links::run(&daemon, most, screen);
     }
-    let mut status = args.socket.daemon()?.status()?;
+    let mut status = daemon.status()?;
     if status.membership.join.is_some() {
         // The answer to its join request says it better.
         status.swarm.notices.retain(|notice| notice.kind != NoticeKind::TurnedAway);
     }
-    Ok(CommandOutput::new(render(&status, &args.names.wording(&status.node), args.all, screen), &status))
+    // Without it those releases go by their ids.
+    let history = match !screen.json && members::needs_history(&status.node) {
+        true => daemon.request(async |client| client.rollouts().await).unwrap_or_default(),
+        false => Vec::new(),
+    };
+    let text = render(&status, &history, &args.names.wording(&status.node), args.all, screen);
+    Ok(CommandOutput::new(text, &status))
 }
 
-fn render(agent: &AgentStatus, wording: &Wording, shows_all: bool, screen: Screen) -> String {
+fn render(
+    agent: &AgentStatus,
+    history: &[RolloutRecord],
+    wording: &Wording,
+    shows_all: bool,
+    screen: Screen,
+) -> String {
     let status = &agent.node;
     if status.policy == 0 {
         return membership::before_admission(agent, screen);
@@ -97,7 +111,7 @@ fn render(agent: &AgentStatus, wording: &Wording, shows_all: bool, screen: Scree
     text.push_str(&rollouts::render(status, wording, most, screen));
     text.push_str(&pins::render(status, wording, most, screen));
     text.push('\n');
-    text.push_str(&members::render(status, &agent.swarm, &wording.names, shows_all, screen));
+    text.push_str(&members::render(status, &agent.swarm, &wording.names, history, shows_all, screen));
     text
 }
 

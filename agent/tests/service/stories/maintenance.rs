@@ -58,6 +58,9 @@ fn script(name: &str, script: &str, more: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_four_jobs_do_their_work() {
     let story = Story::begin(1, "").await;
+    story.set_jobs(&[&format!("job = 'backup'\nname = 'early'\n{RARELY}")]);
+    let early = story.run_job("early").await;
+    assert!(early.outcome == Outcome::Failed && early.what.contains("nothing was saved"), "{early:?}");
     let server = "echo $SWELL_VERSION | tee $STATE_DIRECTORY/data $LOGS_DIRECTORY/web.log; exec sleep 600";
     for version in ["1", "2", "3"] {
         story.release("web", version, server, "[state]").await;

@@ -40,9 +40,14 @@ impl Node {
         let has_windows = !plan.schedule.windows.is_empty() || !plan.schedule.blackout.is_empty();
         let ignores_windows = has_windows && self.ignores_windows(manifest);
         let shows_windows = !plan.schedule.is_empty() && !ignores_windows && !rollout.ended();
-        let pins = self
-            .pins_against(manifest, now)
-            .filter(|pin| !rollout.is_stopped() && self.concerns(pin, rollout));
+        // A machine takes no part of a bundle without the earlier ones.
+        let blocks = |pin: &Pin| {
+            pin.blocks(&manifest.component, manifest.order)
+                || rollout.other_parts().0.iter().any(|part| pin.blocks(&part.component, part.order))
+        };
+        let pins = self.pins.values().filter(|pin| {
+            !rollout.is_stopped() && blocks(pin) && self.is_in_force(pin, now) && self.concerns(pin, rollout)
+        });
         Gates {
             lane: plan.lane,
             expires: manifest.expires,
