@@ -184,6 +184,11 @@ pub const SAMPLES_KEPT: Span = Span::seconds(60);
 pub const REPORT_EVERY: Span = Span::seconds(30);
 /// Pause before the next trial after a doubtful failure.
 pub const DOUBT_BACKOFF: Span = Span::seconds(60);
+/// A pass over due work visits every rollout. A node with more than this many lets inputs share a pass.
+pub const FEW_ROLLOUTS_MAX: usize = 16;
+/// It then rests for a millisecond for every so many rollouts, up to `PASS_PAUSE_MAX`.
+pub const ROLLOUTS_PER_PAUSE_MS: u64 = 2;
+pub const PASS_PAUSE_MAX: Span = Span::milliseconds(200);
 /// A `Trying` vote that too few jurors have acknowledged is sent again this often.
 pub const ANNOUNCE_EVERY: Span = Span::seconds(1);
 /// Jurors that have retired the release never acknowledge it. After this the node asks for fresh news again, and stops

@@ -270,11 +270,15 @@ impl Node {
         if self.schedule.take_refresh() || self.schedule.is_stale() {
             self.refresh(now, out);
         }
+        if self.schedule.is_resting(now) {
+            return;
+        }
         if self.schedule.is_stale() {
             self.reschedule(now);
         }
         if self.schedule.take_pass(now) {
             self.run_due_work(now, out);
+            self.schedule.rest(now, self.rollouts.len());
             self.reschedule(now);
         }
     }

@@ -10,6 +10,7 @@
 //! | relay | the rate limit's window | A change that was held back is gossiped. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
+//! | rest | up to `PASS_PAUSE_MAX` | With many rollouts, a pass that was put off runs. |
 //! | **Per rollout** | | |
 //! | review | beacon period, or sooner | Votes are recounted, and a juror checks the next four timers. |
 //! | inquiry | up to `INQUIRY_PAUSE_MAX` | A juror asks another about nodes that it has not heard from. |

@@ -3,7 +3,9 @@
 use std::cmp::Ordering;
 
 use super::{Installer, Node};
-use crate::bounds::{ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT};
+use crate::bounds::{
+    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FEW_ROLLOUTS_MAX, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT,
+};
 use crate::facts::health::HealthNumbers;
 use crate::facts::{Key, SkipReason, Statement, VoteState};
 use crate::identity::NodeId;
@@ -174,7 +176,14 @@ impl<O: Outbox> Installer<'_, O> {
                 send_facts(*juror, std::slice::from_ref(vote), true, false, self.out);
             }
         }
-        self.state_mut().deadline = Some(self.now + ANNOUNCE_EVERY);
+        self.state_mut().deadline = Some(self.next_announcement());
+    }
+
+    /// With many rollouts the pause doubles, or repeats would keep slow jurors from ever answering in time.
+    fn next_announcement(&self) -> Time {
+        let since = self.state().announced_at.filter(|_| self.node.rollouts.len() > FEW_ROLLOUTS_MAX);
+        let doubled = since.map(|since| (self.now + self.now.since(since)).min(since + ANNOUNCE_TIMEOUT));
+        doubled.unwrap_or(self.now).max(self.now + ANNOUNCE_EVERY)
     }
 
     /// The beat of this attempt's `Trying` vote: even while announced, odd once retracted.
@@ -342,12 +351,14 @@ impl Node {
         let me = self.me;
         self.schedule.mark_changed();
         for rollout in self.rollouts.iter_mut() {
-            if rollout.install.stage != Stage::Announcing || !rollout.roster.is_juror(&from) {
+            if rollout.install.stage != Stage::Announcing
+                || rollout.install.acknowledged.contains(&from)
+                || !rollout.roster.is_juror(&from)
+            {
                 continue;
             }
-            let key = Key::Vote(rollout.id, me);
-            let rank = self.registers.get(&key).map_or(u64::MAX, |fact| fact.rank);
-            if entries.iter().any(|entry| entry.key == key.short() && entry.rank >= rank) {
+            let Some(vote) = self.registers.get(&Key::Vote(rollout.id, me)) else { continue };
+            if entries.iter().any(|entry| entry.key == vote.short && entry.rank >= vote.rank) {
                 rollout.install.acknowledged.insert(from);
             }
         }
