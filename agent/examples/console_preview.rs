@@ -15,13 +15,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use groundswell_agent::control::api::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
+use groundswell_agent::control::command::Operator;
 use groundswell_agent::control::events::unix_ms;
 use groundswell_agent::control::server::Server;
 use groundswell_agent::control::{Backend, EventLog, EventStream, ImportError};
 use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::telemetry::metrics::Metrics;
 use groundswell_agent::telemetry::process;
-use groundswell_cli::console::commands::Operator;
 use groundswell_cli::console::{self, ConsoleOptions};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};

@@ -23,6 +23,7 @@
 //! | [`maintenance`] | routine jobs in windows, and warnings before something runs out |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
+//! | [`explain`] | a rollout in sentences, for every screen and message |
 //! | [`telemetry`] | logs and metrics, derived from the core's events |
 //!
 //! Decisions about rollouts belong to the core. The agent holds no operator's key; it only verifies commands.
@@ -41,6 +42,7 @@ pub mod control;
 pub mod copies;
 pub mod courtesy;
 pub mod driver;
+pub mod explain;
 pub mod health;
 pub mod history;
 pub mod joining;

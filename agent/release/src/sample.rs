@@ -10,6 +10,7 @@ use groundswell_protocol::measure::panel::{Group, Point, RuleSummary, Summary};
 use groundswell_protocol::measure::{Budget, Missing, Objective, Rule, RuleState, Served, Value};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::{Installed, SlotRecord};
+use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus};
 use groundswell_protocol::node::status::{
     BallotStatus, ComponentStatus, MemberStatus, PlanStatus, RolloutStatus, Signing, Status, VoteStatus,
 };
@@ -18,9 +19,13 @@ use groundswell_protocol::rollout::view::Tally;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::trust::policy::FleetId;
+use groundswell_protocol::trust::rings::{Check, Ring};
 use groundswell_protocol::version::AgentVersion;
 
+const NOW: u64 = 1_800_000_000;
+const DAY: u64 = 86_400;
 const MEMBERS: u8 = 12;
 const QUORUM: Quorum = Quorum::of(MEMBERS as u32);
 
@@ -149,6 +154,45 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         pins: Vec::new(),
         clock: Default::default(),
     }
+}
+
+/// Three healthy machines of staging soak; nine of production need an approval.
+pub fn ringed() -> RolloutStatus {
+    let ring = |plan, first, end, state| RingStatus {
+        plan,
+        first,
+        end,
+        state,
+        approved: false,
+        soak_left_ms: None,
+        checked_by: None,
+        check: None,
+    };
+    let check = Some(Check { command: vec!["./smoke".to_owned(), "-q".to_owned()], timeout_s: 60 });
+    let staging = Ring { name: "staging".to_owned(), soak_s: 3600, check, ..Ring::default() };
+    let production = Ring { name: "production".to_owned(), approve: true, ..Ring::default() };
+    let mut web = opened(rollout("web", 2), 3, &[VoteState::Healthy; 3]);
+    web.gates.rings =
+        vec![ring(staging, 0, 3, RingState::Complete), ring(production, 3, 12, RingState::Waiting)];
+    web.gates.rings[0].soak_left_ms = Some(600_000);
+    (web.gates.expires, web.tally.good) = (NOW + 30 * DAY, 3);
+    web
+}
+
+/// In force for two more days.
+pub fn pin(register: u16, machines: Machines) -> PinStatus {
+    let (keeps, reason) = (Keeps::Running, "the audit".to_owned());
+    let pin = Pin {
+        register,
+        policy: 1,
+        counter: 1,
+        machines,
+        component: None,
+        keeps,
+        reason,
+        until: NOW + 2 * DAY,
+    };
+    PinStatus { pin, in_force: true, signed_by: Vec::new() }
 }
 
 fn rule(written: &str) -> Rule {

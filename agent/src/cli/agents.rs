@@ -4,7 +4,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::version::AgentVersion;
 
-use super::formatting::count;
+use groundswell_agent::explain::formatting::count;
 
 /// Most members listed by name.
 const NAMED_MAX: usize = 8;

@@ -20,10 +20,10 @@ use serde::Serialize;
 
 use super::daemon::Daemon;
 use super::failure::CliError;
-use super::formatting::count;
 use super::screen::{CommandOutput, Screen};
 use groundswell_agent::config::{ComponentConfig, Config, ConfigError, Diagnostic, runs_as_root_warning};
 use groundswell_agent::control::check_socket_path;
+use groundswell_agent::explain::formatting::count;
 use groundswell_agent::link::Multiaddr;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use clap::Args;
 
 use super::daemon::SocketArgs;
-use super::explain::explain;
 use super::failure::{CliError, Code};
 use super::operator::{ConsoleOperator, OperatorArgs};
 use super::runtime::runtime;
 use crate::console::{self, ConsoleOptions};
+use groundswell_agent::explain::explain;
 
 /// Monitors and controls the fleet on one screen
 #[derive(Args, Debug)]

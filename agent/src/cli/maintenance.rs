@@ -8,9 +8,9 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use super::daemon::SocketArgs;
 use super::failure::CliError;
-use super::formatting::{bytes, span, when};
 use super::progress::spinner;
 use super::screen::{CommandOutput, Screen, literal, table};
+use groundswell_agent::explain::formatting::{bytes, span, when};
 
 /// Shows and runs the routine jobs of a machine: backups, clean-ups, log rotation, checks of disks
 #[derive(Subcommand, Debug)]

@@ -7,8 +7,8 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 
-use super::formatting::truncated_list;
 use super::identity::parse_node;
+use groundswell_agent::explain::formatting::truncated_list;
 
 /// Shorter starts of ids could be names, like `db1`.
 const PREFIX_MIN: usize = 6;

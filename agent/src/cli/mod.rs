@@ -14,16 +14,15 @@ mod daemon;
 mod delta;
 #[cfg(test)]
 mod examples;
-pub mod explain;
 pub mod failure;
 mod fleet;
-mod formatting;
 mod identity;
 mod join;
 mod machine;
 mod maintenance;
 mod manual;
 mod members;
+mod names;
 mod operator;
 mod own_bundle;
 mod picture;

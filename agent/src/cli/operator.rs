@@ -11,7 +11,7 @@ use groundswell_protocol::trust::policy::FleetId;
 use super::own_bundle::{LocalBundle, LocalBundleArgs};
 use super::prompt;
 use super::signers::SignerArgs;
-use crate::console::commands::Operator;
+use groundswell_agent::control::command::Operator;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
 use groundswell_release::problem::Problem;

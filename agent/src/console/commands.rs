@@ -7,28 +7,17 @@ use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::policy::FleetId;
 
 use super::model::OperatorCommand;
 use groundswell_agent::control::Client;
 use groundswell_agent::control::api::SubmitOutcome;
 use groundswell_agent::control::approval;
-use groundswell_agent::control::command::{self, CommandTarget};
-use groundswell_release::bundle::FleetBundle;
+use groundswell_agent::control::command::{self, CommandTarget, Operator};
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 
 /// Note attached to every command.
 const NOTE: &str = "from the console";
-
-/// Supplies the operator's keys and fleet bundle.
-pub trait Operator {
-    /// Loads the keys. Called for each command, so that they do not stay in memory.
-    fn keys(&self) -> Result<Vec<AnySigner>, Problem>;
-
-    /// The bundle to verify the agent's claims against. `None` means that the agent is trusted.
-    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<FleetBundle>, Problem>;
-}
 
 pub(super) enum CommandStep {
     /// The rollout was looked up; the command is ready to sign.

@@ -3,7 +3,7 @@
 //! [`run`] feeds statuses, events and key presses into a [`model::Model`], which [`screen::draw`] renders. The console
 //! reaches the agent only through the control API. The caller supplies signing keys and rollout explanations.
 
-pub mod commands;
+mod commands;
 mod feed;
 pub mod model;
 #[cfg(test)]
@@ -18,9 +18,10 @@ use std::io;
 use groundswell_protocol::facts::RolloutId;
 use tokio::signal::unix::{SignalKind, signal};
 
-use commands::{CommandQueue, CommandStep, Operator};
+use commands::{CommandQueue, CommandStep};
 use feed::FeedUpdate;
 use groundswell_agent::control::Client;
+use groundswell_agent::control::command::Operator;
 use model::{Action, Explain, Model, OperatorCommand};
 use terminal::{TerminalGuard, TerminalInput};
 

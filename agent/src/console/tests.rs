@@ -320,9 +320,9 @@ fn measured_health_has_a_panel() {
 
 #[test]
 fn a_ring_is_approved_after_its_evidence_was_shown() {
-    use crate::cli::explain::gate_tests::{pin, ringed};
     use groundswell_protocol::node::event::Hold;
     use groundswell_protocol::trust::{lane::Lane, pin::Machines};
+    use groundswell_release::sample::{pin, ringed};
 
     let mut web = RolloutStatus { hold: Hold::Approval, ..ringed() };
     (web.gates.lane, web.gates.pins, web.gates.rings[0].soak_left_ms) = (Lane::Critical, vec![1], None);

@@ -3,9 +3,9 @@
 use clap::Args;
 
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::bytes;
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_agent::explain::formatting::bytes;
 use groundswell_lab::bench::{CapAccuracy, measure_cap_accuracy, size};
 
 /// Default caps, down to what a slow uplink needs.

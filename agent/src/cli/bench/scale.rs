@@ -7,9 +7,9 @@ use serde::Serialize;
 
 use super::setup::{stop_on_signal, this_program, unless_interrupted};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::{bytes, count};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_agent::explain::formatting::{bytes, count};
 use groundswell_lab::bench::{Cost, Workload, measure_cost};
 
 /// Measures a release at one size and at ten times that: files, bytes, components, machines

@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use super::setup::{blob_directory, require_root, stop_on_signal, this_program, unless_interrupted};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::bytes;
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_agent::explain::formatting::bytes;
 use groundswell_lab::bench::{CAP, Case, Contender, ContenderResult, Options, Spread, draw, run as measure};
 use groundswell_release::nearest::nearest;
 

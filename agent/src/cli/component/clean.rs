@@ -9,9 +9,9 @@ use groundswell_release::definition::values::{Size, Time};
 
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{bytes, count};
 use crate::cli::progress::spinner;
 use crate::cli::screen::{CommandOutput, Screen, literal, table};
+use groundswell_agent::explain::formatting::{bytes, count};
 
 /// Removes old versions from this machine
 #[derive(Args, Debug)]

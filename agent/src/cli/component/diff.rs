@@ -7,9 +7,9 @@ use groundswell_agent::component::diff::{Change, Diff, DiffRequest, Omitted, Sid
 
 use super::Target;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::bytes;
 use crate::cli::progress::spinner;
 use crate::cli::screen::{CommandOutput, Screen, literal, table};
+use groundswell_agent::explain::formatting::bytes;
 
 /// Compares two versions on this machine: files, sizes, modes and lines
 #[derive(Args, Debug)]

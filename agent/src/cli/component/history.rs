@@ -8,8 +8,8 @@ use groundswell_agent::telemetry::describe::step_name;
 use super::Target;
 use crate::cli::clock::local_time;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::bytes;
 use crate::cli::screen::{CommandOutput, Screen, literal, table};
+use groundswell_agent::explain::formatting::bytes;
 
 /// Shows a component's versions, and its switches, hooks, commands and healing
 #[derive(Args, Debug)]

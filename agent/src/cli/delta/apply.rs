@@ -7,11 +7,11 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::{bytes, span};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::deltas::engine::{self, DeltaKind, ProgressFn};
 use crate::deltas::output::NewFile;
+use groundswell_agent::explain::formatting::{bytes, span};
 use groundswell_release::disk::NewDirectory;
 use groundswell_release::problem::Problem;
 

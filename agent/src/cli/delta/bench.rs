@@ -9,9 +9,9 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::bytes;
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_agent::explain::formatting::bytes;
 use groundswell_lab::delta_bench::{
     BenchEvent, BenchOptions, BenchReport, Goal, Measurement, PairReport, Tool, run as measure,
 };

@@ -8,11 +8,11 @@ use serde::Serialize;
 
 use super::picture::percent;
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::{bytes, span};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::deltas::engine::{self, DeltaEffort, DiffSettings};
 use crate::deltas::output::NewFile;
+use groundswell_agent::explain::formatting::{bytes, span};
 
 const MODE: u32 = 0o644;
 

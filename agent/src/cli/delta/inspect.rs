@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::picture::{self, percent};
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{bytes, count};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::deltas::engine;
 use crate::deltas::output::NewFile;
+use groundswell_agent::explain::formatting::{bytes, count};
 use groundswell_release::problem::Problem;
 
 const MODE: u32 = 0o644;

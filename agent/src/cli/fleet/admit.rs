@@ -11,11 +11,11 @@ use serde_json::json;
 use super::arguments::LabelChanges;
 use super::editor::{Applicant, Editor, EditorArgs};
 use crate::cli::failure::CliError;
-use crate::cli::formatting::count;
 use crate::cli::members::{find, fingerprint};
 use crate::cli::progress::spinner;
 use crate::cli::prompt;
 use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_agent::explain::formatting::count;
 
 /// Lists the machines that ask to join, and admits them
 #[derive(Args, Debug)]

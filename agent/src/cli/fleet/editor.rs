@@ -22,9 +22,9 @@ use super::handover;
 use crate::cli::clock;
 use crate::cli::daemon::{Daemon, SocketArgs};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::count;
 use crate::cli::members::Named;
 use crate::cli::signers::SignerArgs;
+use groundswell_agent::explain::formatting::count;
 
 #[derive(Args, Debug)]
 pub(super) struct EditorArgs {

@@ -6,7 +6,7 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 
-use crate::cli::formatting::{count, truncated_list};
+use groundswell_agent::explain::formatting::{count, truncated_list};
 use groundswell_release::bundle::FleetBundle;
 
 /// Members named in one note.

@@ -16,8 +16,8 @@ use serde::Serialize;
 
 use crate::cli::clock;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{KINDS, count, seconds, thousandths, when};
 use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_agent::explain::formatting::{KINDS, count, seconds, thousandths, when};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;

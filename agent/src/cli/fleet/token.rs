@@ -16,10 +16,10 @@ use serde_json::json;
 
 use crate::cli::clock;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{count, when};
 use crate::cli::prompt::print_note;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::SignerArgs;
+use groundswell_agent::explain::formatting::{count, when};
 
 /// Prints a line to paste on machines that are to join
 #[derive(Args, Debug)]

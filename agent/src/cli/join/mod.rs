@@ -32,11 +32,11 @@ use super::clock;
 use super::daemon::Daemon;
 use super::failure::{CliError, Code};
 use super::fleet::arguments::{LabelChanges, parse_label};
-use super::formatting::{bytes, when};
 use super::members::fingerprint;
 use super::progress::spinner;
 use super::screen::{CommandOutput, Screen};
 use super::status::membership::before_admission;
+use groundswell_agent::explain::formatting::{bytes, when};
 
 const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// The journal, and one release of the agent.

@@ -11,10 +11,11 @@ use groundswell_protocol::trust::pin::{Keeps, Machines};
 use serde::Serialize;
 
 use crate::cli::daemon::SocketArgs;
-use crate::cli::explain::{NamesArgs, Wording};
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{count, truncated_list};
+use crate::cli::names::NamesArgs;
 use crate::cli::screen::{CommandOutput, Screen, table};
+use groundswell_agent::explain::Wording;
+use groundswell_agent::explain::formatting::{count, truncated_list};
 
 const RELEASES_SHOWN: usize = 3;
 

@@ -21,11 +21,12 @@ use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use serde::Serialize;
 
 use super::daemon::{Daemon, SocketArgs};
-use super::explain::{NamesArgs, Wording};
 use super::failure::{CliError, Code};
-use super::formatting::truncated_list;
 use super::operator::OperatorArgs;
 use super::screen::{CommandOutput, Screen};
+use crate::cli::names::NamesArgs;
+use groundswell_agent::explain::formatting::truncated_list;
+use groundswell_agent::explain::{Wording, unpin_command};
 use scope::ScopeArgs;
 use submit::{PinSigner, of_same_scope};
 
@@ -267,21 +268,4 @@ fn no_such_pin(scope: &Pin, status: &Status, wording: &Wording) -> Problem {
         false => format!("other pins apply there, which these lift: {}", truncated_list(&near, PINS_SHOWN)),
     };
     Problem::not_found("cannot lift the pin", why, todo)
-}
-
-/// The command that lifts a pin, in backticks.
-pub(super) fn unpin_command(pin: &Pin, wording: &Wording) -> String {
-    let is_plain =
-        |word: &str| word.chars().all(|letter| letter.is_alphanumeric() || "-_./".contains(letter));
-    let component = pin.component.as_ref().map(|component| format!(" {component}")).unwrap_or_default();
-    let machines = match &pin.machines {
-        Machines::One(node) => {
-            let name = wording.names.name(node).filter(|name| is_plain(name));
-            format!(" --machine {}", name.map_or_else(|| node.short(), str::to_owned))
-        }
-        Machines::Ring(ring) if is_plain(ring) => format!(" --ring {ring}"),
-        Machines::Ring(ring) => format!(" --ring '{}'", ring.replace('\'', r"'\''")),
-        Machines::All => String::new(),
-    };
-    format!("`swell unpin{component}{machines}`")
 }

@@ -11,9 +11,9 @@ use groundswell_release::nearest::nearest;
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::rollback::PastRelease;
 
-use crate::cli::explain::Wording;
-use crate::cli::formatting::truncated_list;
 use crate::cli::members::{self, Named, members_of};
+use groundswell_agent::explain::Wording;
+use groundswell_agent::explain::formatting::truncated_list;
 
 const NAMES_SHOWN: usize = 8;
 /// Shorter starts of a rollout's id could be versions.

@@ -15,9 +15,9 @@ use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
 
 use crate::cli::daemon::Daemon;
-use crate::cli::explain::Wording;
 use crate::cli::failure::CliError;
 use crate::cli::operator::OperatorArgs;
+use groundswell_agent::explain::Wording;
 
 /// Time for a pin that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(2);

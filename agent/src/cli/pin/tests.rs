@@ -5,7 +5,7 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_release::sample::{node, opened, rollout, status};
 
 use super::*;
-use crate::cli::explain::gate_tests::pin;
+use groundswell_release::sample::pin;
 
 #[test]
 fn a_pin_may_be_renewed_but_another_is_replaced_only_on_request() {

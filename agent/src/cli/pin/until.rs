@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 
-use crate::cli::explain::Wording;
+use groundswell_agent::explain::Wording;
 
 /// A pin that lasts longer is likelier a mistyped year, and would be forgotten.
 const DAYS_MAX: u64 = 400;

@@ -11,7 +11,7 @@ use groundswell_protocol::trust::pin::{Keeps, Pin};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::rollback::PastRelease;
 
-use crate::cli::explain::Wording;
+use groundswell_agent::explain::Wording;
 
 /// Three times the longest time between beacons.
 const SILENT_AFTER_MS: u64 = 180_000;

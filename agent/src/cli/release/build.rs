@@ -21,7 +21,6 @@ use crate::cli::agents::{OutdatedAgents, describe_members, parse_agent};
 use crate::cli::clock;
 use crate::cli::daemon::{Daemon, named_agent};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::{KINDS, bytes, count, seconds};
 use crate::cli::identity::parse_node;
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::release::component_checks::{check_component, check_needed, check_required, check_written};
@@ -31,6 +30,7 @@ use crate::cli::release::{
 };
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
+use groundswell_agent::explain::formatting::{KINDS, bytes, count, seconds};
 use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
 };

@@ -7,8 +7,8 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::pin::Pin;
 
-use crate::cli::explain::Wording;
-use crate::cli::formatting::count;
+use groundswell_agent::explain::Wording;
+use groundswell_agent::explain::formatting::count;
 
 /// Those in force that keep the release from a member that it selects.
 pub(super) fn blocking_pins<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Pin> {

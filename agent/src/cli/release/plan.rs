@@ -15,8 +15,8 @@ use self::fleet::KnownFleet;
 use self::report::PlanReport;
 use crate::cli::clock;
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::count;
 use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_agent::explain::formatting::count;
 use groundswell_agent::scrape::check_selector;
 use groundswell_release::plan_file::{
     Fleet, PlanFile, default_plan, estimate, fitting_expiry, measured_plan, rules, template,

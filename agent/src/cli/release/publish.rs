@@ -12,7 +12,6 @@ use serde::Serialize;
 
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::{bytes, count};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::release::component_checks::{check_component, check_written};
 use crate::cli::release::review::output;
@@ -20,6 +19,7 @@ use crate::cli::release::surroundings::{Surroundings, refuse_fatal};
 use crate::cli::release::{check_agent_knows_all_releases, known_releases, obstacles, render_warnings};
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
+use groundswell_agent::explain::formatting::{bytes, count};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::limits;

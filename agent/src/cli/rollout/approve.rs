@@ -13,11 +13,12 @@ use serde::Serialize;
 
 use super::command::{CommandArgs, check_live};
 use super::past;
-use crate::cli::explain::{self, NamesArgs};
 use crate::cli::failure::CliError;
-use crate::cli::formatting::count;
+use crate::cli::names::NamesArgs;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::status::rollout_line;
+use groundswell_agent::explain::formatting::count;
+use groundswell_agent::explain::{self};
 
 /// Lets a rollout into a ring that its plan names under `approve`
 #[derive(Args, Debug)]

@@ -14,14 +14,13 @@ use serde::Serialize;
 
 use super::find::{RolloutSelector, ended_error};
 use super::past;
-use crate::cli::explain::rings::gates_before;
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::count;
 use crate::cli::operator::OperatorArgs;
 use crate::cli::screen::{CommandOutput, Screen, sanitise};
 use crate::cli::status::rollout_line;
-use groundswell_agent::control::approval::next_unapproved;
 use groundswell_agent::control::command;
+use groundswell_agent::explain::commands;
+use groundswell_agent::explain::formatting::count;
 use groundswell_agent::telemetry::describe::describe_instruction;
 
 /// Arguments shared by the commands that sign.
@@ -120,64 +119,25 @@ fn parse_target(text: &str) -> Result<PromoteTarget, String> {
 
 pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, true, screen, |rollout| {
-        Ok((
-            command::pause(rollout),
-            "nothing more is opened; running trials finish normally; resume continues the rollout".to_owned(),
-        ))
+        Ok((command::pause(rollout), commands::PAUSE.to_owned()))
     })
 }
 
 pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, true, screen, |rollout| {
-        Ok((command::resume(rollout), "jurors open the next nodes as soon as the evidence allows".to_owned()))
+        Ok((command::resume(rollout), commands::RESUME.to_owned()))
     })
 }
 
 pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     send_command(&args.order, args.yes, screen, |rollout| {
         let open = promotion(rollout, args.to)?;
-        let mut next = if open > rollout.members {
-            "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
-        } else {
-            format!(
-                "{} may run it at once instead of {}, whatever their votes say; the rollout can still be stopped",
-                count(open, "node"),
-                rollout.open
-            )
-        };
-        let skipped = gates_before(rollout, open);
-        if !skipped.is_empty() {
-            next.push_str(&format!("; this goes past {}", skipped.join(", ")));
-        }
-        let gates = &rollout.gates;
-        let still = [
-            (gates.start.is_some() || gates.windows.iter().any(|window| !window.open), "their window"),
-            (!gates.pins.is_empty(), "pins"),
-            (!gates.unavailable.is_empty(), "the budget"),
-            (
-                gates.bundle.first().is_some_and(|part| part.component != rollout.component),
-                "earlier parts of the bundle",
-            ),
-        ];
-        let still: Vec<&str> = still.iter().filter(|(applies, _)| *applies).map(|(_, what)| *what).collect();
-        if !still.is_empty() {
-            next.push_str(&format!("; machines still wait for {}", still.join(", ")));
-        }
-        Ok((Instruction::Promote(open), next))
+        Ok((Instruction::Promote(open), commands::promote(rollout, open)))
     })
 }
 
 pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, args.yes, screen, |rollout| {
-        let mut next =
-            "every node on it goes back, the failing ones at once; a fix needs a higher sequence".to_owned();
-        let others = rollout.gates.bundle.iter().filter(|part| part.component != rollout.component);
-        let others: Vec<&str> = others.map(|part| part.component.as_str()).collect();
-        if !others.is_empty() {
-            next.push_str(&format!("; the rest of its bundle goes back too: {}", others.join(", ")));
-        }
-        Ok((Instruction::Stop, next))
-    })
+    send_command(&args.order, args.yes, screen, |rollout| Ok((Instruction::Stop, commands::abort(rollout))))
 }
 
 /// How many ranks a promotion opens.
@@ -192,7 +152,7 @@ fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, 
     };
     let done = rollout.members.saturating_add(1);
     let open = match to {
-        None => next_step(rollout)?,
+        None => commands::next_step(rollout)?,
         Some(PromoteTarget::All) => rollout.members,
         Some(PromoteTarget::Done) => done,
         Some(PromoteTarget::Nodes(number)) if number > rollout.members => {
@@ -204,24 +164,6 @@ fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, 
         return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
     }
     Ok(open)
-}
-
-/// The next wave. It ends with its ring, and enters no ring that lacks an approval.
-fn next_step(rollout: &RolloutStatus) -> Result<u32, CliError> {
-    let ends = rollout.targets.iter().copied().chain(rollout.gates.rings.iter().map(|ring| ring.end));
-    let next = ends.filter(|end| *end > rollout.open).min().unwrap_or(rollout.members.saturating_add(1));
-    match next_unapproved(rollout).filter(|ring| ring.first < next) {
-        None => Ok(next),
-        Some(ring) => Err(CliError::new(
-            Code::Refused,
-            "cannot promote the rollout",
-            format!("its next wave is in ring {}, which is not approved", ring.plan.name),
-            format!(
-                "run `swell rollout approve {}`, or go past the approval with --to {next}",
-                rollout.component
-            ),
-        )),
-    }
 }
 
 #[derive(Serialize)]
@@ -311,6 +253,7 @@ fn confirm(question: &str) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use groundswell_agent::explain::rings::gates_before;
     use groundswell_protocol::node::record::Ending;
     use groundswell_release::sample::rollout;
 
@@ -336,7 +279,7 @@ mod tests {
 
     #[test]
     fn the_next_step_ends_with_its_ring_and_needs_the_approval() {
-        let mut rollout = crate::cli::explain::gate_tests::ringed();
+        let mut rollout = groundswell_release::sample::ringed();
         (rollout.open, rollout.targets) = (1, vec![1, 4, 12]);
         assert_eq!(promotion(&rollout, None), Ok(3));
         assert!(gates_before(&rollout, 3).is_empty());

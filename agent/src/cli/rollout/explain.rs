@@ -1,6 +1,7 @@
 //! `swell rollout explain`: explains a rollout's state as this node sees it.
 
 use clap::Args;
+use groundswell_agent::explain;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
@@ -9,10 +10,11 @@ use serde::Serialize;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
-use crate::cli::explain::gates::Gates;
-use crate::cli::explain::{NamesArgs, explain_with, lacks_comparison, missing_lines};
 use crate::cli::failure::CliError;
+use crate::cli::names::NamesArgs;
 use crate::cli::screen::CommandOutput;
+use groundswell_agent::explain::gates::Gates;
+use groundswell_agent::explain::{explain_with, lacks_comparison, missing_lines};
 
 /// Explains a rollout's state as this node sees it
 #[derive(Args, Debug)]
@@ -49,7 +51,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
     let rollout = match args.which.find(&status, || past::records(&args.which.socket))? {
         RolloutMatch::Tracked(rollout) => rollout,
         RolloutMatch::Past(record) => {
-            let explanation = past::explain(&record);
+            let explanation = explain::past::explain(&record);
             let text = format!("{explanation}\n");
             let explained = past::PastExplainReport { record: &record, explanation };
             return Ok(
@@ -61,7 +63,7 @@ pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
     let mut explanation = explain_with(&status, rollout, &wording);
     if rollout.ending == Some(Ending::Stopped) && lacks_comparison(rollout) {
         let record = past::record_of(&args.which.socket, rollout.rollout);
-        explanation.extend(record.as_ref().map(past::found_worse));
+        explanation.extend(record.as_ref().map(explain::past::found_worse));
     }
     let of_rollout = transfers.iter().filter(|transfer| transfer.rollout == rollout.rollout);
     let missing: Vec<String> = of_rollout.flat_map(missing_lines).collect();

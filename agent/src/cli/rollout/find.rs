@@ -7,7 +7,7 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::truncated_list;
+use groundswell_agent::explain::formatting::truncated_list;
 use groundswell_agent::history::RolloutRecord;
 
 /// Candidates named in an error.

@@ -7,10 +7,10 @@ use groundswell_protocol::node::status::gates::RingStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::plan::Rung;
 
-use crate::cli::explain::gates::{Gates, wrong_clocks};
-use crate::cli::explain::{Wording, rings};
-use crate::cli::formatting::{count, thousandths};
 use crate::cli::screen::{Screen, table};
+use groundswell_agent::explain::formatting::{count, thousandths};
+use groundswell_agent::explain::gates::{Gates, wrong_clocks};
+use groundswell_agent::explain::{Wording, rings};
 
 /// Lines with a label, as at the top of `show`.
 pub(super) fn lines(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {

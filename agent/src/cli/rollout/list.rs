@@ -13,11 +13,11 @@ use super::find::recency_key;
 use super::past;
 use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
-use crate::cli::explain::Wording;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{count, truncated_list, when};
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
+use groundswell_agent::explain::Wording;
+use groundswell_agent::explain::formatting::{count, truncated_list, when};
 use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::telemetry::describe::gates::pins_of;
 use groundswell_agent::telemetry::describe::{

@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::names::ComponentName;
 use serde::Serialize;
 
@@ -12,11 +11,12 @@ use super::votes;
 use crate::cli::clock;
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{count, span, when};
+use groundswell_agent::explain::formatting::when;
 
 use crate::cli::screen::Screen;
 
-use groundswell_agent::history::{RingApproval, RolloutRecord, Stopper};
+use groundswell_agent::explain::past::{stoppers, times};
+use groundswell_agent::history::{RingApproval, RolloutRecord};
 use groundswell_agent::telemetry::describe::{describe_ending, describe_signers};
 
 /// The agent's history, newest first.
@@ -84,59 +84,7 @@ pub(super) fn approvals(record: &RolloutRecord) -> String {
     record.approvals.iter().map(line).collect()
 }
 
-pub(super) fn explain(record: &RolloutRecord) -> String {
-    let RolloutRecord { component, version, order, open, members, .. } = record;
-    let how = match record.ending {
-        Some(Ending::Done) => "was done".to_owned(),
-        Some(Ending::Superseded) => "was superseded by a later release".to_owned(),
-        Some(Ending::Stopped) => {
-            let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
-            format!("was stopped: {why}{}", stoppers(record))
-        }
-        None => "was in progress when this agent last heard of it".to_owned(),
-    };
-    let members = count(*members, "member");
-    format!(
-        "{component} {version} (sequence {}) {how}. {open} of {members} were open.{}\nTime: {}.\n\
-         The fleet no longer tracks it; this is from the agent's history.",
-        order.sequence,
-        found_worse(record),
-        times(record)
-    )
-}
-
-/// Further lines for an explanation.
-pub(super) fn found_worse(record: &RolloutRecord) -> String {
-    record.found_worse.iter().map(|what| format!("\nMeasured at that time: {what}.")).collect()
-}
-
 /// `None` also for an agent before 0.2.0, which has no records.
 pub(super) fn record_of(socket: &SocketArgs, rollout: RolloutId) -> Option<RolloutRecord> {
     records(socket).ok()?.into_iter().find(|record| record.rollout == rollout)
-}
-
-fn times(record: &RolloutRecord) -> String {
-    let now = clock::now();
-    let at = |ms: u64| when(ms / 1000, now);
-    match (record.began_unix_ms, record.ended_unix_ms) {
-        (Some(began), Some(ended)) => {
-            format!("began {}, took {}", at(began), span(ended.saturating_sub(began)))
-        }
-        (Some(began), None) => format!("began {}", at(began)),
-        (None, Some(ended)) => format!("ended {}", at(ended)),
-        (None, None) => "not known: it ended before this agent kept records".to_owned(),
-    }
-}
-
-/// The jurors or operators who stopped it, as a suffix for the reason.
-pub(super) fn stoppers(record: &RolloutRecord) -> String {
-    let names: Vec<String> = record
-        .stopped_by
-        .iter()
-        .map(|stopper| match stopper {
-            Stopper::Juror(node) => format!("juror {}", node.short()),
-            Stopper::Operator(key) => format!("operator key {}", key.short()),
-        })
-        .collect();
-    if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }
 }

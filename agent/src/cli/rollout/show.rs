@@ -10,13 +10,15 @@ use groundswell_protocol::node::status::{RolloutStatus, Status};
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::{gates, past, picture, rules, votes};
-use crate::cli::explain::{NamesArgs, Wording, describe_error, lacks_comparison};
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{bytes, seconds};
+use crate::cli::names::NamesArgs;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::status::rollout_line;
 use crate::cli::status::rollouts::outlook;
 use crate::deltas::output::NewFile;
+use groundswell_agent::explain::formatting::{bytes, seconds};
+use groundswell_agent::explain::past::stoppers;
+use groundswell_agent::explain::{Wording, describe_error, lacks_comparison};
 use groundswell_agent::telemetry::describe::gates::describe_wait;
 use groundswell_agent::telemetry::describe::{describe_signers, describe_stage, describe_stop_reason};
 use groundswell_release::problem::Problem;
@@ -62,7 +64,7 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliE
                 && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
             {
                 let why = record.stopped_why.as_deref().unwrap_or_default();
-                let _ = writeln!(text, "\nstopped: {why}{}", past::stoppers(&record));
+                let _ = writeln!(text, "\nstopped: {why}{}", stoppers(&record));
                 if lacks_comparison(rollout) {
                     text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
                 }

@@ -17,11 +17,11 @@ use crate::cli::clock;
 use crate::cli::copies::{FoundCopy, RecoveryArgs, Survey, owner_of};
 use crate::cli::daemon::Daemon;
 use crate::cli::failure::CliError;
-use crate::cli::formatting::{bytes, when};
 use crate::cli::members::{find, members_of};
 use crate::cli::progress::spinner;
 use crate::cli::screen::{CommandOutput, Screen, table};
 use crate::cli::signers::PassphraseArgs;
+use groundswell_agent::explain::formatting::{bytes, when};
 
 /// Makes a snapshot here from a copy on other members
 #[derive(Args, Debug)]

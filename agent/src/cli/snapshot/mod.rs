@@ -14,10 +14,10 @@ use serde_json::json;
 
 use super::daemon::{Daemon, SocketArgs};
 use super::failure::CliError;
-use super::formatting::{bytes, when};
 use super::progress::spinner;
 use super::screen::{CommandOutput, Screen, table};
 use super::{clock, prompt};
+use groundswell_agent::explain::formatting::{bytes, when};
 
 /// Lists, makes, verifies and restores snapshots of a component's state on this machine
 #[derive(Subcommand, Debug)]

@@ -1,45 +1,26 @@
 //! The table of members in `swell status`.
 
-use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use groundswell_agent::control::api::SwarmView;
+use groundswell_agent::explain::past::release_names;
 use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::telemetry::member_health::MemberHealth;
-use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_release::joining::admitted::Admitted;
 
 use super::MEMBERS_SHOWN;
-use crate::cli::formatting::{span, truncated_list};
 use crate::cli::members::Named;
 use crate::cli::screen::{Screen, table};
+use groundswell_agent::explain::formatting::{span, truncated_list};
 
 /// Releases named in a member's row without --all.
 const RUNS_SHOWN: usize = 4;
 
 /// Whether a member runs a release that only the history can name, as a pinned one may.
 pub(super) fn needs_history(status: &Status) -> bool {
-    let names = versions(status, &[]);
+    let names = release_names(status, &[]);
     status.members.iter().flat_map(|member| &member.installed).any(|one| !names.contains_key(&one.rollout))
-}
-
-/// Display names by rollout id.
-fn versions(status: &Status, history: &[RolloutRecord]) -> BTreeMap<RolloutId, String> {
-    let past =
-        history.iter().map(|record| (record.rollout, format!("{} {}", record.component, record.version)));
-    let rollouts = status
-        .rollouts
-        .iter()
-        .map(|rollout| (rollout.rollout, format!("{} {}", rollout.component, rollout.version)));
-    let slots = status.components.iter().flat_map(|component| {
-        let installed = &component.installed;
-        [&installed.active, &installed.previous, &installed.anchor, &installed.trial]
-            .into_iter()
-            .flatten()
-            .map(|slot| (slot.rollout, format!("{} {}", component.component, slot.version)))
-    });
-    past.chain(slots).chain(rollouts).collect()
 }
 
 pub(super) fn render(
@@ -51,7 +32,7 @@ pub(super) fn render(
     screen: Screen,
 ) -> String {
     let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
-    let names = versions(status, history);
+    let names = release_names(status, history);
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
         let heard = match member.silent_ms {
@@ -111,6 +92,6 @@ mod tests {
         assert!(!needs_history(&status));
         status.members[0].installed = vec![BeaconInstalled { rollout: old.rollout, healthy: true }];
         assert!(needs_history(&status));
-        assert_eq!(versions(&status, &[RolloutRecord::of(&old)])[&old.rollout], "db 1.4.0");
+        assert_eq!(release_names(&status, &[RolloutRecord::of(&old)])[&old.rollout], "db 1.4.0");
     }
 }

@@ -5,9 +5,9 @@ use groundswell_agent::control::api::AgentStatus;
 use groundswell_agent::joining::JoinView;
 use groundswell_protocol::identity::NodeId;
 
-use crate::cli::formatting::{count, when};
 use crate::cli::members::{fingerprint, members_of};
 use crate::cli::screen::Screen;
+use groundswell_agent::explain::formatting::{count, when};
 
 /// All that there is to say of a machine without the fleet's documents.
 pub(in crate::cli) fn before_admission(agent: &AgentStatus, screen: Screen) -> String {

@@ -20,13 +20,14 @@ use groundswell_protocol::rollout::quorum::Quorum;
 
 use super::component::list::notes;
 use super::daemon::SocketArgs;
-use super::explain::gates::wrong_clocks;
-use super::explain::{NamesArgs, Wording, describe_error, missing_lines};
 use super::failure::CliError;
-use super::formatting::{bar, bytes, count, thousandths, when};
 use super::screen::{CommandOutput, Screen, table};
+use crate::cli::names::NamesArgs;
 use groundswell_agent::component::api::{ComponentState, ComponentView};
 use groundswell_agent::control::api::{AgentStatus, FetchMethod, SwarmView, WrittenView};
+use groundswell_agent::explain::formatting::{bar, bytes, count, thousandths, when};
+use groundswell_agent::explain::gates::wrong_clocks;
+use groundswell_agent::explain::{Wording, describe_error, missing_lines};
 use groundswell_agent::telemetry::describe::describe_waiting;
 use groundswell_agent::transfer::Caps;
 

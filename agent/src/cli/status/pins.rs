@@ -8,10 +8,10 @@ use groundswell_agent::telemetry::describe::gates::{
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::node::status::gates::PinStatus;
 
-use crate::cli::explain::Wording;
-use crate::cli::formatting::truncated_list;
-use crate::cli::pin::unpin_command;
 use crate::cli::screen::Screen;
+use groundswell_agent::explain::Wording;
+use groundswell_agent::explain::formatting::truncated_list;
+use groundswell_agent::explain::unpin_command;
 
 const COMMANDS_SHOWN: usize = 4;
 

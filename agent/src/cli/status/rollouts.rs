@@ -10,9 +10,9 @@ use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 
 use super::rollout_line;
-use crate::cli::explain::Wording;
-use crate::cli::explain::gates::Gates;
 use crate::cli::screen::Screen;
+use groundswell_agent::explain::Wording;
+use groundswell_agent::explain::gates::Gates;
 
 /// Empty if none is live.
 pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {

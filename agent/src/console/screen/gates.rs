@@ -12,7 +12,7 @@ use ratatui::text::{Line, Span};
 
 use super::palette::Palette;
 use super::text::{cut, span};
-use crate::cli::explain::clock_warning;
+use groundswell_agent::explain::clock_warning;
 
 /// In Unix seconds.
 fn now(status: &AgentStatus) -> u64 {

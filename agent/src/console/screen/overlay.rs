@@ -8,8 +8,8 @@ use ratatui::widgets::{Block, BorderType, Clear, Padding, Paragraph, Wrap};
 use super::palette::Palette;
 use super::text::wrap;
 use super::waves::NodeProgress;
-use crate::cli::explain::approval_question;
 use crate::console::model::{Model, Overlay};
+use groundswell_agent::explain::approval_question;
 
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     match model.overlay {

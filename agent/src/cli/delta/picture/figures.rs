@@ -3,8 +3,8 @@
 use groundswell_delta::inspect::Inspection;
 
 use super::{MARGIN, WIDTH, percent};
-use crate::cli::formatting::{bytes, count};
 use crate::cli::picture::canvas::{Bounds, Canvas, ratio};
+use groundswell_agent::explain::formatting::{bytes, count};
 
 const LINE: u32 = 22;
 const BAR: f64 = 280.0;

@@ -4,8 +4,8 @@ use groundswell_delta::inspect::{Map, MapPart, Origin};
 
 use super::style::{class_of, label_of};
 use super::{INNER, MARGIN, WIDTH, percent};
-use crate::cli::formatting::bytes;
 use crate::cli::picture::canvas::{Bounds, Canvas, ratio};
+use groundswell_agent::explain::formatting::bytes;
 
 const COLUMNS: usize = 64;
 const CELL_HEIGHT: f64 = 26.0;

@@ -8,9 +8,9 @@ mod style;
 
 use groundswell_delta::inspect::Inspection;
 
-use crate::cli::formatting::bytes;
 use crate::cli::picture::canvas::Canvas;
 use crate::cli::picture::{INNER, MARGIN, WIDTH};
+use groundswell_agent::explain::formatting::bytes;
 pub(super) use style::{class_of, label_of};
 
 pub(super) fn draw(name: &str, inspection: &Inspection) -> String {

@@ -4,8 +4,8 @@ use groundswell_delta::inspect::Inspection;
 
 use super::style::{STREAM_COLOURS, stream_class};
 use super::{INNER, MARGIN, WIDTH, percent};
-use crate::cli::formatting::{bytes, count};
 use crate::cli::picture::canvas::{Bounds, Canvas, bar_width};
+use groundswell_agent::explain::formatting::{bytes, count};
 
 const BAR_HEIGHT: f64 = 34.0;
 const LINE: u32 = 21;

@@ -27,10 +27,10 @@ use crate::cli::clock;
 use crate::cli::copies::{Survey, newest, owner_of};
 use crate::cli::daemon::{Daemon, SocketArgs};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::formatting::{bytes, count};
 use crate::cli::members::{Named, members_of};
 use crate::cli::progress::{ProgressDisplay, spinner};
 use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_agent::explain::formatting::{bytes, count};
 
 /// Saves all that the fleet needs to come back, except keys
 #[derive(Args, Debug)]

@@ -30,9 +30,9 @@ use crate::cli::daemon::Daemon;
 use crate::cli::failure::{CliError, Code};
 use crate::cli::fleet::editor::{Editor, EditorArgs};
 use crate::cli::fleet::token::Terms;
-use crate::cli::formatting::{count, span};
 use crate::cli::progress::spinner;
 use crate::cli::screen::{CommandOutput, Screen};
+use groundswell_agent::explain::formatting::{count, span};
 
 const MACHINES: u32 = 3;
 const RESTORE_MAX: Duration = Duration::from_secs(2 * 3_600);

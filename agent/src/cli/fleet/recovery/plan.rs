@@ -28,11 +28,11 @@ use crate::cli::clock;
 use crate::cli::copies::{FoundCopy, RecoveryKey};
 use crate::cli::failure::CliError;
 use crate::cli::fleet::editor::{Applicant, Editor};
-use crate::cli::formatting::{bytes, when};
 use crate::cli::members::{Named, fingerprint};
 use crate::cli::progress::spinner;
 use crate::cli::prompt::print_note;
 use crate::cli::screen::Screen;
+use groundswell_agent::explain::formatting::{bytes, when};
 
 /// For an admitted machine to learn of it and link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);

@@ -11,8 +11,8 @@ use serde::Serialize;
 
 use super::fleet::KnownFleet;
 use super::rehearsal::RELEASE_BYTES;
-use crate::cli::formatting::{bytes, count, span};
 use crate::cli::screen::{Screen, table};
+use groundswell_agent::explain::formatting::{bytes, count, span};
 use groundswell_release::plan_file::estimate::{Delays, Estimate, LIKELY, RingWaves};
 use groundswell_release::plan_file::{Fleet, gates, rules};
 

@@ -9,12 +9,13 @@ use groundswell_protocol::measure::Action;
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::node::status::RolloutStatus;
 
-use super::rules::{NOT_COUNTED_HERE, state};
-use crate::cli::formatting::count;
+use super::rules::NOT_COUNTED_HERE;
 use crate::cli::picture::canvas::Canvas;
 use crate::cli::picture::text::wrap;
 use crate::cli::picture::{INNER, MARGIN};
 use crate::cli::screen::literal;
+use groundswell_agent::explain::formatting::count;
+use groundswell_agent::explain::rules::state;
 use groundswell_agent::telemetry::describe::{CONCERN_SERIOUS, describe_ending, describe_hold, rule_concern};
 
 /// Orange and blue stay distinct with colour blindness.

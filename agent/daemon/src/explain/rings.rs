@@ -1,13 +1,13 @@
 //! Describes rings: how each has fared, and what stands between one and the next.
 
-use groundswell_agent::control::approval::lacks_approval;
-use groundswell_agent::telemetry::describe::gates::describe_ring;
+use crate::control::approval::lacks_approval;
+use crate::telemetry::describe::gates::describe_ring;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::status::gates::{RingState, RingStatus};
 
 use super::Wording;
-use crate::cli::formatting::{count, seconds};
+use super::formatting::{count, seconds};
 
 /// `staging (passed), production (needs approval)`.
 pub(super) fn overview(rollout: &RolloutStatus) -> Option<String> {
@@ -17,7 +17,7 @@ pub(super) fn overview(rollout: &RolloutStatus) -> Option<String> {
 }
 
 /// `3 of 4 machines healthy, 1 failed`.
-pub(in crate::cli) fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> String {
+pub fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> String {
     let (mut healthy, mut trying, mut failed, mut skip) = (0, 0, 0, 0);
     for vote in rollout.votes.iter().filter(|vote| (ring.first..ring.end).contains(&vote.rank)) {
         match vote.state {
@@ -38,7 +38,7 @@ pub(in crate::cli) fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> Strin
 }
 
 /// `None` if the ring has no check.
-pub(in crate::cli) fn check(ring: &RingStatus, wording: &Wording) -> Option<String> {
+pub fn check(ring: &RingStatus, wording: &Wording) -> Option<String> {
     let check = ring.plan.check.as_ref()?;
     let command = format!("`{}`", check.command.join(" "));
     let on = ring.checked_by.map(|node| format!(" on {}", wording.machine(&node))).unwrap_or_default();
@@ -56,7 +56,7 @@ pub(in crate::cli) fn check(ring: &RingStatus, wording: &Wording) -> Option<Stri
 }
 
 /// `None` if the ring has no soak.
-pub(in crate::cli) fn soak(ring: &RingStatus, wording: &Wording) -> Option<String> {
+pub fn soak(ring: &RingStatus, wording: &Wording) -> Option<String> {
     let soak = format!("soak of {}", seconds(ring.plan.soak_s));
     (ring.plan.soak_s > 0).then(|| match soak_left_ms(ring) {
         Some(left) => format!("{soak} ends {}", wording.time(wording.after(left))),
@@ -74,7 +74,7 @@ fn has_soaked(ring: &RingStatus) -> bool {
 }
 
 /// The soaks, checks and approvals that jurors would wait for before they open this many ranks.
-pub(in crate::cli) fn gates_before(rollout: &RolloutStatus, open: u32) -> Vec<String> {
+pub fn gates_before(rollout: &RolloutStatus, open: u32) -> Vec<String> {
     let mut gates = Vec::new();
     for ring in rollout.gates.rings.iter().filter(|ring| ring.first < ring.end.min(open)) {
         let name = &ring.plan.name;

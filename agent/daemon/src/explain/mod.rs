@@ -1,13 +1,18 @@
-//! Explains a rollout's state in sentences, as a pure function of the node's status.
+//! Explains a rollout's state in sentences, as a pure function of the node's status. The command line, the console,
+//! the web page and notifications all take their words from here.
 //!
 //! The order is fixed: progress, this node's part, what it waits for, ballots, measurements and votes, what would stop
 //! it, and what an operator can do.
 
 mod approval;
 mod causes;
-pub(super) mod gates;
+pub mod commands;
+pub mod formatting;
+pub mod gates;
 mod measured;
-pub(super) mod rings;
+pub mod past;
+pub mod rings;
+pub mod rules;
 mod wording;
 
 use std::collections::BTreeMap;
@@ -18,16 +23,16 @@ use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, VoteStatus, WaitReason};
 
-pub(crate) use approval::approval_question;
-pub(super) use approval::{evidence, remaining};
+pub use approval::approval_question;
+pub use approval::{evidence, remaining};
 use gates::{Gates, Reason};
-pub(super) use measured::lacks_comparison;
-pub(super) use wording::{NamesArgs, Wording};
+pub use measured::lacks_comparison;
+pub use wording::{Wording, unpin_command};
 
-use super::formatting::{bytes, count, seconds, span, truncated_list};
-use groundswell_agent::control::api::{MissingView, TransferView};
-use groundswell_agent::telemetry::describe::gates::{current_ring, pins_of};
-use groundswell_agent::telemetry::describe::{
+use self::formatting::{bytes, count, seconds, span, truncated_list};
+use crate::control::api::{MissingView, TransferView};
+use crate::telemetry::describe::gates::{current_ring, pins_of};
+use crate::telemetry::describe::{
     self, describe_stage, describe_stop_reason, describe_vote, is_planned_wait,
 };
 
@@ -39,7 +44,7 @@ pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
     explain_with(status, rollout, &Wording::of(status))
 }
 
-pub(super) fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let gates = Gates { status, rollout, wording };
     let reason = gates.reason().filter(|_| rollout.ending.is_none());
     let mut lines =
@@ -70,12 +75,12 @@ pub(super) fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &W
 }
 
 /// A sentence about wrong clocks, if there are any.
-pub(crate) fn clock_warning(status: &Status) -> Option<String> {
+pub fn clock_warning(status: &Status) -> Option<String> {
     gates::wrong_clocks(status, &Wording::of(status)).map(|clocks| format!("Wrong clocks: {clocks}."))
 }
 
 /// Describes a local error and its retry. The caller prepends the subject.
-pub(super) fn describe_error(error: &LocalError) -> String {
+pub fn describe_error(error: &LocalError) -> String {
     let next = match error.retry_in_ms {
         None => "not retried".to_owned(),
         Some(0) => "being retried now".to_owned(),
@@ -85,7 +90,7 @@ pub(super) fn describe_error(error: &LocalError) -> String {
 }
 
 /// Lists the pieces that no reachable peer has, one line per blob.
-pub(super) fn missing_lines(transfer: &TransferView) -> Vec<String> {
+pub fn missing_lines(transfer: &TransferView) -> Vec<String> {
     let line = |missing: &MissingView| {
         let shortage = &missing.shortage;
         format!(
@@ -526,6 +531,6 @@ fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
 }
 
 #[cfg(test)]
-pub(crate) mod gate_tests;
+mod gate_tests;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,7 @@
 use groundswell_protocol::trust::manifest::ComponentKind;
 
 /// Component kinds by their command-line names.
-pub(super) const KINDS: [(&str, ComponentKind); 6] = [
+pub const KINDS: [(&str, ComponentKind); 6] = [
     ("service", ComponentKind::Service),
     ("application", ComponentKind::Application),
     ("ai-model", ComponentKind::AiModel),
@@ -16,13 +16,13 @@ const DAY: u64 = 86_400;
 const TWO_DAYS: u64 = 2 * DAY;
 
 /// `1 node`, `2 nodes`.
-pub(super) fn count(number: impl Into<u64>, thing: &str) -> String {
+pub fn count(number: impl Into<u64>, thing: &str) -> String {
     let number = number.into();
     format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
 }
 
 /// Bytes in decimal units, three digits at least: `999 B`, `1.23 kB`, `45.6 MB`.
-pub(super) fn bytes(number: u64) -> String {
+pub fn bytes(number: u64) -> String {
     let units = ["kB", "MB", "GB", "TB", "PB", "EB"];
     let (mut whole, mut rest, mut unit) = (number, 0, "B");
     for larger in units {
@@ -39,14 +39,14 @@ pub(super) fn bytes(number: u64) -> String {
 }
 
 /// Thousandths as a decimal fraction without needless zeros: `1.05`, `2`.
-pub(super) fn thousandths(number: impl Into<u64>) -> String {
+pub fn thousandths(number: impl Into<u64>) -> String {
     let number = number.into();
     let digits = format!("{}.{:03}", number / 1000, number % 1000);
     digits.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// A length of time in its two largest units at most: `850 ms`, `2.5 s`, `3 min 20 s`, `5 days`.
-pub(super) fn span(ms: u64) -> String {
+pub fn span(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {
         0 => format!("{ms} ms"),
@@ -60,12 +60,12 @@ pub(super) fn span(ms: u64) -> String {
 }
 
 /// [`span`] for a duration in seconds.
-pub(super) fn seconds(number: u32) -> String {
+pub fn seconds(number: u32) -> String {
     span(u64::from(number) * 1000)
 }
 
 /// Relative time: `in 30 days`, `5 days ago`.
-pub(super) fn when(unix_seconds: u64, now: u64) -> String {
+pub fn when(unix_seconds: u64, now: u64) -> String {
     if unix_seconds > now {
         // Round, so that a new 365-day policy does not show 364 days.
         let left = match unix_seconds - now {
@@ -79,7 +79,7 @@ pub(super) fn when(unix_seconds: u64, now: u64) -> String {
 }
 
 /// An ASCII progress bar with `width` cells.
-pub(super) fn bar(done: u32, of: u32, width: u32) -> String {
+pub fn bar(done: u32, of: u32, width: u32) -> String {
     let filled = if of == 0 { 0 } else { u64::from(done.min(of)) * u64::from(width) / u64::from(of) };
     let filled = usize::try_from(filled).unwrap_or(0);
     let width = usize::try_from(width).unwrap_or(0);
@@ -87,7 +87,7 @@ pub(super) fn bar(done: u32, of: u32, width: u32) -> String {
 }
 
 /// At most `most` of `items`, and how many more there are.
-pub(super) fn truncated_list(items: &[String], most: usize) -> String {
+pub fn truncated_list(items: &[String], most: usize) -> String {
     let shown = items.iter().take(most).cloned().collect::<Vec<_>>().join(", ");
     match items.len().saturating_sub(most) {
         0 => shown,

@@ -1,10 +1,10 @@
 //! Explains waits for windows, rings, pins, bundles, budgets and lanes: what ends each, when, and what helps.
 
-use groundswell_agent::control::approval::next_unapproved;
-use groundswell_agent::telemetry::describe::gates::{
+use crate::control::approval::next_unapproved;
+use crate::telemetry::describe::gates::{
     PIN_ENDS_SOON_S, clock_direction, current_ring, pins_of, urgency, waits_for_budget,
 };
-use groundswell_agent::telemetry::describe::{describe_waiting, is_planned_wait};
+use crate::telemetry::describe::{describe_waiting, is_planned_wait};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, PinStatus, Wait, WindowStatus};
@@ -12,31 +12,31 @@ use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::pin::Machines;
 
+use super::formatting::{count, span, truncated_list};
+use super::unpin_command;
 use super::{NODES_SHOWN, Wording, rings};
-use crate::cli::formatting::{count, span, truncated_list};
-use crate::cli::pin::unpin_command;
 
 /// Pins, budgets or local times that get a sentence each.
 const SHOWN: usize = 4;
 
 /// Why the fleet waits.
-pub(in crate::cli) struct Reason {
+pub struct Reason {
     pub(super) sentence: String,
     /// Completes "An operator can".
     pub(super) advice: String,
     /// `None` if no time ends it.
-    pub(in crate::cli) ends_at: Option<u64>,
+    pub ends_at: Option<u64>,
 }
 
-pub(in crate::cli) struct Gates<'a> {
-    pub(in crate::cli) status: &'a Status,
-    pub(in crate::cli) rollout: &'a RolloutStatus,
-    pub(in crate::cli) wording: &'a Wording,
+pub struct Gates<'a> {
+    pub status: &'a Status,
+    pub rollout: &'a RolloutStatus,
+    pub wording: &'a Wording,
 }
 
 impl Gates<'_> {
     /// `None` for other holds.
-    pub(in crate::cli) fn reason(&self) -> Option<Reason> {
+    pub fn reason(&self) -> Option<Reason> {
         match self.rollout.hold {
             Hold::Window => Some(self.window()),
             Hold::Approval => self.approval(),
@@ -413,12 +413,12 @@ impl Gates<'_> {
         lines
     }
 
-    pub(in crate::cli) fn schedule(&self) -> Option<String> {
+    pub fn schedule(&self) -> Option<String> {
         let windows: Vec<&WindowStatus> = self.rollout.gates.windows.iter().collect();
         (!windows.is_empty()).then(|| self.windows(&windows))
     }
 
-    pub(in crate::cli) fn lane(&self) -> Option<String> {
+    pub fn lane(&self) -> Option<String> {
         let gates = &self.rollout.gates;
         let effect = match gates.lane {
             Lane::Normal => return None,
@@ -432,7 +432,7 @@ impl Gates<'_> {
         Some(format!("{}; {effect}", gates.lane.as_str()))
     }
 
-    pub(in crate::cli) fn parts(&self) -> Option<String> {
+    pub fn parts(&self) -> Option<String> {
         let part = |part: &PartStatus| match self.part(part) {
             Some(one) => format!(
                 "{} {} ({}/{} open)",
@@ -449,7 +449,7 @@ impl Gates<'_> {
     }
 
     /// An urgent release lists all pins that block it, others the first to end.
-    pub(in crate::cli) fn pins(&self) -> Vec<String> {
+    pub fn pins(&self) -> Vec<String> {
         let (pins, urgency) = (pins_of(self.status, self.rollout), urgency(self.rollout));
         let lead = urgency.map_or_else(|| "Pinned".to_owned(), |what| format!("A pin blocks this {what}"));
         let line = |one: &&PinStatus| {
@@ -487,7 +487,7 @@ impl Gates<'_> {
 }
 
 /// `None` if all clocks agree, or none are compared.
-pub(in crate::cli) fn wrong_clocks(status: &Status, wording: &Wording) -> Option<String> {
+pub fn wrong_clocks(status: &Status, wording: &Wording) -> Option<String> {
     let clock = |(node, ahead_s): &(_, i64)| {
         let name = if *node == status.node { "this machine".to_owned() } else { wording.machine(node) };
         format!(

@@ -1,63 +1,22 @@
 //! Tests the explanation of waits for windows, rings, pins, bundles, budgets and lanes.
 
-use groundswell_agent::telemetry::describe::{describe_waiting, needs_operator};
+use crate::telemetry::describe::{describe_waiting, needs_operator};
 use groundswell_protocol::facts::{SkipReason, VoteState};
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::gates::{
-    FullBudget, PartStatus, PinStatus, RingState, RingStatus, Wait, WindowStatus,
-};
+use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, Wait, WindowStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::ComponentKind;
-use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
-use groundswell_protocol::trust::rings::{Check, CheckResult, Ring};
-use groundswell_release::sample::{node, opened, rollout, status};
+use groundswell_protocol::trust::pin::Machines;
+use groundswell_protocol::trust::rings::CheckResult;
+use groundswell_release::sample::{node, opened, pin, ringed, rollout, status};
 
 use super::{Wording, evidence, explain_with, remaining};
 
 const NOW: u64 = 1_800_000_000;
 const DAY: u64 = 86_400;
-
-/// Three healthy machines of staging soak; nine of production need an approval.
-pub(crate) fn ringed() -> RolloutStatus {
-    let ring = |plan, first, end, state| RingStatus {
-        plan,
-        first,
-        end,
-        state,
-        approved: false,
-        soak_left_ms: None,
-        checked_by: None,
-        check: None,
-    };
-    let check = Some(Check { command: vec!["./smoke".to_owned(), "-q".to_owned()], timeout_s: 60 });
-    let staging = Ring { name: "staging".to_owned(), soak_s: 3600, check, ..Ring::default() };
-    let production = Ring { name: "production".to_owned(), approve: true, ..Ring::default() };
-    let mut web = opened(rollout("web", 2), 3, &[VoteState::Healthy; 3]);
-    web.gates.rings =
-        vec![ring(staging, 0, 3, RingState::Complete), ring(production, 3, 12, RingState::Waiting)];
-    web.gates.rings[0].soak_left_ms = Some(600_000);
-    (web.gates.expires, web.tally.good) = (NOW + 30 * DAY, 3);
-    web
-}
-
-/// In force for two more days.
-pub(crate) fn pin(register: u16, machines: Machines) -> PinStatus {
-    let (keeps, reason) = (Keeps::Running, "the audit".to_owned());
-    let pin = Pin {
-        register,
-        policy: 1,
-        counter: 1,
-        machines,
-        component: None,
-        keeps,
-        reason,
-        until: NOW + 2 * DAY,
-    };
-    PinStatus { pin, in_force: true, signed_by: Vec::new() }
-}
 
 fn held(hold: Hold) -> Status {
     status(vec![RolloutStatus { hold, ..ringed() }])

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use groundswell_agent::control::approval;
-use groundswell_agent::telemetry::describe::gates::{describe_ring, pins_of};
-use groundswell_agent::telemetry::describe::{describe_rollout_state, describe_waiting};
+use crate::control::approval;
+use crate::telemetry::describe::gates::{describe_ring, pins_of};
+use crate::telemetry::describe::{describe_rollout_state, describe_waiting};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::gates::RingState;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 
+use super::formatting::count;
 use super::gates::Gates;
 use super::{Wording, measured, rings};
-use crate::cli::formatting::count;
 
 /// Pins that get a line each.
 const PINS_SHOWN: usize = 4;
@@ -22,7 +22,7 @@ fn with_part(parts: &[&RolloutStatus], part: &RolloutStatus, line: &str) -> Stri
 }
 
 /// How the rings before the one at `index` have fared.
-pub(in crate::cli) fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Vec<String> {
+pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Vec<String> {
     let mut lines = Vec::new();
     for part in parts {
         for ring in part.gates.rings.iter().take(index).filter(|ring| ring.first < ring.end) {
@@ -41,12 +41,7 @@ pub(in crate::cli) fn evidence(parts: &[&RolloutStatus], index: usize, wording: 
 }
 
 /// What must happen besides the approval before machines of the ring at `index` switch.
-pub(in crate::cli) fn remaining(
-    status: &Status,
-    parts: &[&RolloutStatus],
-    index: usize,
-    wording: &Wording,
-) -> Vec<String> {
+pub fn remaining(status: &Status, parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Vec<String> {
     let mut lines = Vec::new();
     for part in parts {
         let Some(ring) = part.gates.rings.get(index).filter(|ring| ring.first >= part.open) else { continue };
@@ -83,7 +78,7 @@ pub(in crate::cli) fn remaining(
 }
 
 /// What the console asks before it signs. Empty if the rollout is gone.
-pub(crate) fn approval_question(status: &Status, rollout: RolloutId, index: usize) -> Vec<String> {
+pub fn approval_question(status: &Status, rollout: RolloutId, index: usize) -> Vec<String> {
     let rollout = status.rollouts.iter().find(|one| one.rollout == rollout);
     let Some(parts) = rollout.and_then(|rollout| approval::parts(status, rollout).ok()) else {
         return Vec::new();

@@ -6,9 +6,9 @@ use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status};
 
+use super::formatting::truncated_list;
 use super::{NODES_SHOWN, name};
-use crate::cli::formatting::truncated_list;
-use groundswell_agent::telemetry::describe::{describe_ending, describe_hold};
+use crate::telemetry::describe::{describe_ending, describe_hold};
 
 /// A line for each requirement that is not met, in the fleet or on this node.
 pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<String> {

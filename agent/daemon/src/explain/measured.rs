@@ -10,9 +10,9 @@ use groundswell_protocol::measure::{Action, Missing, RuleState, Unit};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 
+use super::formatting::{count, seconds, truncated_list};
 use super::{NODES_SHOWN, open_count};
-use crate::cli::formatting::{count, seconds, truncated_list};
-use groundswell_agent::telemetry::describe::rule_concern;
+use crate::telemetry::describe::rule_concern;
 
 fn rules(rollout: &RolloutStatus) -> impl Iterator<Item = &RuleSummary> {
     rollout.measured.iter().flat_map(|summary| &summary.rules)
@@ -253,7 +253,7 @@ pub(super) fn stop_condition(rollout: &RolloutStatus) -> &'static str {
 }
 
 /// Whether a comparison stopped it, and this node does not have the numbers (any more).
-pub(in crate::cli) fn lacks_comparison(rollout: &RolloutStatus) -> bool {
+pub fn lacks_comparison(rollout: &RolloutStatus) -> bool {
     rollout.ballots.iter().any(|ballot| ballot.stop == Some(StopReason::Comparison))
         && !rules(rollout).any(|one| verdict(one) == Some(Verdict::Worse))
 }
