@@ -101,6 +101,8 @@ impl Backend for Preview {
         self.metrics.set_counters(&counters);
         AgentStatus {
             maintenance: Default::default(),
+            history: Default::default(),
+            receivers: Vec::new(),
             membership: Default::default(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             pid: std::process::id(),

@@ -34,14 +34,15 @@ fn assert_no_problems(problems: &[String]) {
 
 #[test]
 fn crates_depend_on_each_other_in_one_direction() {
-    let allowed: [(&str, &[&str]); 7] = [
+    let allowed: [(&str, &[&str]); 8] = [
         ("protocol", &[]),
         ("delta", &[]),
         ("simulator", &["protocol", "delta"]),
         ("agent/release", &["protocol", "delta"]),
         ("agent/daemon", &["protocol", "delta", "release"]),
         ("agent/lab", &["protocol", "delta", "release", "daemon"]),
-        ("agent", &["protocol", "delta", "release", "daemon", "lab", "simulator"]),
+        ("agent/web", &["protocol", "release", "daemon"]),
+        ("agent", &["protocol", "delta", "release", "daemon", "lab", "web", "simulator"]),
     ];
     for (package, allowed) in allowed {
         for used in SECTIONS.iter().flat_map(|section| workspace_dependencies(package, section)) {

@@ -23,8 +23,10 @@
 //! | [`maintenance`] | routine jobs in windows, and warnings before something runs out |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
+//! | [`audit`] | the signed log behind `swell history` |
+//! | [`notifications`] | messages to people, by [`outbound`] requests, mail and commands |
 //! | [`explain`] | a rollout in sentences, for every screen and message |
-//! | [`telemetry`] | logs and metrics, derived from the core's events |
+//! | [`telemetry`] | logs, metrics and traces, derived from the core's events |
 //!
 //! Decisions about rollouts belong to the core. The agent holds no operator's key; it only verifies commands.
 
@@ -34,6 +36,7 @@
 #![cfg_attr(not(target_os = "linux"), allow(unused))]
 
 mod access;
+pub mod audit;
 pub mod calls;
 mod clock;
 pub mod component;
@@ -49,7 +52,9 @@ pub mod joining;
 pub mod link;
 pub mod maintenance;
 mod measure;
+pub mod notifications;
 mod notify;
+pub mod outbound;
 pub mod scrape;
 pub mod self_update;
 pub mod service;

@@ -85,6 +85,20 @@ impl CheckReport {
                 );
             }
         }
+        for receiver in &config.notifications.receivers {
+            if let Err(why) = receiver.check_machine() {
+                self.add_unmet(
+                    format!("receiver {}", receiver.name),
+                    why,
+                    "change the receiver, or put that file in place",
+                );
+            }
+        }
+        if let Some(Err(problem)) =
+            config.web.clone().map(|web| groundswell_web::access::Access::new(web, None))
+        {
+            self.add_unmet("web", format!("{}: {}", problem.what, problem.why), problem.todo);
+        }
         let with_all_rights = config.privileged_components();
         if !with_all_rights.is_empty() && geteuid().is_root() {
             self.notes.push(runs_as_root_warning(&with_all_rights));
@@ -222,6 +236,9 @@ impl CheckReport {
     fn check_ports(&mut self, config: &Config) {
         for address in &config.listen {
             self.try_port("listen", &address.to_string(), bind_peer_port(address));
+        }
+        if let Some(web) = &config.web {
+            self.try_port("web", &web.listen.to_string(), TcpListener::bind(web.listen).map(drop));
         }
         if let Some(address) = config.metrics {
             self.try_port("metrics", &address.to_string(), TcpListener::bind(address).map(drop));

@@ -43,6 +43,23 @@ pub(super) struct SocketArgs {
 }
 
 impl SocketArgs {
+    pub(super) fn of(socket: Option<PathBuf>) -> Self {
+        Self { socket }
+    }
+
+    /// For an option that may stand before a subcommand or after it.
+    pub(super) fn or(&self, other: &Self) -> Self {
+        Self::of(self.socket.clone().or_else(|| other.socket.clone()))
+    }
+
+    /// Logs in anew, as after ssh has ended. `None` if that fails, or the agent is behind a plain socket.
+    pub(super) fn connect_again(&self) -> Option<Client> {
+        let is_socket = self.socket.is_some() || variable(SOCKET_VARIABLE).is_some();
+        let of_variable =
+            variable(AGENT_VARIABLE).filter(|_| !is_socket).map(|agent| agent.to_string_lossy().into_owned());
+        remote::connect(&AGENT_OPTION.get().cloned().or(of_variable)?).ok()
+    }
+
     pub(super) fn client(&self) -> Result<Client, CliError> {
         Ok(named_agent(self.socket.as_deref())?.unwrap_or_else(|| Client::new(default_socket())))
     }

@@ -16,13 +16,16 @@ mod delta;
 mod examples;
 pub mod failure;
 mod fleet;
+mod history;
 mod identity;
+mod incident;
 mod join;
 mod machine;
 mod maintenance;
 mod manual;
 mod members;
 mod names;
+mod notifications;
 mod operator;
 mod own_bundle;
 mod picture;
@@ -40,6 +43,7 @@ mod screen;
 mod signers;
 mod snapshot;
 mod status;
+mod web;
 
 use std::process::ExitCode;
 
@@ -115,6 +119,10 @@ enum Verb {
     #[command(subcommand)]
     Delta(delta::DeltaVerb),
     Console(console::ConsoleArgs),
+    Web(web::WebArgs),
+    History(history::HistoryArgs),
+    Notifications(notifications::NotificationsArgs),
+    Incident(incident::IncidentArgs),
     Completions(manual::CompletionsArgs),
     Manual(manual::ManualArgs),
     #[command(hide = true)]
@@ -175,6 +183,8 @@ fn dispatch(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Pins(args) => pin::list::run(&args, screen)?,
         Verb::Snapshot(verb) => snapshot::run(verb, screen)?,
         Verb::Delta(verb) => delta::run(verb, screen)?,
+        Verb::Notifications(args) => notifications::run(&args, screen)?,
+        Verb::Incident(args) => incident::run(&args, screen)?,
         Verb::Completions(args) => manual::completions(&args, &Cli::command()),
         Verb::Manual(args) => manual::write_pages(&args, Cli::command())?,
         #[cfg(target_os = "linux")]
@@ -182,6 +192,8 @@ fn dispatch(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
         Verb::Logs(args) => return component::logs::run(&args, screen),
         Verb::ControlBridge(args) => return remote::bridge::run(&args),
         Verb::Component(verb) => return component::run(verb, screen),
+        Verb::Web(args) => return web::run(&args, screen),
+        Verb::History(args) => return history::run(&args, screen),
         Verb::Console(args) => return console::run(&args),
     };
     screen.print(&answer)

@@ -13,6 +13,7 @@ use super::prompt;
 use super::signers::SignerArgs;
 use groundswell_agent::control::command::Operator;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
 use groundswell_release::problem::Problem;
 
@@ -50,6 +51,19 @@ impl OperatorArgs {
         self.signers.read(&self.files(), &[])
     }
 
+    /// Whether a key or a signing program was named.
+    pub(super) fn is_given(&self) -> bool {
+        !self.key.is_empty() || self.signers.has_program()
+    }
+
+    /// Takes the default keys, and so the bundle beside them, from another fleet directory.
+    pub(super) fn with_keys_in(&self, directory: &FleetDirectory) -> Self {
+        Self {
+            key: if self.is_given() { self.key.clone() } else { default_keys(&directory.keys_path()) },
+            ..self.clone()
+        }
+    }
+
     fn files(&self) -> Vec<PathBuf> {
         match self.key.is_empty() && !self.signers.has_program() {
             true => default_keys(Path::new(DEFAULT_KEYS)),
@@ -72,7 +86,7 @@ impl OperatorArgs {
     }
 }
 
-/// The console's operator. Passphrases are collected up front, because the console takes over the terminal.
+/// The operator of the console and the web page. Passphrases are collected up front, since neither can ask later.
 pub(super) struct ConsoleOperator {
     args: OperatorArgs,
     passphrases: Rc<Passphrases>,

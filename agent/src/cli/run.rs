@@ -128,6 +128,10 @@ pub(super) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
     }
     let options = AgentOptions { record: args.record.as_deref(), launched: args.launched, drill: args.drill };
     let runtime = runtime("start the agent")?;
+    // The driver reports a configuration that cannot be read.
+    if let Ok(Config { web: Some(web), socket, .. }) = Config::read(&args.config) {
+        runtime.spawn(super::web::serve_for_agent(web, socket));
+    }
     let ended = runtime.block_on(driver::run(&args.config, options));
     // A thread stuck on disk I/O must not block the exit.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);

@@ -78,6 +78,8 @@ impl TestConsole {
 fn agent_status(node: &Status, now_unix_ms: u64) -> AgentStatus {
     AgentStatus {
         maintenance: Default::default(),
+        history: Default::default(),
+        receivers: Vec::new(),
         membership: Default::default(),
         version: "0.1.0".into(),
         pid: 4_242,

@@ -34,6 +34,24 @@ impl Node {
         self.document_of(event).map(|fact| self.signers(fact)).unwrap_or_default()
     }
 
+    /// The document behind an event that was just reported.
+    pub fn signed_document_of(&self, event: &Event) -> Option<Arc<Fact>> {
+        self.document_of(event).cloned()
+    }
+
+    /// Every document that people signed and this node keeps, with its signers. Each comes after those that it names.
+    pub fn signed_documents(&self) -> Vec<(Arc<Fact>, Vec<SignedBy>)> {
+        let by_people = |key: &Key| {
+            matches!(
+                key,
+                Key::Policy(..) | Key::Census(..) | Key::Manifest(..) | Key::Command(..) | Key::Pin(_)
+            )
+        };
+        let mut facts: Vec<_> = self.registers.iter().filter(|(key, _)| by_people(key)).collect();
+        facts.sort_unstable_by_key(|(key, _)| *key);
+        facts.into_iter().map(|(_, fact)| (Arc::clone(fact), self.signers(fact))).collect()
+    }
+
     /// Verified once, then cached.
     pub(super) fn release_signers(&self, rollout: &Rollout) -> Vec<SignedBy> {
         rollout.signed_by.get_or_init(|| self.signers(&rollout.fact)).clone()

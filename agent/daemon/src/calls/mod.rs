@@ -20,6 +20,7 @@ use tokio::io::AsyncRead;
 
 use crate::history::RolloutRecord;
 use crate::joining::Waiting;
+use crate::notifications::claims;
 
 /// What a batch of blobs or objects is filled to.
 pub const BATCH_BYTES: usize = 2 << 20;
@@ -56,6 +57,13 @@ pub enum Call {
     },
     /// Answered with the components that have state, and how their copies fare.
     State,
+    /// Answered with the names of the node's receivers.
+    Receivers,
+    /// Answered with what the node knows of each message.
+    Witness {
+        step: claims::Step,
+        items: Vec<(claims::Item, u64)>,
+    },
     /// Only on the node's own socket.
     Direct {
         order: permit::Order,

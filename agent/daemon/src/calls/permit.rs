@@ -41,6 +41,8 @@ pub enum Order {
         /// The copy's secret, sealed for this machine.
         secret: Vec<u8>,
     },
+    /// Like `Logs`, with secrets removed before the lines leave the machine.
+    RedactedLogs { component: ComponentName, lines: u32 },
 }
 
 /// The challenges that this node has given out, and to whom.

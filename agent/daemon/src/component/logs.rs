@@ -2,6 +2,7 @@
 
 mod files;
 mod journal;
+pub mod redact;
 
 use std::io;
 use std::path::{Path, PathBuf};

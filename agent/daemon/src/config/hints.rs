@@ -1,7 +1,7 @@
 //! Suggestions for keys of `agent.toml` that are misplaced, or come from another tool.
 
 /// Settings that belong above the first heading.
-const TOP_LEVEL_KEYS: [&str; 11] = [
+const TOP_LEVEL_KEYS: [&str; 13] = [
     "data",
     "fleet",
     "fleet_id",
@@ -10,6 +10,8 @@ const TOP_LEVEL_KEYS: [&str; 11] = [
     "bootstrap",
     "socket",
     "metrics",
+    "web",
+    "traces",
     "prometheus",
     "store_bytes_max",
     "trials_at_once",

@@ -363,7 +363,7 @@ fn component(written: &str, known: &BTreeSet<ComponentName>) -> Result<Component
     })
 }
 
-fn windows(written: &str) -> Result<Vec<LocalWindow>, String> {
+pub(super) fn windows(written: &str) -> Result<Vec<LocalWindow>, String> {
     let resolved = read_windows(written)?.into_iter().map(|window| {
         let time_zone = window.time_zone.as_deref().map(time_zone).transpose()?;
         Ok(LocalWindow { window, time_zone })

@@ -8,10 +8,12 @@ mod component;
 mod hints;
 mod keys;
 mod maintenance;
+pub mod receivers;
 #[cfg(test)]
 mod tests;
 mod transfer;
 mod warnings;
+pub mod web;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -33,6 +35,7 @@ pub use maintenance::{FreeSpace, JobCommand, JobConfig, JobKind};
 pub use transfer::TransferConfig;
 
 use crate::link::{Multiaddr, parse_address, parse_bootstrap};
+use crate::outbound::post::Endpoint;
 use crate::scrape::PrometheusServer;
 use crate::telemetry::logs::{LogFormat, check_level};
 use crate::transfer::Caps;
@@ -74,6 +77,11 @@ pub struct Config {
     pub socket: PathBuf,
     /// A TCP address that serves metrics and nothing else.
     pub metrics: Option<SocketAddr>,
+    /// The page that shows the fleet.
+    pub web: Option<web::WebConfig>,
+    /// The OpenTelemetry collector.
+    pub traces: Option<Endpoint>,
+    pub notifications: receivers::NotificationsConfig,
     /// The server that answers the queries of rules.
     pub prometheus: Option<PrometheusServer>,
     /// Bandwidth caps and their schedule.
@@ -130,6 +138,12 @@ struct ConfigFile {
     copies_bytes_max: Option<Size>,
     socket: Option<Spanned<PathBuf>>,
     metrics: Option<Spanned<SocketAddr>>,
+    web: Option<Spanned<web::Short<web::WebFile>>>,
+    traces: Option<Spanned<web::Short<web::TracesFile>>>,
+    #[serde(default)]
+    notifications: receivers::NotificationsFile,
+    #[serde(default)]
+    receiver: Vec<Spanned<receivers::ReceiverFile>>,
     prometheus: Option<PrometheusServer>,
     /// These two duplicate `upload` and `download` in `[transfer]`; still read so that older files keep working.
     upload_bytes_per_second: Option<Spanned<u64>>,
@@ -190,7 +204,7 @@ impl Config {
         Self::parse(&text, base).map_err(invalid)
     }
 
-    fn parse(text: &str, base: &Path) -> Result<Self, Vec<Diagnostic>> {
+    pub(crate) fn parse(text: &str, base: &Path) -> Result<Self, Vec<Diagnostic>> {
         let mut diagnostics = Diagnostics::new(text, hints::misplaced_key_hint);
         let config = diagnostics
             .read::<ConfigFile>(&REQUIRED_KEYS)
@@ -223,10 +237,19 @@ impl Config {
             diagnostics.add_error(Some(second.span()), "only one component can be the agent");
         }
         let listen = parse_addresses(&file.listen, diagnostics);
+        let web = file.web.and_then(|web| {
+            let (span, checked) = (web.span(), web.into_inner().check(base));
+            checked.map_err(|why| diagnostics.add_error(Some(span), format!("[web]: {why}"))).ok()
+        });
+        let traces = file.traces.and_then(|traces| {
+            let (span, checked) = (traces.span(), traces.into_inner().check(base));
+            checked.map_err(|why| diagnostics.add_error(Some(span), format!("traces: {why}"))).ok()
+        });
         let peers = listen.iter().filter_map(warnings::tcp_address);
         let mut listens: Vec<warnings::ListenSetting> =
             peers.map(|address| ("`listen` for peers".to_owned(), address)).collect();
         listens.extend(file.metrics.iter().map(|address| ("`metrics`".to_owned(), *address.get_ref())));
+        listens.extend(web.iter().map(|web| ("`web`".to_owned(), web.listen)));
         for component in file.component.iter().map(Spanned::get_ref) {
             let setting = format!("`listen` of the component {}", component.name);
             listens.extend(component.listen.iter().map(|address| (setting.clone(), *address)));
@@ -273,6 +296,9 @@ impl Config {
             recovery_key: file.recovery_key.map(|key| key.0),
             copies_bytes_max: file.copies_bytes_max.map_or_else(default_store_bytes_max, |size| size.0),
             metrics: file.metrics.map(Spanned::into_inner),
+            web,
+            traces,
+            notifications: receivers::check(file.notifications, &file.receiver, base, diagnostics),
             prometheus: file.prometheus,
             transfer: check_caps(
                 [file.upload_bytes_per_second, file.download_bytes_per_second],

@@ -5,6 +5,9 @@
 //! | `GET /v1/status` | [`AgentStatus`] |
 //! | `GET /v1/rollouts` | [`RolloutsAnswer`](crate::history::RolloutsAnswer): what this agent recorded |
 //! | `GET /v1/rollouts/{64 hex digits}` | its signed manifest and the census that it pins, in the codec's form, or 404 |
+//! | `GET /v1/rollouts/{64 hex digits}/timeline?skip=N` | a list of [`Step`](super::timeline::Step)s |
+//! | `GET /v1/history?last=N` | the [audit log](crate::audit::line), or its last lines |
+//! | `POST /v1/receivers/{name}/test` | `null` once a test message is delivered; 502 if that failed |
 //! | `GET /v1/events?after=N` | one [`StreamLine`] a line: what is still kept after `N`, then live |
 //! | `POST /v1/facts` with a signed fact in the codec's form | [`Submission`], or 409 with an [`ErrorAnswer`] |
 //! | `GET /v1/components` | [`ComponentList`] |
@@ -36,11 +39,13 @@ use groundswell_protocol::transfer::shortage::Shortage;
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
+use crate::audit::AuditView;
 use crate::calls::CopyView;
 use crate::component::api::ComponentView;
 use crate::joining::JoinView;
 use crate::link::{Notice, Route};
 use crate::maintenance::api::MaintenanceView;
+use crate::notifications::ReceiverView;
 use crate::transfer::Caps;
 
 /// Bytes of a submitted fact: the largest body, and its signatures.
@@ -92,7 +97,22 @@ pub struct AgentStatus {
     pub membership: MembershipView,
     #[serde(default)]
     pub maintenance: MaintenanceView,
+    #[serde(default)]
+    pub history: AuditView,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub receivers: Vec<ReceiverView>,
     pub counters: Counters,
+}
+
+impl AgentStatus {
+    /// Sentences about the audit log and the receivers, if they take nothing.
+    pub fn output_warnings(&self) -> Vec<String> {
+        self.history
+            .warning()
+            .into_iter()
+            .chain(self.receivers.iter().filter_map(ReceiverView::warning))
+            .collect()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

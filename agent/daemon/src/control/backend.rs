@@ -84,6 +84,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
         async { Err(std::io::ErrorKind::Unsupported.into()) }
     }
 
+    /// A rollout's steps, without the first so many.
+    fn timeline(&self, _: RolloutId, _: usize) -> Vec<super::timeline::Step> {
+        Vec::new()
+    }
+
+    /// Sends a test message. `None` if there is no such receiver.
+    fn test_receiver(&self, _: String) -> impl Future<Output = Option<Result<(), String>>> + Send {
+        async { None }
+    }
+
     fn log_sources(&self, _: ComponentName) -> impl Future<Output = Option<LogSources>> + Send {
         async { None }
     }

@@ -10,12 +10,27 @@ const PROMETHEUS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Returns the content type and body for the `Accept` header. Prometheus asks for OpenMetrics; curl and `promtool check
 /// metrics` get the older format.
 pub(super) fn negotiate(openmetrics: String, headers: &HeaderMap) -> (&'static str, String) {
-    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    if accepted.any(|value| value.contains(OPENMETRICS)) {
+    let open = weight(headers, OPENMETRICS);
+    if open > 0.0 && open >= weight(headers, "text/plain") {
         (OPENMETRICS_TYPE, openmetrics)
     } else {
         (PROMETHEUS_TYPE, to_prometheus_text(&openmetrics))
     }
+}
+
+/// The highest `q` that the client gives a media type; 0 if it does not name it.
+fn weight(headers: &HeaderMap, wanted: &str) -> f32 {
+    let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let weights = values.flat_map(|value| value.split(',')).filter_map(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        parts.next().filter(|kind| kind.eq_ignore_ascii_case(wanted))?;
+        Some(
+            parts
+                .find_map(|part| part.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse().ok())
+                .unwrap_or(1.0),
+        )
+    });
+    weights.fold(0.0, f32::max)
 }
 
 /// In Prometheus' format the description of a counter has the name of its sample, which ends in `_total`.
@@ -68,5 +83,11 @@ groundswell_links 3
         headers
             .insert(ACCEPT, "application/openmetrics-text;version=1.0.0;q=0.75,*/*;q=0.1".parse().unwrap());
         assert_eq!(negotiate(OPEN.to_owned(), &headers), (OPENMETRICS_TYPE, OPEN.to_owned()));
+        for accept in
+            ["application/openmetrics-text;q=0", "text/plain;q=0.5,application/openmetrics-text;q=0.4"]
+        {
+            headers.insert(ACCEPT, accept.parse().unwrap());
+            assert_eq!(negotiate(OPEN.to_owned(), &headers).0, PROMETHEUS_TYPE, "{accept}");
+        }
     }
 }

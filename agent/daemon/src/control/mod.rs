@@ -23,6 +23,7 @@ pub mod stored;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 
 #[cfg(target_os = "linux")]
 pub use backend::{Backend, ImportError};

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod components;
+mod history;
 mod maintenance;
 mod stored;
 
@@ -64,6 +65,7 @@ pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router
         .route("/v1/reload", post(reload::<B>))
         .route("/v1/calls/{node}", post(call::<B>))
         .merge(components::routes())
+        .merge(history::routes())
         .merge(maintenance::routes())
         .route("/metrics", get(metrics_text::<B>))
         .fallback(unknown_path)

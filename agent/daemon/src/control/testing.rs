@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{Fact, RolloutId, SignedFact};
+use groundswell_protocol::facts::{BeaconInstalled, Fact, Failure, RolloutId, SignedFact, VoteState};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::node::event::{Hold, Refusal, Stage};
@@ -16,6 +16,7 @@ use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::sample;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -24,11 +25,14 @@ use super::api::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView}
 use super::client::Client;
 use super::events::{EventLog, EventStream};
 use super::server::Server;
+use super::timeline::{Change, Step};
 use super::{Backend, ImportError};
 use crate::history::RolloutRecord;
 
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub const CAPACITY_BYTES: u64 = 1_000_000;
+
+pub type Shown = (Status, Vec<Step>);
 
 #[derive(Clone)]
 pub struct FakeBackend {
@@ -42,6 +46,8 @@ pub struct FakeBackend {
     pub release: Arc<Mutex<Vec<SignedFact>>>,
     /// The agent's version.
     pub version: Arc<Mutex<&'static str>>,
+    /// In place of [`status`], with the steps of any rollout.
+    pub shown: Arc<Mutex<Option<Shown>>>,
 }
 
 impl Default for FakeBackend {
@@ -54,6 +60,7 @@ impl Default for FakeBackend {
             facts: Arc::default(),
             budgets: Arc::default(),
             release: Arc::default(),
+            shown: Arc::default(),
             version: Arc::new(Mutex::new(env!("CARGO_PKG_VERSION"))),
         }
     }
@@ -132,16 +139,54 @@ pub fn rollout() -> RolloutStatus {
     }
 }
 
+/// A juror's view in the last wave of a rollout: half the machines are healthy, and `more`. One in the second wave failed.
+pub fn large_fleet(machines: u32, more: u32) -> Shown {
+    let (mut status, mut web) = (sample::status(Vec::new()), sample::rollout("web", 2));
+    let (member, vote, failed) = (status.members[0].clone(), web.votes[0].clone(), machines / 100);
+    let targets = vec![(machines / 1000).max(1), (machines / 10).max(2), machines];
+    let mut steps = vec![(0, Change::Began)];
+    steps.extend((0..).zip(&targets).map(|(wave, end)| (30_000 + wave * 180_000, Change::Opened(*end))));
+    (status.members, web.votes) = (Vec::new(), Vec::new());
+    for rank in 0..machines {
+        let (mut member, mut vote) = (member.clone(), vote.clone());
+        let node = groundswell_protocol::identity::PublicKey(Digest::of(&rank.to_le_bytes()).0);
+        let opened =
+            30_000 + targets.partition_point(|end| *end <= rank) as u64 * 180_000 + u64::from(node.0[0]) * 40;
+        let last = if rank == failed { VoteState::Failed(Failure::Recovered) } else { VoteState::Healthy };
+        let passed = if rank < targets[1] {
+            opened + 60_000
+        } else {
+            460_000 + u64::from(rank) * 200_000 / u64::from(machines)
+        };
+        let votes =
+            [(u64::from(node.0[1]) * 100, VoteState::Staged), (opened, VoteState::Trying), (passed, last)];
+        let votes = &votes[..if rank < machines / 2 + more { 3 } else { 2 }];
+        steps.extend(votes.iter().map(|(at, state)| (*at, Change::Voted(node, *state))));
+        (vote.rank, vote.node, vote.state) = (rank, node, votes.last().map(|(_, state)| *state));
+        (member.enrolment.node, member.enrolment.zone) = (node, format!("zone-{}", rank % 8));
+        member.installed =
+            vec![BeaconInstalled { rollout: web.rollout, healthy: vote.state == Some(VoteState::Healthy) }];
+        status.members.push(member);
+        web.votes.push(vote);
+    }
+    steps.sort_by_key(|(at, _)| *at);
+    (web.members, web.open, web.targets) = (machines, machines, targets);
+    (Status { rollouts: vec![web], ..status }, steps)
+}
+
 impl Backend for FakeBackend {
     async fn status(&self) -> AgentStatus {
+        let shown = self.shown.lock().unwrap();
         AgentStatus {
             maintenance: Default::default(),
+            history: Default::default(),
+            receivers: Vec::new(),
             membership: Default::default(),
             version: (*self.version.lock().unwrap()).into(),
             pid: 1,
             started_unix_ms: self.started_unix_ms,
-            now_unix_ms: 2,
-            node: status(),
+            now_unix_ms: shown.as_ref().map_or(2, |(_, steps)| steps[steps.len() - 1].0),
+            node: shown.as_ref().map_or_else(status, |(status, _)| status.clone()),
             services: vec![],
             written: Vec::new(),
             components: Vec::new(),
@@ -220,6 +265,10 @@ impl Backend for FakeBackend {
 
     async fn rollouts(&self) -> Vec<RolloutRecord> {
         vec![]
+    }
+
+    fn timeline(&self, _: RolloutId, skipped: usize) -> Vec<Step> {
+        self.shown.lock().unwrap().iter().flat_map(|(_, steps)| steps).skip(skipped).copied().collect()
     }
 
     fn metrics(&self) -> String {

@@ -25,11 +25,13 @@ use crate::component::logs::LogSources;
 use crate::config::{ComponentConfig, Config};
 use crate::control::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use crate::control::stored::Storage;
+use crate::control::timeline::{Step, Timelines};
 use crate::control::{Backend, EventLog, EventStream, ImportError};
 use crate::history::{self, RolloutRecord};
 use crate::link::Link;
 use crate::maintenance::RunResult;
 use crate::maintenance::api::RunRequest;
+use crate::notifications::Notifier;
 use crate::slots::Slots;
 use crate::store::blobs::{BlobStore, StoreError};
 use crate::telemetry::metrics::Metrics;
@@ -71,6 +73,8 @@ pub(super) struct AgentBackend {
     pub(super) arrivals: Arrivals,
     pub(super) link: Link,
     pub(super) membership: Arc<Membership>,
+    pub(super) notifier: Notifier,
+    pub(super) timelines: Timelines,
     pub(super) is_drill: bool,
     pub(super) config_path: PathBuf,
     pub(super) history_path: PathBuf,
@@ -209,6 +213,11 @@ impl Backend for AgentBackend {
                 job.check_machine()
                     .map_err(|why| format!("maintenance job {}: {why}; nothing was changed", job.name))?;
             }
+            for receiver in &config.notifications.receivers {
+                receiver
+                    .check_machine()
+                    .map_err(|why| format!("receiver {}: {why}; nothing was changed", receiver.name))?;
+            }
             Ok::<_, String>(Box::new(config))
         });
         let config = read.await.map_err(|panic| format!("BUG: reading it ended early: {panic}"))??;
@@ -254,6 +263,14 @@ impl Backend for AgentBackend {
 
     async fn forward(&self, node: NodeId, message: Vec<u8>) -> std::io::Result<Answers> {
         self.send(node, message).await
+    }
+
+    fn timeline(&self, rollout: RolloutId, skipped: usize) -> Vec<Step> {
+        self.timelines.steps(rollout, skipped)
+    }
+
+    async fn test_receiver(&self, name: String) -> Option<Result<(), String>> {
+        self.notifier.test(&name).await
     }
 
     fn metrics(&self) -> String {

@@ -11,6 +11,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
+use groundswell_release::disk::read_bounded;
 use groundswell_release::sealing::unseal;
 use groundswell_release::signed::{Signed, Signers};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -22,6 +23,7 @@ use crate::calls::message::{self, answer, fill_batch, refusal};
 use crate::calls::permit::Order;
 use crate::calls::{Answers, Call, Caller, CopyStep};
 use crate::component::api::Action;
+use crate::component::logs::redact::Redactor;
 use crate::component::logs::{self, LogRequest};
 use crate::config::{Config, LogReader};
 use crate::control::Backend;
@@ -29,6 +31,7 @@ use crate::copies::{Cipher, StateCopy, blocking, fetching, transfer};
 use crate::joining::{Waiting, collectors};
 use crate::transfer::PieceStream;
 
+const SECRET_BYTES_MAX: usize = 1 << 20;
 const CALLS_MAX: usize = 64;
 /// So that one member cannot take them all.
 const PER_MEMBER_MAX: usize = 16;
@@ -102,6 +105,8 @@ impl AgentBackend {
                 tokio::task::spawn_blocking(move || membership.hearing.collect(requests)).await?;
                 answer((), &[])
             }
+            Call::Receivers => answer(self.notifier.receivers(), &[]),
+            Call::Witness { step, items } => answer(self.notifier.witness(caller, step, &items), &[]),
             Call::Routes => answer(self.link.routes(), &[]),
             Call::State => answer(membership.view().copies, &[]),
             Call::Challenge => answer(membership.challenges.issue(caller)?, &[]),
@@ -184,8 +189,14 @@ impl AgentBackend {
             LogReader::Key(key) => signers.include(key),
         };
         match order {
-            Order::Logs { .. } if self.config().await?.log_readers.iter().any(has_signed) => Ok(()),
-            Order::Logs { .. } => Err(refusal("`log_readers` in its agent.toml does not allow this key")),
+            Order::Logs { .. } | Order::RedactedLogs { .. }
+                if self.config().await?.log_readers.iter().any(has_signed) =>
+            {
+                Ok(())
+            }
+            Order::Logs { .. } | Order::RedactedLogs { .. } => {
+                Err(refusal("`log_readers` in its agent.toml does not allow this key"))
+            }
             Order::FetchCopy { .. }
                 if signers.satisfy(role(RoleName::Enrol)) && self.membership.awaits_state() =>
             {
@@ -200,21 +211,53 @@ impl AgentBackend {
     async fn obey(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
         match order {
             Order::Logs { component, lines, follow } => {
-                let sources =
-                    self.log_sources(component.clone()).await.ok_or_else(|| not_configured(&component))?;
-                let mut batches = logs::read(sources, LogRequest { lines, follow });
-                loop {
-                    // Reading ends when the caller has gone.
-                    let batch =
-                        tokio::select! { batch = batches.next() => batch, _ = stream.read_u8() => None };
-                    let Some(batch) = batch else { return answer((), &[]) };
-                    write(stream, &answer(batch?, &[])?).await?;
-                }
+                self.send_logs(component, LogRequest { lines, follow }, None, stream).await
+            }
+            Order::RedactedLogs { component, lines } => {
+                let redactor = self.redactor(&component).await?;
+                self.send_logs(component, LogRequest { lines, follow: false }, Some(redactor), stream).await
             }
             Order::FetchCopy { head, holders, secret } => {
                 answer(self.fetch_copy(&open_copy(head)?, &holders, &secret).await?, &[])
             }
         }
+    }
+
+    async fn send_logs(
+        &self,
+        component: ComponentName,
+        request: LogRequest,
+        mut redactor: Option<Redactor>,
+        stream: &mut PieceStream,
+    ) -> io::Result<Vec<u8>> {
+        let sources = self.log_sources(component.clone()).await.ok_or_else(|| not_configured(&component))?;
+        let mut batches = logs::read(sources, request);
+        loop {
+            // Reading ends when the caller has gone.
+            let batch = tokio::select! { batch = batches.next() => batch, _ = stream.read_u8() => None };
+            let Some(mut batch) = batch.transpose()? else { return answer((), &[]) };
+            if let Some(redactor) = &mut redactor {
+                batch.iter_mut().for_each(|line| line.text = redactor.line(&line.text));
+            }
+            write(stream, &answer(batch, &[])?).await?;
+        }
+    }
+
+    /// Knows the secrets that this machine gives the component.
+    async fn redactor(&self, name: &ComponentName) -> io::Result<Redactor> {
+        let found = self.ask(|answer| Request::Component(name.clone(), answer)).await.flatten();
+        let (component, _) = found.ok_or_else(|| not_configured(name))?;
+        blocking(move || {
+            let mut redactor = Redactor::default();
+            component.environment.iter().for_each(|(name, value)| redactor.add_variable(name, value));
+            for bytes in
+                component.secrets.values().filter_map(|path| read_bounded(path, SECRET_BYTES_MAX).ok())
+            {
+                redactor.add_secret(&String::from_utf8_lossy(&bytes));
+            }
+            Ok(redactor)
+        })
+        .await
     }
 
     async fn fetch_copy(&self, copy: &StateCopy, holders: &[NodeId], secret: &[u8]) -> io::Result<u64> {

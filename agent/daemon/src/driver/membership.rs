@@ -109,6 +109,8 @@ impl Agent {
             tasks.spawn(async move { asking.run(|fact| backend.submit(fact)).await });
         }
         tasks.spawn(backend.clone().accept_calls());
+        tasks.spawn(self.reporting.notifier.clone().run(backend.clone()));
+        tasks.spawn(self.reporting.tracer.clone().run(backend.clone()));
         tasks.spawn(pass_on_requests(backend.clone()));
         tasks.spawn(copying::remove_retired(Arc::clone(&self.membership)));
         for (name, status) in self.components.statuses() {

@@ -15,6 +15,7 @@
 //! | `retention` | garbage collection of blobs and slots |
 //! | `ledger` | persists egress budgets |
 //! | `snapshot` | updates rollout history and status metrics |
+//! | `reporting` | feeds the audit log, receivers and traces |
 //! | `components` | the configured components, and a task for each |
 //! | `maintaining` | serves maintenance jobs, and reports their runs |
 //! | `reload` | applies a changed configuration |
@@ -39,6 +40,7 @@ mod membership;
 mod perform;
 mod recorder;
 mod reload;
+mod reporting;
 mod retention;
 mod snapshot;
 mod start;
@@ -67,6 +69,7 @@ use self::fetch::{FetchResult, Fetcher};
 use self::ledger::Ledger;
 use self::membership::Membership;
 use self::recorder::Recorder;
+use self::reporting::Reporting;
 use self::retention::Arrivals;
 use self::snapshot::History;
 use crate::component::worker::Report;
@@ -128,6 +131,7 @@ struct Agent {
     maintenance: Maintenance,
     ledger: Ledger,
     history: History,
+    reporting: Reporting,
     /// The caps last applied from `schedule`.
     caps: Caps,
     schedule: TransferConfig,
@@ -361,6 +365,7 @@ impl Agent {
         self.metrics.set_counters(&self.counters());
         self.metrics.set_offences(&self.transfer.offences());
         self.refresh_measured();
+        self.metrics.outputs().set(&self.reporting.audit.view(), &self.reporting.notifier.views());
         self.review_maintenance();
         self.ledger.save_if_changed();
         self.update_caps();
@@ -436,6 +441,8 @@ impl Agent {
             swarm: self.swarm(),
             membership: self.membership.view(),
             maintenance: self.maintenance.view(),
+            history: self.reporting.audit.view(),
+            receivers: self.reporting.notifier.views(),
             counters: self.counters(),
         }
     }

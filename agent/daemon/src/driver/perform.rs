@@ -147,6 +147,7 @@ impl Agent {
         }
         let signed_by = self.node.signers_of(&event);
         self.record_stop_signers(&event, &signed_by);
+        self.reporting.observe_event(&self.node, &event, &signed_by);
         log_event(&event, &signed_by);
         self.metrics.observe(&event);
         self.events.push_signed(event, signed_by);

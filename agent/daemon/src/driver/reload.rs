@@ -23,15 +23,16 @@ impl Agent {
         for field in fields {
             match field.as_str() {
                 "component" | "maintenance" => {}
+                "receiver" | "notifications" | "traces" => {
+                    self.adopt_raw(config, &field);
+                    changed.push(field);
+                }
                 live if TRANSFER_FIELDS.contains(&live) || ["log_readers", "prometheus"].contains(&live) => {
                     self.config.prometheus.clone_from(&config.prometheus);
                     self.components.machine.set_prometheus(config.prometheus.clone());
                     self.config.log_readers.clone_from(&config.log_readers);
                     self.config.transfer = config.transfer.clone();
-                    match config.raw.get(&field) {
-                        Some(value) => drop(self.config.raw.insert(field.clone(), value.clone())),
-                        None => drop(self.config.raw.remove(&field)),
-                    }
+                    self.adopt_raw(config, &field);
                     changed.push(field);
                 }
                 _ => restart.push(field),
@@ -40,6 +41,9 @@ impl Agent {
         if !changed.is_empty() {
             self.apply_transfer_config();
         }
+        self.reporting.notifier.configure(config.notifications.clone());
+        self.reporting.tracer.configure(config.traces.clone());
+        self.take_snapshot_soon();
         let named = |name: &ComponentName| format!("component {name}");
         changed.extend(self.components.configure(&config.components).iter().map(named));
         if !self.is_drill {
@@ -57,6 +61,13 @@ impl Agent {
         restart.extend((agent(&self.config) != agent(config)).then(|| "agent".to_owned()));
         tracing::info!(?changed, ?restart, "Reloaded the configuration.");
         ReloadOutcome { changed, restart }
+    }
+
+    fn adopt_raw(&mut self, config: &Config, field: &str) {
+        match config.raw.get(field) {
+            Some(value) => drop(self.config.raw.insert(field.to_owned(), value.clone())),
+            None => drop(self.config.raw.remove(field)),
+        }
     }
 
     fn apply_transfer_config(&mut self) {

@@ -31,7 +31,7 @@ pub(super) struct History {
     writer: HistoryWriter,
     archive: Archive,
     conditions_due: Instant,
-    /// Set while a rollout is live or waits here, or a pin is in force.
+    /// Set while a rollout is live or waits here, a pin is in force, or there are receivers.
     snapshot_due: Option<Instant>,
     /// With many rollouts, no event causes a snapshot before this.
     quiet_until: Option<Instant>,
@@ -40,10 +40,11 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn open(data: &Path) -> std::io::Result<Self> {
+    /// Also returns the records that it has, the newest first.
+    pub(super) fn open(data: &Path) -> std::io::Result<(Self, Vec<RolloutRecord>)> {
         let (writer, recorded) = HistoryWriter::start(history_path(data))?;
-        let (tracker, archive) = (HistoryTracker::new(recorded), Archive::start(data)?);
-        Ok(Self {
+        let (tracker, archive) = (HistoryTracker::new(recorded.clone()), Archive::start(data)?);
+        let history = Self {
             tracker,
             writer,
             archive,
@@ -51,20 +52,24 @@ impl History {
             snapshot_due: None,
             quiet_until: None,
             is_behind: false,
-        })
+        };
+        Ok((history, recorded))
     }
 
-    fn update(&mut self, status: &Status, starting: bool) {
-        self.writer.write(self.tracker.update(status, unix_ms(), starting));
+    /// Returns the new records. Receivers must hear of lost machines, which no event reports.
+    fn update(&mut self, status: &Status, starting: bool, has_receivers: bool) -> Vec<RolloutRecord> {
+        let records = self.tracker.update(status, unix_ms(), starting);
+        self.writer.write(records.clone());
         let has_many = status.rollouts.len() > FEW_ROLLOUTS_MAX;
         (self.quiet_until, self.is_behind) = (has_many.then(|| Instant::now() + SHARED_EVERY), false);
         let changes = status.rollouts.iter().any(|one| one.ending.is_none() || one.gates.my_wait.is_some());
         let pause = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
         let pin_ends = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until).min();
         let pin_left = pin_ends.map(|until| Duration::from_secs(until.saturating_sub(unix_ms() / 1000)));
-        let due_in = if changes { Some(Duration::ZERO) } else { pin_left };
+        let due_in = if changes || has_receivers { Some(Duration::ZERO) } else { pin_left };
         self.snapshot_due =
             due_in.and_then(|due_in| Instant::now().checked_add(due_in.max(pause).max(REFRESH_EVERY)));
+        records
     }
 
     /// When the snapshot that events wait for is due.
@@ -126,7 +131,8 @@ impl Agent {
     pub(super) fn take_snapshot(&mut self, starting: bool) {
         let status = self.node.status(self.clock.now());
         self.metrics.set_status(&status);
-        self.history.update(&status, starting);
+        let records = self.history.update(&status, starting, !self.reporting.notifier.receivers().is_empty());
+        self.reporting.observe(&status, &records);
         self.history.archive.update(&status, |rollout| self.node.release_facts(rollout).into_iter().next());
     }
 

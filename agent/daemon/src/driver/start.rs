@@ -25,6 +25,7 @@ use super::fetch::Fetcher;
 use super::ledger::Ledger;
 use super::membership::Membership;
 use super::recorder::Recorder;
+use super::reporting::Reporting;
 use super::retention::Arrivals;
 use super::snapshot::{History, history_path};
 use super::streams::{LinkStreams, opened_by_peers};
@@ -148,12 +149,13 @@ pub async fn run(file: &Path, options: AgentOptions<'_>) -> Result<u8, AgentErro
     let code = if agent.hand_over_at.is_some() { SWITCH_EXIT } else { 0 };
     agent.link.close().await;
     server_stop.cancel();
-    let Agent { components, maintenance, journal, recorder, ledger, history, .. } = agent;
+    let Agent { components, maintenance, journal, recorder, ledger, history, reporting, .. } = agent;
     if let Some(recorder) = recorder {
         recorder.finish();
     }
     ledger.close().await;
     history.close().await;
+    reporting.close().await;
     maintenance.shut_down().await;
     components.shut_down(leave).await;
     // Its thread finishes what is queued.
@@ -229,6 +231,10 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         requests: for_maintenance,
     };
     let maintenance = Maintenance::start(surroundings, if options.drill { &[] } else { &config.maintenance });
+    let no_thread = |source| AgentError::System { what: "cannot start the history's thread", source };
+    let (history, records) = History::open(&config.data).map_err(no_thread)?;
+    let reporting =
+        Reporting::open(config, &key, &node, &node.status(clock.now()), &records).map_err(no_thread)?;
     let mut agent = Agent {
         config: config.clone(),
         about: ProcessInfo {
@@ -255,8 +261,8 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         arrivals,
         store,
         ledger: Ledger::open(config.data.join("egress.json"), transfer.clone()),
-        history: History::open(&config.data)
-            .map_err(|source| AgentError::System { what: "cannot start the history's thread", source })?,
+        history,
+        reporting,
         background_limit,
         transfer,
         components,
@@ -300,6 +306,8 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
         arrivals: agent.arrivals.clone(),
         link: agent.link.clone(),
         membership: Arc::clone(&agent.membership),
+        notifier: agent.reporting.notifier.clone(),
+        timelines: agent.reporting.timelines.clone(),
         is_drill: agent.is_drill,
         config_path: config,
         history_path: history_path(&agent.config.data),

@@ -4,7 +4,7 @@
 //! the newest [`ROLLOUTS_MAX`](file::ROLLOUTS_MAX): [`tracker`] detects changes, [`mod@file`] stores them durably, and
 //! [`writer`] does the IO on its own thread.
 //!
-//! Records have rising numbers and are never changed once written, so that a later version can chain and sign them.
+//! It serves lookups, and forgets. The [audit log](crate::audit) forgets nothing, and can be verified.
 
 pub mod archive;
 pub mod file;

@@ -80,6 +80,10 @@ impl Place {
 }
 
 impl LocalWindow {
+    pub fn is_open(&self, now: u64) -> bool {
+        self.openings(now).iter().any(|(start, end)| (*start..*end).contains(&now))
+    }
+
     /// From two days before `from`.
     fn openings(&self, from: u64) -> Vec<(u64, u64)> {
         let zone = self.time_zone.clone().unwrap_or_else(TimeZone::system);

@@ -1,19 +1,14 @@
 //! Asks a Prometheus server for one number.
 
-use std::path::{Path, PathBuf};
+use std::fmt;
+use std::path::PathBuf;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
-use std::{env, fmt};
 
-use futures_rustls::TlsConnector;
 use groundswell_protocol::measure::{Missing, Value};
 use hyper::StatusCode;
 use hyper::header::{ACCEPT, AUTHORIZATION, LOCATION};
-use percent_encoding::percent_decode_str;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::ServerName;
 use serde::{Deserialize, Deserializer};
 use tokio::net::TcpStream;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
@@ -21,12 +16,11 @@ use url::{Position, Url};
 
 use super::http::{self, Answer};
 use super::{Failure, off_runtime, quote, to_value};
+use crate::outbound::post::basic_authorization;
+use crate::outbound::tls;
 
 /// Bytes of an answer. One series needs a few hundred.
 const ANSWER_MAX: usize = 64 << 10;
-/// Where distributions keep the authorities that they trust: Debian and Alpine, Red Hat, SUSE.
-const AUTHORITY_FILES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
 /// `http[s]://[user:password@]host[:port][/prefix]`. Neither `Display` nor `Debug` shows the password.
 #[derive(Clone, PartialEq, Eq)]
@@ -95,7 +89,7 @@ impl PrometheusServer {
     /// # Errors
     /// For any other result. A redirect is never followed.
     pub async fn query(&self, promql: &str, timeout: Duration) -> Result<Value, Failure> {
-        self.query_trusting(promql, timeout, env::var_os("SSL_CERT_FILE").map(PathBuf::from)).await
+        self.query_trusting(promql, timeout, tls::file_of_environment()).await
     }
 
     /// Without a file of `authorities`, those of the system are trusted.
@@ -125,16 +119,17 @@ impl PrometheusServer {
         let port = url.port_or_known_default().unwrap_or_default();
         let stream = TcpStream::connect((host, port)).await;
         let stream = stream.map_err(|error| misconfigured(&format!("no connection: {error}")))?;
-        let authorization = self.authorization();
+        let authorization = basic_authorization(&self.url);
         let mut headers = vec![(ACCEPT, "application/json")];
         headers.extend(authorization.as_deref().map(|value| (AUTHORIZATION, value)));
         let answer = if url.scheme() == "https" {
             let name =
                 ServerName::try_from(host.to_owned()).map_err(|error| misconfigured(&error.to_string()))?;
-            let connector = off_runtime(move || connector(authorities)).await??;
+            let connector =
+                off_runtime(move || tls::connector(authorities)).await?.map_err(|why| failed(&why))?;
             let stream = connector.connect(name, stream.compat()).await.map_err(|error| {
                 failed(&format!(
-                    "TLS failed: {error}; the server needs TLS 1.3, and a certificate for this name from an \
+                    "TLS failed: {error}; the server needs a certificate for this name from an \
                      authority of the system or in SSL_CERT_FILE"
                 ))
             })?;
@@ -144,12 +139,6 @@ impl PrometheusServer {
         };
         answer.map_err(|error| misconfigured(&format!("no HTTP answer: {error}")))
     }
-
-    fn authorization(&self) -> Option<String> {
-        let pair = format!("{}:{}", self.url.username(), self.url.password().unwrap_or_default());
-        let bytes: Vec<u8> = percent_decode_str(&pair).collect();
-        (pair != ":").then(|| format!("Basic {}", data_encoding::BASE64.encode(&bytes)))
-    }
 }
 
 fn failed(why: &str) -> Failure {
@@ -158,26 +147,6 @@ fn failed(why: &str) -> Failure {
 
 fn misconfigured(cause: &str) -> Failure {
     failed(&format!("{cause}; check `prometheus` in agent.toml"))
-}
-
-/// Reads the file each time, so that a new authority needs no restart.
-fn connector(authorities: Option<PathBuf>) -> Result<TlsConnector, Failure> {
-    let file = authorities
-        .or_else(|| AUTHORITY_FILES.iter().map(Path::new).find(|file| file.exists()).map(Into::into));
-    let file = file.unwrap_or_else(|| AUTHORITY_FILES[0].into());
-    let mut roots = RootCertStore::empty();
-    let certificates = CertificateDer::pem_file_iter(&file).into_iter().flatten();
-    roots.add_parsable_certificates(certificates.map_while(Result::ok));
-    if roots.is_empty() {
-        let file = file.display();
-        return Err(failed(&format!(
-            "{file} holds no certificates; install ca-certificates, or set SSL_CERT_FILE"
-        )));
-    }
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| failed(&format!("TLS cannot be set up: {error}")))?;
-    Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
 async fn read(mut answer: Answer) -> Result<Value, Failure> {

@@ -1,9 +1,11 @@
 //! Logs: to standard error, as text or JSON, one line per event, a full sentence each.
 //!
 //! State changes are `info`, alarms `warn`, and what a busy or hostile peer can cause at will is `debug`.
-//! Every line about a rollout carries it in the field `rollout`, shortened like everywhere.
+//! Every line about a rollout carries it in the field `rollout`, shortened like everywhere. JSON also has
+//! its `trace_id`.
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::measure::compare::Verdict;
@@ -15,7 +17,10 @@ use tracing::Level;
 use tracing_subscriber::EnvFilter;
 
 use super::describe::{describe_event, describe_signers, rollout_of};
+use super::traces::trace_id;
 use groundswell_release::nearest::nearest;
+
+static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// How a log line is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -49,6 +54,7 @@ pub fn init(format: LogFormat, level: &str) -> Result<(), LogSetupError> {
         .with_writer(std::io::stderr)
         // Otherwise a failed write is reported on the same stderr, and panics if that fails too.
         .log_internal_errors(false);
+    IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
     let set = match format {
         LogFormat::Text => lines.with_ansi(colour).with_target(false).try_init(),
         LogFormat::Json => lines.json().flatten_event(true).with_current_span(false).try_init(),
@@ -140,11 +146,12 @@ pub fn log_event(event: &Event, signed_by: &[SignedBy]) {
     let signed_by = signed_by.as_deref();
     let message = describe_event(event);
     let rollout = rollout_of(event).map(|rollout| rollout.0.short());
-    let rollout = rollout.as_deref();
+    let trace_id = rollout_of(event).filter(|_| IS_JSON.load(Ordering::Relaxed)).map(trace_id);
+    let (rollout, trace_id) = (rollout.as_deref(), trace_id.as_deref());
     match level_of(event) {
-        Level::WARN => tracing::warn!(target: "groundswell", rollout, signed_by, "{message}"),
-        Level::INFO => tracing::info!(target: "groundswell", rollout, signed_by, "{message}"),
-        _ => tracing::debug!(target: "groundswell", rollout, signed_by, "{message}"),
+        Level::WARN => tracing::warn!(target: "groundswell", rollout, trace_id, signed_by, "{message}"),
+        Level::INFO => tracing::info!(target: "groundswell", rollout, trace_id, signed_by, "{message}"),
+        _ => tracing::debug!(target: "groundswell", rollout, trace_id, signed_by, "{message}"),
     }
 }
 

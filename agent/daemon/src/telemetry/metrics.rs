@@ -25,6 +25,7 @@ use super::describe::{describe_event, step_name};
 use super::gates::GateMetrics;
 use super::maintenance::MaintenanceMetrics;
 use super::measured::MeasuredMetrics;
+use super::outputs::OutputMetrics;
 use crate::control::api::Counters;
 use crate::transfer::{Offence, Offences};
 
@@ -63,6 +64,7 @@ struct MetricSet {
     measured: MeasuredMetrics,
     maintenance: MaintenanceMetrics,
     gates: GateMetrics,
+    outputs: OutputMetrics,
     usage: UsageMetrics,
 }
 
@@ -132,10 +134,10 @@ impl Metrics {
         let measured = MeasuredMetrics::registered_in(&mut registry);
         let gates = GateMetrics::registered_in(&mut registry);
         let maintenance = MaintenanceMetrics::registered_in(&mut registry);
+        let outputs = OutputMetrics::registered_in(&mut registry);
         usage.register(&mut registry);
-        Self {
-            all: Arc::new(MetricSet { registry, events, components, measured, maintenance, gates, usage }),
-        }
+        let all = MetricSet { registry, events, components, measured, maintenance, gates, outputs, usage };
+        Self { all: Arc::new(all) }
     }
 
     /// Sets gauges from the status, because events are not replayed after a restart.
@@ -157,6 +159,10 @@ impl Metrics {
 
     pub(crate) fn maintenance(&self) -> &MaintenanceMetrics {
         &self.all.maintenance
+    }
+
+    pub(crate) fn outputs(&self) -> &OutputMetrics {
+        &self.all.outputs
     }
 
     pub fn observe(&self, event: &Event) {

@@ -1,7 +1,8 @@
-//! The agent's logs and metrics, both derived from its event stream.
+//! The agent's logs, metrics and traces, all derived from its event stream.
 //!
-//! [`logs`] writes a line per event, [`metrics`] counts events, [`describe`] turns them into text, and [`process`]
-//! measures memory and CPU time. Nothing here affects the agent's behaviour.
+//! [`logs`] writes a line per event, [`metrics`] counts events, [`traces`] sends spans,
+//! [`describe`] turns them into text, and [`process`] measures memory and CPU time. Nothing here
+//! affects the agent's behaviour.
 
 pub mod describe;
 mod gates;
@@ -10,5 +11,7 @@ mod maintenance;
 mod measured;
 pub mod member_health;
 pub mod metrics;
+mod outputs;
 pub mod process;
 mod series;
+pub mod traces;

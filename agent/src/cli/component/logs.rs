@@ -12,6 +12,7 @@ use groundswell_agent::component::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogR
 use groundswell_agent::control::Client;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::keys::AnySigner;
 use groundswell_release::signed::Signed;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
@@ -81,29 +82,34 @@ impl LogsArgs {
             members_of(&daemon.status()?.node).into_iter().map(|node| Named::of(node, &admitted)),
             "member",
         )?;
-        let (keys, bundle) = (self.signers.read_or_all(self.key.as_slice(), &directory)?, daemon.bundle()?);
-        let is_named = self.key.is_some() || self.signers.has_program();
-        let key = keys
-            .iter()
-            .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))
-            .ok_or_else(|| {
-                CliError::new(
-                    Code::NotFound,
-                    "cannot sign the request",
-                    format!(
-                        "there is no operator key of the agent's fleet in {}",
-                        directory.keys_path().display()
-                    ),
-                    "name your key with --key",
-                )
-            })?;
+        let key = reader_key(&self.signers, self.key.as_ref(), &directory, daemon)?;
         let challenge =
             daemon.call(machine.node, Call::Challenge).map_err(|error| unreadable(&machine, &error))?;
         let order =
             Order::Logs { component: self.target.component.clone(), lines: self.lines, follow: self.follow };
-        let permit = Signed::new(&Permit { node: machine.node, challenge, order }, &[key])?;
+        let permit = Signed::new(&Permit { node: machine.node, challenge, order }, &[&key])?;
         Ok((machine, Call::Permitted { permit }))
     }
+}
+
+/// The key that signs a request for another machine's output: the one that was named, else an operator's.
+pub(in crate::cli) fn reader_key(
+    signers: &SignerArgs,
+    file: Option<&PathBuf>,
+    directory: &FleetDirectory,
+    daemon: &Daemon,
+) -> Result<AnySigner, CliError> {
+    let (keys, bundle) = (signers.read_or_all(file.cloned().as_slice(), directory)?, daemon.bundle()?);
+    let is_named = file.is_some() || signers.has_program();
+    keys.into_iter()
+        .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))
+        .ok_or_else(|| {
+            let why = format!(
+                "there is no operator key of the agent's fleet in {}",
+                directory.keys_path().display()
+            );
+            CliError::new(Code::NotFound, "cannot sign the request", why, "name your key with --key")
+        })
 }
 
 fn unreadable(machine: &Named, error: &io::Error) -> CliError {

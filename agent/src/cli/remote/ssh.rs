@@ -104,7 +104,10 @@ impl Destination {
         }
         let ((tunnel, connections), runtime) = (mpsc::channel(1), runtime()?);
         // The client reports the end of the tunnel.
-        std::thread::spawn(move || runtime.block_on(carry(ssh, connections)));
+        std::thread::spawn(move || {
+            let _ = runtime.block_on(carry(&mut ssh, connections));
+            ssh.kill().and_then(|()| ssh.wait())
+        });
         Ok(Client::through(tunnel))
     }
 
@@ -126,7 +129,7 @@ impl Destination {
     }
 }
 
-async fn carry(mut ssh: Child, mut connections: mpsc::Receiver<DuplexStream>) -> io::Result<()> {
+async fn carry(ssh: &mut Child, mut connections: mpsc::Receiver<DuplexStream>) -> io::Result<()> {
     let (output, input) = ssh.stdout.take().zip(ssh.stdin.take()).expect("BUG: both are pipes");
     let pipes = tokio::io::join(ChildStdout::from_std(output)?, ChildStdin::from_std(input)?);
     let mut session = yamux::Connection::new(pipes.compat(), yamux::Config::default(), yamux::Mode::Client);

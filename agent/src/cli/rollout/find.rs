@@ -15,18 +15,18 @@ const CANDIDATES_SHOWN: usize = 6;
 
 /// Selects a rollout and the agent to query.
 #[derive(Args, Debug)]
-pub(super) struct RolloutSelector {
+pub(in crate::cli) struct RolloutSelector {
     /// A component (its newest rollout), a version, or a prefix of a rollout id [default: the newest, preferring those
     /// in progress; commands that sign need it if several components have rollouts]
     #[arg(value_name = "ID")]
     id: Option<String>,
     #[command(flatten)]
-    pub(super) socket: SocketArgs,
+    pub(in crate::cli) socket: SocketArgs,
 }
 
 /// A rollout that the node still tracks, or its record in the agent's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum RolloutMatch<'a> {
+pub(in crate::cli) enum RolloutMatch<'a> {
     Tracked(&'a RolloutStatus),
     Past(Box<RolloutRecord>),
 }
@@ -38,7 +38,7 @@ pub(super) fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u
 
 impl RolloutSelector {
     /// Also searches `history`, which must return the newest record first.
-    pub(super) fn find<'a>(
+    pub(in crate::cli) fn find<'a>(
         &self,
         status: &'a Status,
         history: impl FnOnce() -> Result<Vec<RolloutRecord>, CliError>,

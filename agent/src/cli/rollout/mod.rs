@@ -3,7 +3,7 @@
 mod approve;
 mod command;
 mod explain;
-mod find;
+pub(super) mod find;
 mod gates;
 mod list;
 mod past;

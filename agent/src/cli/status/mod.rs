@@ -17,6 +17,8 @@ use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
 use groundswell_protocol::node::status::{ComponentStatus, RolloutStatus, Signing, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_web::feed::Snapshot;
+use groundswell_web::page::status_file;
 
 use super::component::list::notes;
 use super::daemon::SocketArgs;
@@ -45,7 +47,8 @@ const BAR_WIDTH: u32 = 20;
 #[command(after_help = "EXAMPLES:
   swell status
   swell status --links --agent ssh://web-1
-  swell status --socket data/agent.sock --json")]
+  swell status --socket data/agent.sock --json
+  swell status --html > status.html")]
 pub(super) struct StatusArgs {
     #[command(flatten)]
     socket: SocketArgs,
@@ -55,6 +58,9 @@ pub(super) struct StatusArgs {
     /// Ask each member whom it reaches, and how
     #[arg(long)]
     links: bool,
+    /// Print a web page that needs no server
+    #[arg(long, conflicts_with = "links")]
+    html: bool,
     #[command(flatten)]
     names: NamesArgs,
 }
@@ -64,6 +70,11 @@ pub(super) fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, Cl
     let daemon = args.socket.daemon()?;
     if args.links {
         return links::run(&daemon, most, screen);
+    }
+    if args.html {
+        let snapshot = daemon.request(async |client| Snapshot::take(client).await)?;
+        let page = status_file(&snapshot, &args.names.wording(&snapshot.agent.node));
+        return Ok(CommandOutput::new(page.clone(), &serde_json::json!({ "html": page })));
     }
     let mut status = daemon.status()?;
     if status.membership.join.is_some() {
@@ -200,6 +211,7 @@ fn header(agent: &AgentStatus, screen: Screen, now: u64, most: usize) -> String 
     text.push_str(&swarm_lines(&agent.swarm, screen));
     text.push_str(&membership::lines(agent, screen));
     text.push_str(&super::maintenance::problems(&agent.maintenance, now, screen));
+    text.extend(agent.output_warnings().iter().map(|warning| format!("alarm   {}\n", screen.bad(warning))));
     for newer in &status.needs_agent {
         let line = format!("update  {} needs agent ≥ {}: this one takes no part", newer.name, newer.needs);
         let _ = writeln!(text, "{}", screen.warn(&line));

@@ -1,0 +1,167 @@
+//! Passes what happens on to those outside the fleet: the audit log, receivers, the trace collector and the web page.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::facts::{Fact, RolloutId, Statement};
+use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::node::{Event, Node, SignedBy, Status};
+use groundswell_protocol::trust::names::ComponentName;
+use tokio::time::timeout;
+
+use super::backend::AgentBackend;
+use crate::audit::writer::AuditWriter;
+use crate::audit::{self, Entry, Kind};
+use crate::calls::{Call, Caller};
+use crate::clock::unix_ms;
+use crate::config::Config;
+use crate::control::timeline::Timelines;
+use crate::history::RolloutRecord;
+use crate::notifications::Notifier;
+use crate::notifications::claims::{WITNESSES, Witnesses};
+use crate::telemetry::traces::Tracer;
+
+/// Linked members that are asked whether they have a receiver, and how many of them show that most machines do.
+const PEERS_ASKED: usize = 8;
+const PEERS_ENOUGH: usize = 3;
+/// Releases whose names are remembered for entries about them.
+const NAMES_MAX: usize = 2_048;
+
+pub(super) struct Reporting {
+    pub(super) audit: AuditWriter,
+    pub(super) notifier: Notifier,
+    pub(super) tracer: Tracer,
+    pub(super) timelines: Timelines,
+    own: NodeId,
+    /// The newest last.
+    names: Vec<(RolloutId, ComponentName, String)>,
+    has_membership: bool,
+}
+
+impl Reporting {
+    /// Offers the audit log all that the journal and `records` have, in case a full disk or an older agent left it out.
+    pub(super) fn open(
+        config: &Config,
+        key: &KeyPair,
+        node: &Node,
+        status: &Status,
+        records: &[RolloutRecord],
+    ) -> io::Result<Self> {
+        let start = Entry::new(Kind::Start, format!("Agent {} has started.", env!("CARGO_PKG_VERSION")));
+        let reporting = Self {
+            audit: AuditWriter::start(
+                config.data.join(audit::FILE),
+                status.fleet,
+                key.clone(),
+                first_entries(start, node, status, records),
+            )?,
+            notifier: Notifier::open(&config.data, config.notifications.clone(), status, records),
+            tracer: Tracer::new(status.node, config.traces.clone()),
+            timelines: Timelines::default(),
+            own: status.node,
+            names: status
+                .rollouts
+                .iter()
+                .map(|one| (one.rollout, one.component.clone(), one.version.clone()))
+                .collect(),
+            has_membership: status.members.iter().any(|member| member.enrolment.node == status.node),
+        };
+        Ok(reporting)
+    }
+
+    pub(super) fn observe_event(&mut self, node: &Node, event: &Event, signed_by: &[SignedBy]) {
+        self.timelines.observe(event, unix_ms());
+        self.tracer.observe_event(event, unix_ms());
+        if let Event::Rollout { rollout, component, version, .. } = event {
+            self.names.drain(..self.names.len().saturating_sub(NAMES_MAX));
+            self.names.push((*rollout, component.clone(), version.clone()));
+        }
+        let document = node.signed_document_of(event);
+        let entry = document.as_ref().and_then(|fact| Entry::of_document(fact, signed_by.to_vec()));
+        let Some(mut entry) = entry.or_else(|| Entry::of_event(event, self.own)) else { return };
+        if let Event::Switched { component, tree, .. } = event {
+            let installed = node.installed(component).into_iter();
+            let mut slots =
+                installed.flat_map(|all| [&all.trial, &all.active, &all.anchor, &all.previous]).flatten();
+            if let Some(slot) = slots.find(|slot| slot.tree == *tree) {
+                (entry.rollout, entry.version) = (Some(slot.rollout), Some(slot.version.clone()));
+            }
+        }
+        if let Some((_, component, version)) = self.names.iter().rfind(|(id, ..)| Some(*id) == entry.rollout)
+        {
+            (entry.component, entry.version) = (Some(component.clone()), Some(version.clone()));
+        }
+        self.audit.write(entry);
+        let membership = document.filter(|_| !self.has_membership);
+        if let Some(entry) =
+            membership.and_then(|fact| Entry::of_membership(&fact, signed_by.to_vec(), self.own))
+        {
+            self.has_membership = true;
+            self.audit.write(entry);
+        }
+    }
+
+    /// `records` are of the rollouts that began or ended since the last status.
+    pub(super) fn observe(&self, status: &Status, records: &[RolloutRecord]) {
+        records.iter().filter_map(Entry::of_verdict).for_each(|entry| self.audit.write(entry));
+        self.notifier.observe(status, records);
+        self.tracer.observe(status, records);
+    }
+
+    /// Waits for pending writes.
+    pub(super) async fn close(self) {
+        // A failure or panic has been logged already.
+        let _ = tokio::task::spawn_blocking(move || {
+            self.audit.finish();
+            self.notifier.save()
+        })
+        .await;
+    }
+}
+
+fn first_entries(start: Entry, node: &Node, status: &Status, records: &[RolloutRecord]) -> Vec<Entry> {
+    let documents: Vec<(Arc<Fact>, Vec<SignedBy>)> = node.signed_documents();
+    let mut entries = vec![start];
+    for (fact, signed_by) in &documents {
+        let Some(mut entry) = Entry::of_document(fact, signed_by.clone()) else { continue };
+        if let Some(rollout) = status.rollouts.iter().find(|one| Some(one.rollout) == entry.rollout) {
+            (entry.component, entry.version) =
+                (Some(rollout.component.clone()), Some(rollout.version.clone()));
+        }
+        entries.push(Entry { late: true, ..entry });
+    }
+    let censuses = documents.iter().rev().filter(|(fact, _)| matches!(fact.statement, Statement::Census(_)));
+    entries.extend(
+        censuses
+            .into_iter()
+            .find_map(|(fact, signed_by)| Entry::of_membership(fact, signed_by.clone(), status.node)),
+    );
+    entries.extend(records.iter().rev().filter_map(Entry::of_verdict));
+    entries
+}
+
+impl Witnesses for AgentBackend {
+    fn witnesses(&self) -> Vec<NodeId> {
+        let (bundle, own) = (self.membership.bundle(), self.link.own_node());
+        let census = bundle.as_ref().and_then(|bundle| bundle.census());
+        let mut all: Vec<NodeId> =
+            census.into_iter().flat_map(|census| census.electors()).take(WITNESSES).collect();
+        all.extend((!all.contains(&own)).then_some(own));
+        all
+    }
+
+    async fn stands_by(&self, receiver: &str) -> bool {
+        let place =
+            self.membership.bundle().and_then(|bundle| bundle.census()?.index_of(&self.link.own_node()));
+        if place.is_none_or(|place| place < JURY_MAX) {
+            return false;
+        }
+        let peers = self.link.connected().into_iter().filter(|node| self.membership.hearing.is_member(node));
+        let ask = |node| timeout(Duration::from_secs(4), self.call::<Vec<String>>(node, Call::Receivers));
+        let answers = join_all(peers.take(PEERS_ASKED).map(ask)).await.into_iter().flatten().flatten();
+        answers.filter(|names| names.iter().any(|name| name == receiver)).count() >= PEERS_ENOUGH
+    }
+}

@@ -1,0 +1,115 @@
+//! An audit log as a file, which is read line by line whatever its size.
+
+use std::fs::File;
+use std::io::{self, BufReader, Seek, Write};
+use std::path::{Path, PathBuf};
+
+use groundswell_agent::audit::line::{self, Line};
+use groundswell_agent::audit::{self, Entry};
+use groundswell_agent::control::client::ClientErrorKind;
+use groundswell_release::disk::open_regular;
+use groundswell_release::problem::Problem;
+
+use crate::cli::daemon::Daemon;
+use crate::cli::failure::{CliError, Code};
+use crate::cli::progress::ProgressDisplay;
+use crate::cli::screen::Screen;
+
+pub(in crate::cli) struct Log {
+    file: File,
+    name: PathBuf,
+    screen: Screen,
+    has_warned: bool,
+}
+
+impl Log {
+    /// Also takes an agent's data folder.
+    pub(in crate::cli) fn open(path: &Path, screen: Screen) -> Result<Self, Problem> {
+        let name = if path.is_dir() { path.join(audit::FILE) } else { path.to_owned() };
+        Ok(Self { file: open_regular(&name)?, name, screen, has_warned: false })
+    }
+
+    pub(in crate::cli) fn fetch(daemon: &Daemon, screen: Screen) -> Result<Self, CliError> {
+        let mut file =
+            tempfile::tempfile().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+        daemon.run(async |client| client.copy_audit_log(&mut file).await).map_err(|error| {
+            match error.kind {
+                ClientErrorKind::NotFound => CliError::new(
+                    Code::NotFound,
+                    "this agent keeps no such history",
+                    "it is too old",
+                    "update it, or see `swell rollout list --all`",
+                ),
+                _ => error.into(),
+            }
+        })?;
+        if let Some(warning) = daemon.status()?.history.warning() {
+            let _ = writeln!(io::stderr(), "note: {warning}");
+        }
+        Ok(Self { file, name: "the agent's history".into(), screen, has_warned: false })
+    }
+
+    pub(in crate::cli) fn unreadable(&self, error: &io::Error) -> Problem {
+        match error.kind() {
+            io::ErrorKind::InvalidData => {
+                let todo =
+                    "name the file audit.jsonl of an agent, or what `swell history export --json` wrote";
+                Problem::bad_input(format!("cannot read {}", self.name.display()), error.to_string(), todo)
+            }
+            _ => Problem::reading(&self.name, error),
+        }
+    }
+
+    /// From the start. `label` is for the progress bar.
+    pub(in crate::cli) fn lines(
+        &mut self,
+        label: &str,
+        mut take: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.file.rewind()?;
+        let (progress, bytes) = (ProgressDisplay::new(self.screen), self.file.metadata()?.len());
+        let (mut from, mut text, mut done) = (BufReader::new(&self.file), Vec::new(), 0);
+        while line::next(&mut from, &mut text)? {
+            take(&text)?;
+            done += text.len() as u64;
+            progress.set_bytes(label, done, Some(bytes));
+        }
+        Ok(())
+    }
+
+    /// Each entry without its document, and its line. Verifies nothing, and warns of lines that it skips.
+    pub(in crate::cli) fn each(
+        &mut self,
+        mut take: impl FnMut(Entry, &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (mut has_entries, mut skipped, mut why) = (false, 0_u64, "");
+        self.lines("reading", |text| match Line::read(text) {
+            Ok(line) => {
+                has_entries = true;
+                take(Entry { document: None, ..line.entry }, text)
+            }
+            Err(found) => {
+                (skipped, why) = (skipped + 1, if why.is_empty() { found } else { why });
+                Ok(())
+            }
+        })?;
+        if skipped > 0 && !has_entries {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("line 1: {why}")));
+        }
+        if skipped > 0 && !std::mem::replace(&mut self.has_warned, true) {
+            let _ = writeln!(
+                io::stderr(),
+                "note: damaged lines were left out ({skipped}); `swell history verify` finds the first"
+            );
+        }
+        Ok(())
+    }
+
+    pub(in crate::cli) fn entries(&mut self, mut take: impl FnMut(Entry)) -> Result<(), Problem> {
+        let read = self.each(|entry, _| {
+            take(entry);
+            Ok(())
+        });
+        read.map_err(|error| self.unreadable(&error))
+    }
+}

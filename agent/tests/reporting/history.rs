@@ -1,0 +1,117 @@
+//! The history and an incident's archive, of real agents.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use groundswell_protocol::node::record::Ending;
+use serde_json::Value;
+
+use crate::fixture::{SLEEPS, Story, read, until};
+
+fn json(text: &str) -> Value {
+    serde_json::from_str(text).expect("JSON")
+}
+
+async fn until_entry(story: &Story, words: &str) {
+    until(words, async || story.swell("history -n 1000").contains(words).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_history_has_each_step_once_and_verifies_without_the_fleet() {
+    let mut story = Story::begin(2, "", "").await;
+    story.release("1", SLEEPS, "=1+1<script>", Ending::Done).await;
+    until_entry(&story, "Done, with 2 of 2").await;
+
+    // The log cannot be written while a command is acknowledged, and then the agent dies.
+    let log = story.fleet.machines()[0].data().join("audit.jsonl");
+    std::fs::rename(&log, story.path("aside")).and_then(|()| std::fs::create_dir(&log)).expect("blocked");
+    story.publish("2", SLEEPS, "ladder = [{ permille = 1000 }]\ntrial_s = 600", "slow");
+    story.until_rollout("2", |one| one.open > 0).await;
+    story.swell("rollout abort web --yes --note =cmd --key FLEET/keys/operator.key");
+    story.until_rollout("2", |one| one.ending.is_some()).await;
+    assert!(story.swell("status").contains("alarm   the history cannot be written"));
+    story.fleet.machine(0).kill();
+    std::fs::remove_dir(&log).and_then(|()| std::fs::rename(story.path("aside"), &log)).expect("unblocked");
+    story.start_again(0).await;
+    until_entry(&story, "Stopped, with").await;
+
+    let entries = json(&story.swell("history -n 1000 --json"))["entries"].as_array().unwrap().clone();
+    let count = |kind: &str| entries.iter().filter(|one| one["kind"] == kind).count();
+    assert_eq!(
+        ["policy", "release", "command", "done", "stopped", "start"].map(count),
+        [1, 2, 1, 1, 1, 2],
+        "{entries:#?}"
+    );
+    assert!(entries.iter().any(|one| one["kind"] == "switch" && one["version"] == "1"), "{entries:#?}");
+    let command = entries.iter().find(|one| one["kind"] == "command").unwrap();
+    assert_eq!((&command["version"], &command["signed_by"][0]["role"]), (&"2".into(), &"operator".into()));
+    let month = &json(&story.swell("history dora --json"))["figures"][0];
+    assert!(month["deployments"] == 1 && month["lead_time_ms"].as_u64() > Some(1_000), "{month}");
+    assert!(story.swell("history export --csv --component WEB").contains("(sequence 1): =1+1<script>."));
+    story.swell("history export --json --out export.jsonl");
+    story.fleet.shut_down();
+
+    let head = json(&story.swell("history verify export.jsonl --bundle FLEET --json"))["head"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    story.swell(&format!("history verify {} --bundle FLEET --head {head}", log.display()));
+    let report = story.swell("history report --file export.jsonl --bundle FLEET");
+    assert!(
+        report.contains("is intact") && report.contains("=1+1&lt;script&gt;") && !report.contains("<script"),
+        "{report}"
+    );
+    std::fs::write(story.path("changed.jsonl"), read(story.path("export.jsonl")).replacen("=cmd", "=cnd", 1))
+        .expect("written");
+    for verb in ["verify", "report"] {
+        let found = story.run(&format!("history {verb} --file changed.jsonl --bundle FLEET"));
+        let line = format!("ine {}: its content does not match", command["number"]);
+        assert!(
+            found.status.code() == Some(1) && String::from_utf8_lossy(&found.stdout).contains(&line),
+            "{found:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets() {
+    let mut story =
+        Story::begin(3, "log_readers = ['operator']", "environment.DB_PASSWORD = 'sesame-of-machine'").await;
+    story.release("1", SLEEPS, "first", Ending::Done).await;
+    let bad = "echo cannot log in with $DB_PASSWORD at postgres://app:sesame@db; sleep 1; exit 1";
+    story.publish("2", bad, "ladder = [{ permille = 1000 }]\ntrial_s = 30", "bad");
+    story.until_rollout("2", |one| one.ending == Some(Ending::Stopped)).await;
+    story.fleet.machine(2).kill();
+    let nodes: Vec<String> = story.fleet.machines().iter().map(|machine| machine.node().short()).collect();
+    let made = json(&story.swell(&format!("incident web --dir FLEET --on {} --json", nodes.join(" --on "))));
+    assert!(
+        made["missing"]
+            .as_array()
+            .is_some_and(|all| all.len() == 1 && all[0].as_str().unwrap().contains(&nodes[2])),
+        "{made}"
+    );
+
+    let file = std::fs::File::open(story.path(made["path"].as_str().unwrap())).expect("an archive");
+    let mut files = BTreeMap::new();
+    for mut entry in
+        tar::Archive::new(flate2::read::GzDecoder::new(file)).entries().expect("entries").flatten()
+    {
+        let (name, mut text) =
+            (entry.path().expect("a name").file_name().unwrap().display().to_string(), String::new());
+        entry.read_to_string(&mut text).expect("text");
+        assert!(!text.contains("sesame"), "{name}: {text}");
+        files.insert(name, text);
+    }
+    let logs = format!("{}{}", files[&format!("{}.log", nodes[0])], files[&format!("{}.log", nodes[1])]);
+    assert!(logs.contains("cannot log in with [removed] at postgres://app:[removed]@db"), "{logs}");
+    let versions = json(&files["versions.json"]);
+    assert_eq!((&versions["before"]["version"], &versions["after"]["version"]), (&"1".into(), &"2".into()));
+    for (name, words) in [
+        ("README.txt", "was stopped"),
+        ("timeline.csv", "Release of web 2"),
+        ("votes.csv", "failed"),
+        ("rollout.html", "Adoption"),
+    ] {
+        assert!(files[name].contains(words), "{name}: {}", files[name]);
+    }
+}

@@ -1,0 +1,166 @@
+//! Asks the agent for what pages show. Readers share each answer, and without readers nothing is asked.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use groundswell_agent::audit::Entry;
+use groundswell_agent::control::Client;
+use groundswell_agent::control::api::AgentStatus;
+use groundswell_agent::control::client::{ClientError, ClientErrorKind};
+use groundswell_agent::control::timeline::Step;
+use groundswell_agent::history::RolloutRecord;
+use groundswell_protocol::facts::RolloutId;
+use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
+
+pub(crate) const REFRESH_EVERY: Duration = Duration::from_secs(1);
+/// The agent spends at most this part of its time on pages, however large the fleet.
+const REST_FACTOR: u32 = 5;
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
+const RECONNECT_EVERY: Duration = Duration::from_secs(5);
+const ENTRIES_SHOWN: u32 = 200;
+const TIMELINES_KEPT: usize = 8;
+
+/// What one agent knows at one moment.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    pub agent: AgentStatus,
+    /// The newest first.
+    pub records: Arc<[RolloutRecord]>,
+    /// The end of the audit log, the oldest first.
+    pub entries: Arc<[Entry]>,
+}
+
+impl Snapshot {
+    pub async fn take(client: &Client) -> Result<Self, ClientError> {
+        Self::after(client, None).await
+    }
+
+    async fn after(client: &Client, before: Option<&Self>) -> Result<Self, ClientError> {
+        let agent = client.status().await?;
+        if let Some(before) =
+            before.filter(|before| before.agent.history == agent.history && agent.history.entries > 0)
+        {
+            return Ok(Self {
+                agent,
+                records: Arc::clone(&before.records),
+                entries: Arc::clone(&before.entries),
+            });
+        }
+        let entries = match client.audit_entries(ENTRIES_SHOWN).await {
+            // An older agent has none, and the status tells of a disk that fails.
+            Err(error) if matches!(error.kind, ClientErrorKind::NotFound | ClientErrorKind::Disk) => {
+                Vec::new()
+            }
+            entries => entries?,
+        };
+        Ok(Self { agent, records: client.rollouts().await?.into(), entries: entries.into() })
+    }
+}
+
+/// The last snapshot, and why there is no newer one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Latest {
+    pub(crate) snapshot: Option<Arc<Snapshot>>,
+    pub(crate) problem: Option<String>,
+}
+
+/// Logs in again after a connection has ended. May block.
+pub type Reconnect = Arc<dyn Fn() -> Option<Client> + Send + Sync>;
+
+#[derive(Default)]
+struct Cache {
+    latest: Latest,
+    stale_at: Option<Instant>,
+    reconnecting: Option<JoinHandle<()>>,
+}
+
+/// With the start of the agent that it is from.
+type Timeline = (RolloutId, u64, Arc<Vec<Step>>);
+
+pub struct Feed {
+    client: std::sync::Mutex<Client>,
+    reconnect: Option<Reconnect>,
+    cache: Mutex<Cache>,
+    timelines: Mutex<VecDeque<Timeline>>,
+}
+
+impl Feed {
+    pub fn new(client: Client, reconnect: Option<Reconnect>) -> Arc<Self> {
+        Arc::new(Self {
+            client: client.into(),
+            reconnect,
+            cache: Mutex::default(),
+            timelines: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn client(&self) -> Client {
+        self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// After a command, whose effect the next page must show.
+    pub(crate) async fn expire(&self) {
+        self.cache.lock().await.stale_at = None;
+    }
+
+    pub(crate) async fn latest(self: &Arc<Self>) -> Latest {
+        let mut cache = self.cache.lock().await;
+        if cache.stale_at.is_none_or(|at| at <= Instant::now()) {
+            let (began, client) = (Instant::now(), self.client());
+            let taken = tokio::time::timeout(
+                ANSWER_WITHIN,
+                Snapshot::after(&client, cache.latest.snapshot.as_deref()),
+            )
+            .await;
+            let mut rest = REFRESH_EVERY * 9 / 10;
+            cache.latest.problem = match taken {
+                Ok(Ok(snapshot)) => {
+                    cache.latest.snapshot = Some(Arc::new(snapshot));
+                    rest = rest.max(began.elapsed() * REST_FACTOR).min(ANSWER_WITHIN);
+                    None
+                }
+                Ok(Err(error)) => Some(error.to_string()),
+                Err(_) => Some(format!("the agent has not answered for {} s", ANSWER_WITHIN.as_secs())),
+            };
+            cache.stale_at = Some(Instant::now() + rest);
+            if let Some(reconnect) = self.reconnect.clone().filter(|_| cache.latest.problem.is_some())
+                && cache.reconnecting.as_ref().is_none_or(JoinHandle::is_finished)
+            {
+                cache.reconnecting = Some(tokio::spawn(Arc::clone(self).log_in_again(reconnect)));
+            }
+        }
+        cache.latest.clone()
+    }
+
+    async fn log_in_again(self: Arc<Self>, reconnect: Reconnect) {
+        if let Ok(Some(client)) = tokio::task::spawn_blocking(move || reconnect()).await {
+            *self.client.lock().unwrap_or_else(PoisonError::into_inner) = client;
+        }
+        tokio::time::sleep(RECONNECT_EVERY).await;
+    }
+
+    /// Fetches only the steps that are new. Empty if the agent is too old to have any.
+    pub(crate) async fn timeline(
+        &self,
+        rollout: RolloutId,
+        agent: &AgentStatus,
+        asks: bool,
+    ) -> Arc<Vec<Step>> {
+        let (mut kept, start) = (self.timelines.lock().await, agent.started_unix_ms);
+        let found = kept.iter().position(|(id, of, _)| (*id, *of) == (rollout, start));
+        let mut steps =
+            found.and_then(|index| kept.remove(index)).map(|(.., steps)| steps).unwrap_or_default();
+        if asks
+            && let Ok(Ok(new)) =
+                tokio::time::timeout(ANSWER_WITHIN, self.client().timeline(rollout, steps.len())).await
+            && !new.is_empty()
+        {
+            Arc::make_mut(&mut steps).extend(new);
+        }
+        kept.truncate(TIMELINES_KEPT - 1);
+        kept.push_front((rollout, start, Arc::clone(&steps)));
+        steps
+    }
+}

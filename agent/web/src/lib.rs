@@ -1,0 +1,26 @@
+//! The web page of a fleet: HTML made on the server from what an agent's control API says.
+//!
+//! An agent serves it to show the fleet. `swell web` serves the same page beside an operator's key, and can also sign.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`feed`] | asks the agent, once for all readers |
+//! | [`page`] | each page as a pure function of that; also the pages that are saved as files |
+//! | [`access`] | tokens, client certificates and TLS; slows wrong tries down |
+//! | [`signing`] | shows what a command would sign, and signs exactly that |
+//! | [`server`] | connections, routes, and the stream of changes |
+//!
+//! All text reaches HTML through `maud`, which escapes it. Links are relative, so a proxy may serve the page under a path.
+
+pub mod access;
+pub mod feed;
+pub mod page;
+pub mod server;
+pub mod signing;
+
+/// 128 bits, as hexadecimal digits.
+pub fn random_token() -> String {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).expect("BUG: every supported system has random bytes");
+    data_encoding::HEXLOWER.encode(&bytes)
+}

@@ -1,0 +1,86 @@
+//! The table of machines.
+
+use groundswell_agent::control::api::AgentStatus;
+use groundswell_agent::explain::formatting::{count, span, truncated_list};
+use groundswell_agent::explain::past::release_names;
+use groundswell_agent::telemetry::member_health::MemberHealth;
+use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
+use groundswell_protocol::node::status::MemberStatus;
+use maud::html;
+
+use super::parts::{Tone, badge, cell, pager, shown, table};
+use super::{Address, Sections, View};
+
+const RUNS_SHOWN: usize = 6;
+
+/// Whether it has no link and missed two beacons. `None` with a drawn jury, where no machine hears all others.
+pub(super) fn is_silent(agent: &AgentStatus, member: &MemberStatus) -> Option<bool> {
+    let status = &agent.node;
+    let is_heard = (status.quorum.jurors as usize) < JURY_MAX || status.members.len() <= JURY_MAX;
+    let silent_ms = member.silent_ms.unwrap_or(agent.now_unix_ms.saturating_sub(agent.started_unix_ms));
+    is_heard.then_some(!member.linked && silent_ms > 2 * BEACON_IDLE.0)
+}
+
+pub(super) fn sections(view: &View<'_>, address: &Address) -> Sections {
+    let (agent, status, search) =
+        (&view.snapshot.agent, &view.snapshot.agent.node, address.search.trim().to_lowercase());
+    let is_wanted = |member: &&MemberStatus| {
+        let one = &member.enrolment;
+        let mut texts =
+            [view.wording.names.name(&one.node).unwrap_or_default(), &one.zone, &one.ring, &one.class]
+                .into_iter();
+        address.zone.as_ref().is_none_or(|zone| *zone == one.zone)
+            && address.ring.as_ref().is_none_or(|ring| *ring == one.ring)
+            && (search.is_empty()
+                || texts.any(|text| text.to_lowercase().contains(&search))
+                || one.node.to_string().starts_with(&search))
+    };
+    let mut members: Vec<&MemberStatus> = status.members.iter().filter(is_wanted).collect();
+    members.sort_by_key(|member| is_silent(agent, member) != Some(true));
+    let names = release_names(status, &view.snapshot.records);
+    let row = |member: &&MemberStatus| {
+        let mut runs: Vec<(bool, String)> = Vec::new();
+        for installed in &member.installed {
+            let name = names.get(&installed.rollout).cloned().unwrap_or_else(|| installed.rollout.0.short());
+            runs.push(match MemberHealth::of(status, member, installed) {
+                MemberHealth::Healthy => (true, name),
+                other => (false, format!("{name} ({})", other.describe())),
+            });
+        }
+        runs.sort();
+        let heard = match member.silent_ms {
+            _ if member.enrolment.node == status.node => "here".to_owned(),
+            Some(..10_000) => "just now".to_owned(),
+            Some(ms) => format!("{} ago", span(ms / 10_000 * 10_000)),
+            None => "-".to_owned(),
+        };
+        [
+            cell(view.wording.machine(&member.enrolment.node)),
+            cell(&member.enrolment.zone),
+            cell(&member.enrolment.ring),
+            html! { (heard) @if is_silent(agent, member) == Some(true) { " " (badge(Tone::Bad, "silent")) } },
+            cell(if member.linked { "up" } else { "-" }),
+            cell(member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string())),
+            cell(truncated_list(&runs.into_iter().map(|(_, name)| name).collect::<Vec<_>>(), RUNS_SHOWN)),
+        ]
+    };
+    let heading = html! {
+        h1 { "Machines" }
+        form role="search" action="machines" {
+            label for="search" { "Name, id, zone, ring or class" }
+            input #search name="search" type="search" value=(address.search);
+            button { "Find" }
+        }
+    };
+    let list = html! {
+        p.soft {
+            (count(members.len() as u64, "machine"))
+            @if let Some(zone) = &address.zone { ", zone “" (zone) "”" }
+            @if let Some(ring) = &address.ring { ", ring “" (ring) "”" }
+            "."
+        }
+        (table("Machines", &["Machine", "Zone", "Ring", "Heard", "Link", "Agent", "Runs"], members[shown(address, members.len())].iter().map(row)))
+        (pager(view, address, "machines", members.len()))
+    };
+    vec![("heading", heading), ("machines", list)]
+}

@@ -1,0 +1,73 @@
+use groundswell_agent::audit::{Entry, Kind};
+use groundswell_agent::control::Backend;
+use groundswell_agent::control::testing::{FakeBackend, large_fleet};
+use groundswell_agent::explain::explain_with;
+use groundswell_agent::history::RolloutRecord;
+
+use super::*;
+
+const HOSTILE: &str = "<script>alert(\"x\")</script>";
+
+async fn snapshot(machines: u32) -> (Snapshot, Vec<Step>) {
+    let (node, steps) = large_fleet(machines, 0);
+    let agent = groundswell_agent::control::api::AgentStatus {
+        node,
+        now_unix_ms: 600_000,
+        ..FakeBackend::default().status().await
+    };
+    (Snapshot { agent, records: [].into(), entries: [].into() }, steps)
+}
+
+fn pages(snapshot: &Snapshot, steps: &[Step], address: &Address) -> [String; 4] {
+    let view = View { snapshot, wording: &Wording::sample(), mode: Mode::Operator, problem: None };
+    let id = snapshot.agent.node.rollouts[0].rollout.to_string();
+    [Name::Overview, Name::Rollout, Name::Machines, Name::History]
+        .map(|page| Page::new(&view, &Address { page, id: id.clone(), ..address.clone() }, steps).live())
+}
+
+#[tokio::test]
+async fn text_of_users_stays_text_on_every_page() {
+    let (mut snapshot, steps) = snapshot(12).await;
+    let (status, hostile) = (&mut snapshot.agent.node, || HOSTILE.to_owned());
+    status.fleet_name = hostile();
+    (status.members[0].enrolment.zone, status.members[0].enrolment.ring) = (hostile(), hostile());
+    let web = &mut status.rollouts[0];
+    (web.version, web.note, web.votes[0].note) = (hostile(), hostile(), format!("`{HOSTILE}`"));
+    snapshot.records = [RolloutRecord::of(web)].into();
+    snapshot.entries = [Entry { rollout: Some(web.rollout), ..Entry::new(Kind::Command, hostile()) }].into();
+    let address = Address { search: hostile(), ..Address::default() };
+    for page in
+        pages(&snapshot, &steps, &address).into_iter().chain([status_file(&snapshot, &Wording::sample())])
+    {
+        assert!(
+            page.contains("&lt;script&gt;") && !page.contains("<script>") && !page.contains("alert(\""),
+            "{page}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_rollout_is_explained_in_the_words_of_the_command_line() {
+    let (snapshot, steps) = snapshot(12).await;
+    let (status, [_, page, ..]) = (&snapshot.agent.node, pages(&snapshot, &steps, &Address::default()));
+    for line in explain_with(status, &status.rollouts[0], &Wording::sample()).lines() {
+        assert!(page.contains(&parts::sentence(line).0), "{line}");
+    }
+    let file = rollout_file(&snapshot, &Wording::sample(), status.rollouts[0].rollout, &steps);
+    assert!(file.contains("Adoption") && !file.contains("<script") && !file.contains("<a "));
+}
+
+#[tokio::test]
+async fn pages_of_the_largest_fleet_are_small_and_hide_no_failure() {
+    let (snapshot, steps) = snapshot(100_000).await;
+    let all = pages(&snapshot, &steps, &Address::default());
+    assert!(all.iter().all(|page| page.len() < 200_000), "{:?}", all.each_ref().map(String::len));
+    // The one machine that failed has rank 1,000, and shares row 4 with 249 healthy ones.
+    let heat = all[1].split("Heat map").nth(1).unwrap();
+    let failed = heat.split("class=\"s9\" d=\"").nth(1).unwrap().split('"').next().unwrap();
+    assert!(failed.contains(" 4.5h") && failed.matches('M').count() == 1, "{failed}");
+    assert!(all[1].contains("First failures"));
+    let [_, last, machines, _] =
+        pages(&snapshot, &steps, &Address { from: Some(usize::MAX), ..Address::default() });
+    assert!(last.contains("A row for each machine") && machines.contains("Rows 100000 to 100000"));
+}

@@ -1,0 +1,161 @@
+//! Accepts connections, with TLS if there is a certificate.
+//!
+//! Their number and their age are bounded. So a browser that never reads holds one place and one buffer for some minutes,
+//! and one that does read connects again without a gap.
+
+mod entrance;
+mod routes;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::{Extension, Router};
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::problem::Problem;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use rustls::pki_types::CertificateDer;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+use tokio_util::sync::CancellationToken;
+
+use crate::access::Access;
+use crate::feed::Feed;
+use crate::signing::Signing;
+
+pub const CONNECTIONS_MAX: usize = 256;
+/// Not for loopback, where a proxy may speak for many.
+const PER_ADDRESS_MAX: usize = 64;
+const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
+const LIFETIME: Duration = Duration::from_secs(240);
+/// After that, for an answer in progress. A hardware token may wait for its owner.
+const GRACE: Duration = Duration::from_secs(60);
+const NOT_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 36\r\nConnection: close\r\n\r\n\
+                         This page needs https, and not http\n";
+
+/// What a server shows, and to whom.
+pub struct Site {
+    pub access: Access,
+    pub feed: Arc<Feed>,
+    /// `None` on an agent, which has no key.
+    pub signing: Option<Signing>,
+    /// Only an operator's machine knows them.
+    pub names: Arc<dyn Fn() -> Admitted + Send + Sync>,
+}
+
+/// The far end of a connection.
+#[derive(Clone)]
+struct Peer {
+    address: IpAddr,
+    certificates: Arc<[CertificateDer<'static>]>,
+    /// The port that it came to.
+    port: u16,
+    /// Streams end then.
+    closing: CancellationToken,
+}
+
+pub async fn bind(address: SocketAddr) -> Result<TcpListener, Problem> {
+    TcpListener::bind(address).await.map_err(|error| {
+        let todo = "choose another address or port; `ss -lntp` shows which program uses one";
+        Problem::local(format!("cannot listen on {address}"), error.to_string(), todo)
+    })
+}
+
+/// A connection's place among those of its address.
+struct Place(Arc<Mutex<BTreeMap<IpAddr, usize>>>, IpAddr);
+
+impl Place {
+    fn take(all: &Arc<Mutex<BTreeMap<IpAddr, usize>>>, address: IpAddr) -> Option<Self> {
+        let mut counts = all.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_room = counts.values().sum::<usize>() < CONNECTIONS_MAX
+            && (address.is_loopback() || counts.get(&address).is_none_or(|count| *count < PER_ADDRESS_MAX));
+        has_room.then(|| {
+            *counts.entry(address).or_default() += 1;
+            Self(Arc::clone(all), address)
+        })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.entry(self.1).and_modify(|count| *count -= 1);
+        counts.retain(|_, count| *count > 0);
+    }
+}
+
+/// Runs until it is dropped.
+pub async fn serve(listener: TcpListener, site: Site) {
+    let (site, places) = (Arc::new(site), Arc::default());
+    let (router, port) =
+        (routes::router(Arc::clone(&site)), listener.local_addr().map_or(0, |own| own.port()));
+    loop {
+        let Ok((stream, from)) = listener.accept().await else {
+            // Usually no file descriptor is left.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let address = from.ip().to_canonical();
+        let Some(place) = Place::take(&places, address) else {
+            tracing::debug!(%from, "The web page has too many connections.");
+            continue;
+        };
+        let peer = Peer { address, certificates: Arc::default(), port, closing: CancellationToken::new() };
+        let serving = secure(stream, peer, Arc::clone(&site), router.clone());
+        tokio::spawn(async move {
+            let _ = timeout(LIFETIME + GRACE, serving).await;
+            drop(place);
+        });
+    }
+}
+
+async fn secure(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Router) {
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = site.access.tls() else { return answer(stream, peer, router).await };
+    let mut first = [0; 4096];
+    match timeout(HEAD_TIMEOUT, stream.peek(&mut first[..1])).await {
+        Ok(Ok(1)) if first[0].is_ascii_uppercase() => {
+            // Unread input would reset the connection before the answer arrives.
+            let _ = stream.read(&mut first).await;
+            return drop(stream.write_all(NOT_TLS).await);
+        }
+        Ok(Ok(1)) => {}
+        _ => return,
+    }
+    if let Some(wait) = site.access.wait(peer.address).filter(|_| tls.asks_for_certificates()) {
+        tokio::time::sleep(wait).await;
+    }
+    match timeout(HEAD_TIMEOUT, tls.acceptor.accept(stream.compat())).await {
+        Ok(Ok(stream)) => {
+            let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
+            answer(stream.compat(), Peer { certificates, ..peer }, router).await;
+        }
+        Ok(Err(error)) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(why)) => {
+                site.access.refuse_certificate(peer.address, &why.to_string());
+            }
+            _ => tracing::debug!(from = %peer.address, "The web page's TLS handshake failed: {error}."),
+        },
+        Err(_) => {}
+    }
+}
+
+async fn answer(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer, router: Router) {
+    let closing = peer.closing.clone();
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(64 << 10)
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.layer(Extension(peer))));
+    let mut connection = std::pin::pin!(connection);
+    if timeout(LIFETIME, connection.as_mut()).await.is_err() {
+        closing.cancel();
+        connection.as_mut().graceful_shutdown();
+        let _ = connection.await;
+    }
+}

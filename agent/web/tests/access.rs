@@ -1,0 +1,307 @@
+//! Who gets in, over real sockets.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_rustls::TlsConnector;
+use groundswell_agent::config::web::WebConfig;
+use groundswell_agent::control::command::Operator;
+use groundswell_agent::control::testing::{TestServer, large_fleet};
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::policy::FleetId;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::problem::Problem;
+use groundswell_release::testing::{Keys, released, small_fleet};
+use groundswell_web::access::Access;
+use groundswell_web::feed::Feed;
+use groundswell_web::server::{self, Site};
+use groundswell_web::signing::Signing;
+use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, KeyPair};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+
+const READER: &str = "reader-0123456789abcdef";
+const OPERATOR: &str = "operator-0123456789abcdef";
+
+struct OwnKeys;
+
+impl Operator for OwnKeys {
+    fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
+        Ok(vec![Box::new(Keys::new(1).operator)])
+    }
+
+    fn bundle(&self, _: &[PublicKey], _: FleetId) -> Result<Option<FleetBundle>, Problem> {
+        Ok(Some(small_fleet().1))
+    }
+}
+
+struct Served {
+    agent: TestServer,
+    address: SocketAddr,
+    /// The query that names its live rollout.
+    id: String,
+}
+
+fn file(agent: &TestServer, name: &str, text: &str) -> Option<PathBuf> {
+    let path = agent.directory.path().join(name);
+    std::fs::write(&path, text).ok().map(|()| path)
+}
+
+fn loopback() -> WebConfig {
+    WebConfig::at(([127, 0, 0, 1], 0).into())
+}
+
+async fn serve(config: impl FnOnce(&TestServer) -> WebConfig) -> Served {
+    let (agent, (keys, bundle)) = (TestServer::new().await, small_fleet());
+    let ((mut status, steps), (rollout, manifest)) =
+        (large_fleet(12, 0), released(&bundle, "web", &keys.release));
+    let id = format!("id={}", rollout.rollout);
+    status.rollouts = vec![rollout];
+    *agent.fake.shown.lock().unwrap() = Some((status, steps));
+    *agent.fake.facts.lock().unwrap() = bundle.facts();
+    *agent.fake.release.lock().unwrap() = vec![manifest, bundle.census_fact().unwrap().signed.clone()];
+    let (config, feed) = (config(&agent), Feed::new(agent.client.clone(), None));
+    let listener = server::bind(config.listen).await.unwrap();
+    let (address, (signing, signs)) =
+        (listener.local_addr().unwrap(), Signing::new(OwnKeys, Arc::clone(&feed)));
+    tokio::task::spawn_local(signs);
+    let site = Site {
+        access: Access::new(config, None).unwrap(),
+        feed,
+        signing: Some(signing),
+        names: Arc::new(Default::default),
+    };
+    tokio::spawn(server::serve(listener, site));
+    Served { agent, address, id }
+}
+
+async fn locally(test: impl Future<Output = ()>) {
+    tokio::task::LocalSet::new().run_until(test).await;
+}
+
+/// `line` is a method and a path, and perhaps more lines of the head.
+async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, line: &str, body: &str) -> String {
+    let (first, more) =
+        line.split_once('\n').map_or((line, String::new()), |(first, more)| (first, format!("{more}\r\n")));
+    let host = if more.contains("Host:") { "" } else { "Host: localhost\r\n" };
+    let request = format!(
+        "{first} HTTP/1.1\r\n{host}{more}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let mut answer = Vec::new();
+    let _ = stream.write_all(request.as_bytes()).await.and(stream.flush().await);
+    let _ = stream.read_to_end(&mut answer).await;
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
+fn between<'a>(text: &'a str, before: &str, after: char) -> &'a str {
+    text.split_once(before)
+        .unwrap_or_else(|| panic!("{before} is not in {text}"))
+        .1
+        .split(after)
+        .next()
+        .unwrap()
+}
+
+fn status(answer: &str) -> &str {
+    answer.get(9..12).unwrap_or("none")
+}
+
+impl Served {
+    async fn ask(&self, line: &str, body: &str) -> String {
+        exchange(TcpStream::connect(self.address).await.unwrap(), line, body).await
+    }
+
+    async fn cookie(&self, token: &str) -> String {
+        format!(
+            "Cookie: other=1; {}",
+            between(&self.ask("POST /login", &format!("token=+{token}%0D%0A")).await, "set-cookie: ", ';')
+        )
+    }
+}
+
+fn with_tokens(agent: &TestServer) -> WebConfig {
+    let token_file = file(agent, "readers", &format!("\u{feff}# the team\r\n{READER}\r\n"));
+    WebConfig {
+        token_file,
+        operator_token_file: file(agent, "operators", &format!("Ann Lee: {OPERATOR}")),
+        ..loopback()
+    }
+}
+
+#[tokio::test]
+async fn without_tokens_it_answers_only_to_its_own_names_and_signs_nothing() {
+    locally(async {
+        let served = serve(|_| WebConfig { hosts: vec!["fleet.example".to_owned()], ..loopback() }).await;
+        for (host, expected) in [
+            ("localhost:8000", "200"),
+            ("[::1]:9747", "200"),
+            ("Fleet.example", "200"),
+            ("other.example", "421"),
+        ] {
+            assert_eq!(status(&served.ask(&format!("GET /\nHost: {host}"), "").await), expected, "{host}");
+        }
+        assert_eq!(status(&served.ask(&format!("GET /sign?order=abort&{}", served.id), "").await), "403");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn only_an_operator_signs_and_only_what_was_verified_and_shown() {
+    locally(async {
+        let served = serve(with_tokens).await;
+        let (reader, operator, sign) = (
+            served.cookie(READER).await,
+            served.cookie(OPERATOR).await,
+            format!("GET /sign?order=pause&{}", served.id),
+        );
+        for path in ["/", "/changes", "/history", "/sign", "/nothing"] {
+            let answer = served.ask(&format!("GET {path}"), "").await;
+            assert!(status(&answer) == "401" && !answer.contains("shop"), "{answer}");
+        }
+        assert_eq!(status(&served.ask(&format!("GET /\nAuthorization: Bearer {READER}"), "").await), "200");
+        assert_eq!(status(&served.ask(&format!("{sign}\n{reader}"), "").await), "403");
+        let asked = served.ask(&format!("{sign}\n{operator}"), "").await;
+        assert!(
+            asked.contains("Verified against your own") && asked.contains("Ann Lee, from the web page"),
+            "{asked}"
+        );
+        let form = format!("ticket={}", between(&asked, "name=\"ticket\" value=\"", '"'));
+        for (head, form, words) in [
+            (reader, &*form, "may only read"),
+            (format!("{operator}\r\nSec-Fetch-Site: same-site"), &form, "another site"),
+            (operator.clone(), "ticket=0", "sent already"),
+            // The fake agent is in another fleet, which shows that the command was signed and sent.
+            (operator.clone(), &form, "belongs to another fleet"),
+            (operator.clone(), &form, "sent already"),
+        ] {
+            let answer = served.ask(&format!("POST /sign\n{head}"), form).await;
+            assert!(answer.contains(words), "{words}: {answer}");
+        }
+        served.agent.fake.shown.lock().unwrap().as_mut().unwrap().0.rollouts[0].version = "9.9".to_owned();
+        let lied_to = served.ask(&format!("{sign}\n{operator}"), "").await;
+        assert!(
+            lied_to.contains("but it was signed as web 1.1.0") && !lied_to.contains("ticket"),
+            "{lied_to}"
+        );
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn wrong_tries_are_slowed_and_a_removed_token_ends_its_stream() {
+    locally(async {
+        let served = serve(with_tokens).await;
+        let reader = served.cookie(READER).await;
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while status(&served.ask("GET /?token=wrong", "").await) != "429" {
+            assert!(Instant::now() < deadline);
+        }
+        assert_eq!(status(&served.ask(&format!("GET /\n{reader}"), "").await), "200", "who is in stays in");
+
+        let mut stream = TcpStream::connect(served.address).await.unwrap();
+        stream
+            .write_all(
+                format!("GET /changes HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{reader}\r\n\r\n")
+                    .as_bytes(),
+            )
+            .await
+            .unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), b'H');
+        std::fs::remove_file(served.agent.directory.path().join("readers")).unwrap();
+        let mut rest = String::new();
+        tokio::time::timeout(Duration::from_secs(60), stream.read_to_string(&mut rest))
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(rest.matches("Zones and rings").count(), 1, "what has not changed is sent once: {rest}");
+        assert_eq!(status(&served.ask(&format!("GET /\n{reader}"), "").await), "401");
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_browser_that_never_reads_loses_its_place() {
+    locally(async {
+        let served = serve(|_| loopback()).await;
+        let mut stream = TcpStream::connect(served.address).await.unwrap();
+        // More pages than the sockets' buffers take.
+        let requests = "GET /page.js HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(1_000);
+        let ends = async { while stream.write_all(requests.as_bytes()).await.is_ok() {} };
+        tokio::time::timeout(Duration::from_secs(86_400), ends).await.expect("the server hangs up");
+    })
+    .await;
+}
+
+fn certificate(name: &str, by: Option<&(Certificate, KeyPair)>) -> (Certificate, KeyPair) {
+    let (mut params, key) =
+        (CertificateParams::new([name.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = if by.is_none() { IsCa::Ca(BasicConstraints::Unconstrained) } else { IsCa::NoCa };
+    let made = match by {
+        Some((authority, authority_key)) => params.signed_by(&key, authority, authority_key),
+        None => params.self_signed(&key),
+    };
+    (made.unwrap(), key)
+}
+
+#[tokio::test]
+async fn a_client_certificate_has_the_role_of_its_authority() {
+    locally(async {
+        let [readers, operators, strangers] =
+            ["readers", "operators", "strangers"].map(|name| certificate(name, None));
+        let (own, own_key) = certificate("localhost", Some(&readers));
+        let served = serve(|agent| WebConfig {
+            certificate: file(agent, "own.pem", &own.pem()),
+            certificate_key: file(agent, "own.key", &own_key.serialize_pem()),
+            client_authority: file(agent, "readers.pem", &readers.0.pem()),
+            operator_authority: file(agent, "operators.pem", &operators.0.pem()),
+            ..loopback()
+        })
+        .await;
+        assert!(served.ask("GET /", "").await.contains("needs https"));
+        for (authority, expected) in [
+            (None, ["401"; 2]),
+            (Some(&readers), ["200", "403"]),
+            (Some(&operators), ["200"; 2]),
+            (Some(&strangers), ["none"; 2]),
+        ] {
+            let mut roots = RootCertStore::empty();
+            roots.add(readers.0.der().clone()).unwrap();
+            let builder =
+                ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+            let builder =
+                builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
+            let client = match authority.map(|authority| certificate("bob", Some(authority))) {
+                Some((bob, key)) => builder
+                    .with_client_auth_cert(
+                        vec![bob.der().clone()],
+                        PrivateKeyDer::try_from(key.serialize_der()).unwrap(),
+                    )
+                    .unwrap(),
+                None => builder.with_no_client_auth(),
+            };
+            let connector = TlsConnector::from(Arc::new(client));
+            for (line, expected) in
+                ["GET /".to_owned(), format!("GET /sign?order=pause&{}", served.id)].iter().zip(expected)
+            {
+                let stream = TcpStream::connect(served.address).await.unwrap().compat();
+                let answer = exchange(
+                    connector.connect("localhost".try_into().unwrap(), stream).await.unwrap().compat(),
+                    line,
+                    "",
+                )
+                .await;
+                assert_eq!(status(&answer), expected, "{answer}");
+                assert!(!answer.contains("name=\"ticket\"") || answer.contains("bob, from the web page"));
+            }
+        }
+    })
+    .await;
+}
