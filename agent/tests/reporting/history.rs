@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
+use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::VoteStatus;
 use serde_json::Value;
 
 use crate::fixture::{SLEEPS, Story, read, until};
@@ -80,14 +82,33 @@ async fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets()
     story.release("1", SLEEPS, "first", Ending::Done).await;
     let bad = "echo cannot log in with $DB_PASSWORD at postgres://app:sesame@db; sleep 1; exit 1";
     story.publish("2", bad, "ladder = [{ permille = 1000 }]\ntrial_s = 30", "bad");
-    story.until_rollout("2", |one| one.ending == Some(Ending::Stopped)).await;
-    story.fleet.machine(2).kill();
+    let has_failed = |vote: &VoteStatus| matches!(vote.state, Some(VoteState::Failed(_)));
+    let stopped = story
+        .until_rollout("2", |one| one.ending == Some(Ending::Stopped) && one.votes.iter().any(has_failed))
+        .await;
+    let failed = stopped
+        .votes
+        .iter()
+        .find(|vote| has_failed(vote))
+        .and_then(|vote| story.fleet.index_of(&vote.node))
+        .expect("a member");
+    let (asked, dead) = ((failed + 1) % 3, (failed + 2) % 3);
+    until("the stop in the history", async || {
+        read(story.fleet.machines()[asked].data().join("audit.jsonl")).contains("Stopped, with").then_some(())
+    })
+    .await;
+    story.fleet.machine(dead).kill();
+    let socket = story.fleet.machines()[asked].socket().display().to_string();
     let nodes: Vec<String> = story.fleet.machines().iter().map(|machine| machine.node().short()).collect();
-    let made = json(&story.swell(&format!("incident web --dir FLEET --on {} --json", nodes.join(" --on "))));
+    let made =
+        json(&story.swell(&format!(
+            "incident web --socket {socket} --dir FLEET --on {} --json",
+            nodes.join(" --on ")
+        )));
     assert!(
         made["missing"]
             .as_array()
-            .is_some_and(|all| all.len() == 1 && all[0].as_str().unwrap().contains(&nodes[2])),
+            .is_some_and(|all| all.len() == 1 && all[0].as_str().unwrap().contains(&nodes[dead])),
         "{made}"
     );
 
@@ -102,7 +123,7 @@ async fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets()
         assert!(!text.contains("sesame"), "{name}: {text}");
         files.insert(name, text);
     }
-    let logs = format!("{}{}", files[&format!("{}.log", nodes[0])], files[&format!("{}.log", nodes[1])]);
+    let logs = &files[&format!("{}.log", nodes[failed])];
     assert!(logs.contains("cannot log in with [removed] at postgres://app:[removed]@db"), "{logs}");
     let versions = json(&files["versions.json"]);
     assert_eq!((&versions["before"]["version"], &versions["after"]["version"]), (&"1".into(), &"2".into()));

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use groundswell_protocol::node::record::Ending;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use prost::Message;
 
 use crate::fixture::{SLEEPS, Story, is_installed, read, until};

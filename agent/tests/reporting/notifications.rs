@@ -42,16 +42,19 @@ async fn each_kind_of_receiver_gets_one_message_for_an_event() {
         said.display()
     );
     let mut story = Story::begin(3, "", &receivers).await;
+    // The policy of these fleets lasts a day.
+    until_settled(&story, &[1, 1, 1, 1, 0]).await;
     story.release("1", SLEEPS, "$(false)<!channel>", Ending::Done).await;
-    until_settled(&story, &[2, 2, 0, 0, 1]).await;
+    until_settled(&story, &[3, 3, 1, 1, 1]).await;
     story.release("2", "sleep 1; exit 1", "bad", Ending::Stopped).await;
-    until_settled(&story, &[4, 4, 1, 1, 2]).await;
+    until_settled(&story, &[5, 5, 2, 2, 2]).await;
     story.fleet.machine(0).kill();
     story.start_again(0).await;
     story.release("3", SLEEPS, "fix", Ending::Done).await;
-    until_settled(&story, &[7, 6, 2, 1, 3]).await;
+    until_settled(&story, &[8, 7, 3, 2, 3]).await;
 
     let mut told = titles(&server);
+    assert!(told.remove(0).starts_with("The fleet's policy expires in 2"));
     told.sort();
     let expected = [
         "Resolved: web 2 was rolled back",
@@ -64,18 +67,18 @@ async fn each_kind_of_receiver_gets_one_message_for_an_event() {
     assert_eq!(server.received("/hook", Behaviour::Takes)[0].headers["authorization"], "Bearer sesame");
     let slack = server.received("/slack", Behaviour::Takes);
     assert!(
-        slack.len() == 6 && slack[0].json()["text"].as_str().unwrap().contains("&lt;!channel&gt;"),
+        slack.len() == 7 && slack[1].json()["text"].as_str().unwrap().contains("&lt;!channel&gt;"),
         "{slack:?}"
     );
     let pager: Vec<_> = server.received("/pager", Behaviour::Takes).iter().map(Received::json).collect();
     assert_eq!(
         pager.iter().map(|one| one["event_action"].as_str().unwrap()).collect::<Vec<_>>(),
-        ["trigger", "resolve"]
+        ["trigger", "trigger", "resolve"]
     );
-    assert_eq!(pager[0]["dedup_key"], pager[1]["dedup_key"]);
+    assert_eq!(pager[1]["dedup_key"], pager[2]["dedup_key"]);
     let mails = mails.lock().unwrap().clone();
     assert!(
-        mails.len() == 1 && mails[0].contains("web 2 was rolled back") && mails[0].contains("was stopped"),
+        mails.len() == 2 && mails[1].contains("web 2 was rolled back") && mails[1].contains("was stopped"),
         "{mails:?}"
     );
     assert!(
@@ -118,9 +121,15 @@ async fn another_machine_sends_when_the_sender_dies_and_tells_of_its_loss() {
 async fn what_cannot_be_delivered_is_shown_outlasts_a_restart_and_comes_in_order() {
     let server = HttpServer::start().await;
     server.behave(Behaviour::Fails);
-    let mut story =
-        Story::begin(1, "", &format!("[[receiver]]\nwebhook = 'http://{}/hook?key=sesame'", server.address))
-            .await;
+    let mut story = Story::begin(
+        1,
+        "",
+        &format!(
+            "[[receiver]]\nwebhook = 'http://{}/hook?key=sesame'\nevents = 'started, finished'",
+            server.address
+        ),
+    )
+    .await;
     story.release("1", SLEEPS, "first", Ending::Done).await;
     let saved = story.fleet.machines()[0].data().join("notifications.json");
     until("both on the disk", async || {

@@ -220,7 +220,11 @@ async fn wrong_tries_are_slowed_and_a_removed_token_ends_its_stream() {
             .await
             .unwrap()
             .unwrap();
-        assert_eq!(rest.matches("Zones and rings").count(), 1, "what has not changed is sent once: {rest}");
+        assert_eq!(
+            rest.matches("<h2>Zones and rings").count(),
+            1,
+            "what has not changed is sent once: {rest}"
+        );
         assert_eq!(status(&served.ask(&format!("GET /\n{reader}"), "").await), "401");
     })
     .await;

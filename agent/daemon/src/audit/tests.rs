@@ -1,10 +1,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use groundswell_protocol::facts::Fact;
+use groundswell_protocol::facts::{Fact, Statement};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::sample;
 use groundswell_release::testing::{Keys, census_of, next_policy, released, small_fleet};
@@ -113,10 +114,13 @@ fn a_retired_machine_and_later_keys_verify_with_any_bundle_of_the_fleet() {
     let policy = next_policy(&old, &next, &[&keys.root, &next.root]);
     new.add(policy.clone()).unwrap();
     new.add(census_of(&new, &next, &[2, 3])).unwrap();
+    let rollout = sample::rollout("web", 1).rollout;
+    let abort = Command { rollout, policy: 2, instruction: Instruction::Stop, note: String::new() };
+    let abort = Fact::sign(old.fleet(), Statement::Command(abort), &[&next.operator]);
     let entries = vec![
         Entry::of_membership(old.census_fact().unwrap(), Vec::new(), member().public()).unwrap(),
         Entry::of_document(&policy, Vec::new()).unwrap(),
-        release(&new, &next.release),
+        Entry::of_document(&abort, Vec::new()).unwrap(),
     ];
     let file = written(&old, member(), entries);
     for bundle in [old, new] {

@@ -1,5 +1,6 @@
 //! Passes what happens on to those outside the fleet: the audit log, receivers, the trace collector and the web page.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +26,9 @@ use crate::notifications::claims::{WITNESSES, Witnesses};
 use crate::telemetry::traces::Tracer;
 
 /// Linked members that are asked whether they have a receiver, and how many of them show that most machines do.
+/// A few senders are often the bootstrap peers, and linked with each other.
 const PEERS_ASKED: usize = 8;
-const PEERS_ENOUGH: usize = 3;
+const PEERS_ENOUGH: usize = 6;
 /// Releases whose names are remembered for entries about them.
 const NAMES_MAX: usize = 2_048;
 
@@ -38,6 +40,8 @@ pub(super) struct Reporting {
     own: NodeId,
     /// The newest last.
     names: Vec<(RolloutId, ComponentName, String)>,
+    /// The release that each component was last switched to.
+    running: BTreeMap<ComponentName, RolloutId>,
     has_membership: bool,
 }
 
@@ -67,6 +71,14 @@ impl Reporting {
                 .iter()
                 .map(|one| (one.rollout, one.component.clone(), one.version.clone()))
                 .collect(),
+            running: status
+                .components
+                .iter()
+                .filter_map(|one| {
+                    let slot = one.installed.trial.as_ref().or(one.installed.active.as_ref())?;
+                    Some((one.component.clone(), slot.rollout))
+                })
+                .collect(),
             has_membership: status.members.iter().any(|member| member.enrolment.node == status.node),
         };
         Ok(reporting)
@@ -82,12 +94,15 @@ impl Reporting {
         let document = node.signed_document_of(event);
         let entry = document.as_ref().and_then(|fact| Entry::of_document(fact, signed_by.to_vec()));
         let Some(mut entry) = entry.or_else(|| Entry::of_event(event, self.own)) else { return };
-        if let Event::Switched { component, tree, .. } = event {
+        if let Event::Switched { component, tree, revert } = event {
             let installed = node.installed(component).into_iter();
             let mut slots =
                 installed.flat_map(|all| [&all.trial, &all.active, &all.anchor, &all.previous]).flatten();
             if let Some(slot) = slots.find(|slot| slot.tree == *tree) {
-                (entry.rollout, entry.version) = (Some(slot.rollout), Some(slot.version.clone()));
+                // A revert belongs to the rollout that it undoes.
+                let left = self.running.insert(component.clone(), slot.rollout).filter(|_| *revert);
+                (entry.rollout, entry.version) = (left.or(Some(slot.rollout)), Some(slot.version.clone()));
+                entry.what = format!("{} That is version {}.", entry.what, slot.version);
             }
         }
         if let Some((_, component, version)) = self.names.iter().rfind(|(id, ..)| Some(*id) == entry.rollout)

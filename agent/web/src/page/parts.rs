@@ -7,6 +7,9 @@ use super::{Address, Mode, View};
 /// Of a long table, at once.
 pub(super) const ROWS: usize = 200;
 
+/// A cell with more bytes of HTML keeps some width on a phone.
+const LONG_CELL: usize = 40;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tone {
     Plain,
@@ -87,7 +90,7 @@ pub(super) fn table<Row: IntoIterator<Item = Markup>>(
                 thead { tr { @for heading in headings { th scope="col" { (heading) } } } }
                 tbody {
                     @for row in rows {
-                        tr { @for (index, cell) in row.into_iter().enumerate() { @if index == 0 { th scope="row" { (cell) } } @else { td { (cell) } } } }
+                        tr { @for (index, cell) in row.into_iter().enumerate() { @if index == 0 { th scope="row" { (cell) } } @else { td.long[cell.0.len() > LONG_CELL] { (cell) } } } }
                     }
                 }
             }
