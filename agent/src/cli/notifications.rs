@@ -59,7 +59,7 @@ pub(super) fn run(args: &NotificationsArgs, screen: Screen) -> Result<CommandOut
         None => {
             let agent = args.socket.daemon()?.status()?;
             let text = render(&agent.receivers, agent.now_unix_ms / 1000, screen);
-            let is_well = agent.receivers.iter().all(|one| one.problem.is_none());
+            let is_well = agent.receivers.iter().all(|one| one.warning().is_none());
             Ok(CommandOutput::new(text, &serde_json::json!({ "receivers": agent.receivers }))
                 .with_success(is_well))
         }
@@ -78,8 +78,13 @@ fn render(receivers: &[ReceiverView], now: u64, screen: Screen) -> String {
     };
     let heading = ["RECEIVER", "KIND", "SENT", "LAST", "BY OTHERS", "GIVEN UP", "WAITING", "GETS"];
     let mut text = table(screen, heading, &receivers.iter().map(row).collect::<Vec<_>>());
-    for one in receivers.iter().filter(|one| one.waiting > 0) {
-        let problem = one.problem.as_ref().map(|why| screen.bad(&literal(why))).unwrap_or_default();
+    for one in receivers.iter().filter(|one| one.waiting > 0 || one.refused.is_some()) {
+        let problem = one
+            .problem
+            .as_ref()
+            .or(one.refused.as_ref())
+            .map(|why| screen.bad(&literal(why)))
+            .unwrap_or_default();
         let _ = writeln!(text, "\n{}  {problem}", screen.strong(&one.name));
         for message in &one.messages {
             let (time, title) = (when(message.unix_ms / 1000, now), literal(&message.title));

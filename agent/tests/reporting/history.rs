@@ -80,7 +80,7 @@ async fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets()
     let mut story =
         Story::begin(3, "log_readers = ['operator']", "environment.DB_PASSWORD = 'sesame-of-machine'").await;
     story.release("1", SLEEPS, "first", Ending::Done).await;
-    let bad = "echo cannot log in with $DB_PASSWORD at postgres://app:sesame@db; sleep 1; exit 1";
+    let bad = "echo cannot log in with $DB_PASSWORD at postgres://app:sesame@db; exit 1";
     story.publish("2", bad, "ladder = [{ permille = 1000 }]\ntrial_s = 30", "bad");
     let has_failed = |vote: &VoteStatus| matches!(vote.state, Some(VoteState::Failed(_)));
     let stopped = story
@@ -97,6 +97,10 @@ async fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets()
         read(story.fleet.machines()[asked].data().join("audit.jsonl")).contains("Stopped, with").then_some(())
     })
     .await;
+    let own = story.fleet.machines()[failed].socket().display().to_string();
+    let shown = story.swell(&format!("history --socket {own}"))
+        + &story.swell(&format!("status --html --socket {own}"));
+    assert!(shown.contains("see its logs") && !shown.contains("sesame"), "{shown}");
     story.fleet.machine(dead).kill();
     let socket = story.fleet.machines()[asked].socket().display().to_string();
     let nodes: Vec<String> = story.fleet.machines().iter().map(|machine| machine.node().short()).collect();

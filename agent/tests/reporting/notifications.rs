@@ -36,7 +36,7 @@ async fn each_kind_of_receiver_gets_one_message_for_an_event() {
         "[[receiver]]\nwebhook = 'http://{at}/hook'\nheaders.Authorization = 'file:{}'
         [[receiver]]\nslack = 'http://{at}/slack'
         [[receiver]]\npagerduty = 'routing'\nurl = 'http://{at}/pager'
-        [[receiver]]\nemail = 'ops@example.org'\nfrom = 'swell@example.org'\nsmtp = 'smtp://{smtp}'\nseverity = 'critical'
+        [[receiver]]\nemail = 'gone@example.org, ops@example.org'\nfrom = 'swell@example.org'\nsmtp = 'smtp+plain://{smtp}'\nseverity = 'critical'
         [[receiver]]\nrun = ['sh', '-c', 'echo \"$SWELL_MESSAGE_TEXT\" >> {}']\nevents = 'started'",
         token.display(),
         said.display()
@@ -78,7 +78,7 @@ async fn each_kind_of_receiver_gets_one_message_for_an_event() {
     assert_eq!(pager[1]["dedup_key"], pager[2]["dedup_key"]);
     let mails = mails.lock().unwrap().clone();
     assert!(
-        mails.len() == 2 && mails[1].contains("web 2 was rolled back") && mails[1].contains("was stopped"),
+        mails.len() == 2 && mails[1].contains("web 2 was rolled back") && mails[1].contains("MIME-Version"),
         "{mails:?}"
     );
     assert!(
@@ -86,7 +86,11 @@ async fn each_kind_of_receiver_gets_one_message_for_an_event() {
         "{}",
         read(&said)
     );
-    assert_eq!(story.swell("notifications test").matches("delivered").count(), 5);
+    let tested = String::from_utf8_lossy(&story.run("notifications test").stdout).into_owned();
+    assert!(
+        tested.matches("delivered").count() == 4 && tested.contains("only some: gone@example.org"),
+        "{tested}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

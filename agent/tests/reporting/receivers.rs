@@ -91,6 +91,7 @@ pub(crate) async fn smtp_server() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
                         mail = Some(String::new());
                         "354 go on\r\n"
                     }
+                    (None, "RCPT TO:<gone@example.org>") => "550 no such user\r\n",
                     (None, _) => "250 ok\r\n",
                     (Some(_), ".") => {
                         kept.lock().unwrap().extend(mail.take());

@@ -10,6 +10,7 @@ use groundswell_agent::control::api::AgentStatus;
 use groundswell_agent::control::client::{ClientError, ClientErrorKind};
 use groundswell_agent::control::timeline::Step;
 use groundswell_agent::history::RolloutRecord;
+use groundswell_agent::telemetry::describe::without_output;
 use groundswell_protocol::facts::RolloutId;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -38,7 +39,13 @@ impl Snapshot {
     }
 
     async fn after(client: &Client, before: Option<&Self>) -> Result<Self, ClientError> {
-        let agent = client.status().await?;
+        let mut agent = client.status().await?;
+        // Readers of the page are not readers of output.
+        let notes = agent.components.iter_mut().filter_map(|one| one.note.as_mut());
+        let reports = agent.node.components.iter_mut().filter_map(|one| Some(&mut one.health.as_mut()?.note));
+        let errors =
+            agent.node.rollouts.iter_mut().filter_map(|one| Some(&mut one.local_error.as_mut()?.what));
+        notes.chain(reports).chain(errors).for_each(|text| *text = without_output(text));
         if let Some(before) =
             before.filter(|before| before.agent.history == agent.history && agent.history.entries > 0)
         {

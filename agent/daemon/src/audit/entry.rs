@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::explain::past::stoppers;
 use crate::history::RolloutRecord;
-use crate::telemetry::describe::{describe_event, rollout_of};
+use crate::telemetry::describe::{describe_event, rollout_of, without_output};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -251,7 +251,7 @@ impl Entry {
             version,
             rollout: rollout_of(event),
             key,
-            ..Self::new(kind, describe_event(event))
+            ..Self::new(kind, without_output(&describe_event(event)))
         })
     }
 

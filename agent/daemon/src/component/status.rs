@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use super::api::{ComponentState, ComponentView, InstanceView};
 use super::record::StoppedBy;
 use crate::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
+use crate::telemetry::describe::LAST_OUTPUT;
 
 /// Of all configured components.
 pub(crate) type Statuses = BTreeMap<ComponentName, watch::Receiver<WorkerStatus>>;
@@ -65,8 +66,7 @@ impl WorkerStatus {
             return Some(format!("its unit was stopped; {again}"));
         }
         let exit = service.last_exit.filter(|_| service.state != ServiceState::Running);
-        let output =
-            service.last_lines.last().map(|line| format!("; its last output: {line}")).unwrap_or_default();
+        let output = service.last_lines.last().map(|line| format!("{LAST_OUTPUT}{line}")).unwrap_or_default();
         self.blocked_by.clone().or(exit.map(|exit| format!("it ended ({exit}) and is started again{output}")))
     }
 

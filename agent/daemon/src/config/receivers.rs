@@ -368,7 +368,7 @@ impl ReceiverFile {
             to.extend(list.parse::<lettre::message::Mailboxes>().map_err(|_| not_one(text))?);
         }
         let from = self.from.as_deref().ok_or("a mail needs a sender, as in from = \"swell@example.org\"")?;
-        let server = Secret::new(self.smtp.as_deref().unwrap_or("smtp://localhost"), base);
+        let server = Secret::new(self.smtp.as_deref().unwrap_or("smtp+plain://localhost"), base);
         if let Secret::Text(url) = &server {
             let url = parse_url(url, &SMTP_SCHEMES).map_err(|why| format!("smtp: {why}"))?;
             if self.password.is_some() && url.username().is_empty() {

@@ -140,7 +140,10 @@ impl Reporting {
 fn first_entries(start: Entry, node: &Node, status: &Status, records: &[RolloutRecord]) -> Vec<Entry> {
     let documents: Vec<(Arc<Fact>, Vec<SignedBy>)> = node.signed_documents();
     let mut entries = vec![start];
-    for (fact, signed_by) in &documents {
+    // The bundle on the disk may have a census that was never in force here.
+    let is_older =
+        |fact: &Fact| matches!(&fact.statement, Statement::Census(census) if census.version < status.census);
+    for (fact, signed_by) in documents.iter().filter(|(fact, _)| !is_older(fact)) {
         let Some(mut entry) = Entry::of_document(fact, signed_by.clone()) else { continue };
         if let Some(rollout) = status.rollouts.iter().find(|one| Some(one.rollout) == entry.rollout) {
             (entry.component, entry.version) =

@@ -4,6 +4,7 @@ use super::monitor::ProbeTarget;
 use super::note::{ProbeFailure, last_line, shorten};
 use crate::service::runner::Program;
 use crate::service::{OneShotCommand, connect_address, sandbox};
+use crate::telemetry::describe::LAST_OUTPUT;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -46,7 +47,7 @@ pub(crate) async fn read_output(
     stop: &CancellationToken,
 ) -> Result<Vec<u8>, (bool, String)> {
     execute(command, subject, time, stop).await.map_err(|(outcome, ProbeFailure { why, output })| {
-        let output = output.map(|line| format!("; its last output: {line}")).unwrap_or_default();
+        let output = output.map(|line| format!("{LAST_OUTPUT}{line}")).unwrap_or_default();
         (matches!(outcome, ExecOutcome::TimedOut), why + &output)
     })
 }

@@ -3,22 +3,13 @@
 use std::io::{Read, Seek, Write};
 use std::process::Stdio;
 
-use lettre::message::header::ContentType;
-use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{
-    Certificate, CertificateStore, Tls, TlsParameters, TlsParametersBuilder,
-};
-use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
-use percent_encoding::percent_decode_str;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
 use super::formats::{self, Origin};
 use super::outbox::Message;
-use crate::config::receivers::{Channel, Mail, SMTP_SCHEMES};
-use crate::outbound::post::{Endpoint, SendError, TIMEOUT, host_of, parse_url};
-use crate::outbound::secret::Secret;
-use crate::outbound::tls;
+use crate::config::receivers::{Channel, SMTP_SCHEMES};
+use crate::outbound::post::{Endpoint, SendError, TIMEOUT, parse_url};
 
 /// Whether its files can be read and make sense. Sends nothing.
 pub(crate) fn check_secrets(channel: &Channel) -> Result<(), String> {
@@ -33,12 +24,12 @@ pub(crate) fn check_secrets(channel: &Channel) -> Result<(), String> {
     }
 }
 
-/// Only channels that people read take more than one message.
+/// Only channels that people read take more than one message. Returns what was refused, if only a part was.
 pub(super) async fn deliver(
     channel: &Channel,
     messages: &[Message],
     origin: &Origin,
-) -> Result<(), SendError> {
+) -> Result<Option<String>, SendError> {
     let post = async |endpoint: &Endpoint, body: Value| {
         endpoint.read()?.post("application/json", body.to_string().into()).await
     };
@@ -48,59 +39,10 @@ pub(super) async fn deliver(
         Channel::PagerDuty { endpoint, key } => {
             post(endpoint, formats::pagerduty(&messages[0], origin, &key.read()?)).await
         }
-        Channel::Email(mail) => send_mail(mail, formats::digest(messages, origin)).await,
+        Channel::Email(mail) => return super::mail::send(mail, formats::digest(messages, origin)).await,
         Channel::Command(command) => run(command, &formats::json(&messages[0], origin)).await,
     }
-}
-
-async fn send_mail(mail: &Mail, (subject, text): (String, String)) -> Result<(), SendError> {
-    let url = parse_url(&mail.server.read()?, &SMTP_SCHEMES)?;
-    let host = host_of(&url);
-    let id = format!("<{:016x}@{}>", getrandom::u64().unwrap_or_default(), mail.from.email.domain());
-    let head = lettre::Message::builder().from(mail.from.clone()).subject(subject).message_id(Some(id));
-    let head = mail.to.iter().fold(head, |head, to| head.to(to.clone())).header(ContentType::TEXT_PLAIN);
-    let letter = head.body(text).map_err(|error| error.to_string())?;
-
-    let is_local =
-        host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
-    let secured = || {
-        let roots = tls::authorities(tls::file_of_environment())?;
-        let roots = roots.into_iter().filter_map(|root| Certificate::from_der(root.to_vec()).ok());
-        let builder = TlsParameters::builder(host.to_owned()).certificate_store(CertificateStore::None);
-        roots
-            .fold(builder, TlsParametersBuilder::add_root_certificate)
-            .build()
-            .map_err(|error| error.to_string())
-    };
-    let (port, security) = match url.scheme() {
-        "smtps" => (465, Tls::Wrapper(secured()?)),
-        // A relay on this machine seldom has a certificate for `localhost`.
-        "smtp" if !is_local || !url.username().is_empty() => (587, Tls::Required(secured()?)),
-        _ => (25, Tls::None),
-    };
-    let port = url.port().unwrap_or(port);
-    let mut transport =
-        AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host).port(port).tls(security);
-    if !url.username().is_empty() {
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let password = mail
-            .password
-            .as_ref()
-            .map_or_else(|| Ok(decoded(url.password().unwrap_or_default())), Secret::read);
-        transport = transport.credentials(Credentials::new(decoded(url.username()), password?));
-    }
-    let transport: AsyncSmtpTransport<Tokio1Executor> = transport.build();
-    let why = match tokio::time::timeout(TIMEOUT, transport.send(letter)).await {
-        Ok(Ok(_)) => return Ok(()),
-        Ok(Err(error)) if error.to_string().contains("STARTTLS is not supported") => {
-            "it offers no STARTTLS; write smtp+plain:// to send without encryption".to_owned()
-        }
-        Ok(Err(error)) => error.to_string().replace(char::is_control, " "),
-        Err(_) => {
-            format!("no answer within {} s; port 465 needs smtps://, others smtp://", TIMEOUT.as_secs())
-        }
-    };
-    Err(format!("{host}:{port}: {why}").into())
+    .map(|()| None)
 }
 
 /// The message is its input and its environment, and never part of a command line.

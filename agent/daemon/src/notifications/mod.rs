@@ -9,11 +9,12 @@
 //! | `outbox` | what is open and what waits for each receiver; no clock or IO |
 //! | [`claims`] | which machine sends |
 //! | `sender` | a task for each receiver, and the file that outlasts a restart |
-//! | `formats`, `deliver` | the message as each kind of receiver takes it |
+//! | `formats`, `deliver`, `mail` | the message as each kind of receiver takes it |
 
 pub mod claims;
 mod deliver;
 mod formats;
+mod mail;
 pub mod notice;
 mod outbox;
 mod sender;
@@ -46,6 +47,8 @@ pub struct ReceiverView {
     pub messages: Vec<WaitingView>,
     /// Why the last try failed, while messages wait.
     pub problem: Option<String>,
+    /// The addresses that the last mail did not reach, although it reached others.
+    pub refused: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,9 +62,15 @@ pub struct WaitingView {
 }
 
 impl ReceiverView {
-    /// A sentence for people, while it takes no messages.
+    /// A sentence for people, while messages do not arrive.
     pub fn warning(&self) -> Option<String> {
-        let (name, problem, waiting) = (&self.name, self.problem.as_ref()?, self.waiting);
+        let (name, waiting) = (&self.name, self.waiting);
+        let Some(problem) = &self.problem else {
+            return self
+                .refused
+                .as_ref()
+                .map(|refused| format!("the receiver {name} reaches only some: {refused}"));
+        };
         Some(format!(
             "the receiver {name} cannot be told ({problem}); messages that are tried again: {waiting}"
         ))

@@ -16,7 +16,7 @@ use crate::control::approval::next_unapproved;
 use crate::explain::formatting::{count, span, truncated_list, when};
 use crate::explain::{explain, past};
 use crate::history::RolloutRecord;
-use crate::telemetry::describe::{describe_signers, describe_waiting, needs_operator};
+use crate::telemetry::describe::{describe_signers, describe_waiting, needs_operator, without_output};
 
 const DAY: u64 = 86_400;
 const MACHINES_SHOWN: usize = 12;
@@ -180,7 +180,7 @@ impl Notice {
 /// Without its second line, which is about the machine that happens to send.
 fn explanation(status: &Status, rollout: &RolloutStatus) -> String {
     let text = explain(status, rollout);
-    text.lines().take(1).chain(text.lines().skip(2)).collect::<Vec<_>>().join("\n")
+    text.lines().take(1).chain(text.lines().skip(2)).map(without_output).collect::<Vec<_>>().join("\n")
 }
 
 /// What is wrong now. `running` is how long this agent has.

@@ -2,7 +2,7 @@
 //!
 //! Times are seconds in which an agent ran here, so that a wall clock that jumps changes no delay.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +81,7 @@ struct Queue {
     failures: u32,
     paused_until: u64,
     problem: Option<String>,
+    refused: Option<String>,
     sent: u64,
     sent_by_others: u64,
     dropped: u64,
@@ -98,7 +99,8 @@ pub(super) struct Outbox {
 
 /// What became of a message that was due.
 pub(super) enum Fate {
-    Sent,
+    /// With those of its addresses that were refused.
+    Sent(Option<String>),
     SentByOther,
     /// Another machine is sending it. Ask again in so many seconds.
     Taken(u64),
@@ -111,7 +113,9 @@ fn backoff(failures: u32) -> u64 {
 
 impl Queue {
     fn push(&mut self, message: Message, now: u64) {
-        self.waiting.retain(|one| one.message.notice.key != message.notice.key);
+        self.waiting.retain(|one| {
+            one.message.notice.key != message.notice.key || message.resolved && !one.message.resolved
+        });
         self.waiting.push(Waiting { message, since: now, due: now, tries: 0 });
         if self.waiting.len() > WAITING_MAX {
             let least =
@@ -174,17 +178,17 @@ impl Outbox {
                 let is_waiting =
                     queue.waiting.iter().any(|one| one.message.notice.key == key && !one.message.resolved);
                 // People must hear of a rollback even if it has been fixed meanwhile.
-                if is_waiting && notice.event == EventKind::RolledBack {
-                    continue;
-                }
-                queue.waiting.retain(|one| one.message.notice.key != key || one.message.resolved);
+                let comes_first = is_waiting && notice.event == EventKind::RolledBack;
+                queue
+                    .waiting
+                    .retain(|one| one.message.notice.key != key || one.message.resolved || comes_first);
                 // A person has caused the end of these two, and others learn of it from the next message.
                 let is_plain = matches!(notice.event, EventKind::RolledBack | EventKind::ApprovalWanted);
                 let is_read_by_people = matches!(receiver.channel, Channel::Slack(_) | Channel::Email(_));
                 let has_heard = told.get(&receiver.name).is_some_and(|told| {
                     *told != Told::Unlikely || matches!(receiver.channel, Channel::PagerDuty { .. })
                 });
-                if has_heard && !(is_plain && is_read_by_people) {
+                if (has_heard || comes_first) && !(is_plain && is_read_by_people) {
                     queue.push(Message { notice: notice.clone(), resolved: true }, now);
                 }
             }
@@ -221,7 +225,10 @@ impl Outbox {
     /// The most severe first, else the oldest.
     pub(super) fn due(&self, receiver: &str, is_quiet: bool, now: u64) -> Vec<Message> {
         let queue = self.queues.get(receiver).filter(|queue| queue.paused_until <= now);
-        let waiting = queue.into_iter().flat_map(|queue| &queue.waiting).filter(|one| one.due <= now);
+        // The end of a matter waits for its beginning.
+        let mut keys = BTreeSet::new();
+        let waiting = queue.into_iter().flat_map(|queue| &queue.waiting);
+        let waiting = waiting.filter(|one| keys.insert(&one.message.notice.key) && one.due <= now);
         let mut due: Vec<Message> = waiting
             .filter(|one| !is_quiet || breaks_quiet(&one.message))
             .map(|one| one.message.clone())
@@ -246,14 +253,15 @@ impl Outbox {
 
     pub(super) fn settle(&mut self, receiver: &str, messages: &[Message], fate: &Fate, now: u64) {
         match fate {
-            Fate::Sent | Fate::SentByOther => self.mark(receiver, messages, Told::Yes),
+            Fate::Sent(_) | Fate::SentByOther => self.mark(receiver, messages, Told::Yes),
             Fate::Failed(_) => self.mark(receiver, messages, Told::Unlikely),
             Fate::Taken(_) => {}
         }
         let Some(queue) = self.queues.get_mut(receiver) else { return };
         let is_meant = |one: &Waiting| messages.contains(&one.message);
         match fate {
-            Fate::Sent => {
+            Fate::Sent(refused) => {
+                queue.refused.clone_from(refused);
                 queue.sent += messages.len() as u64;
                 (queue.failures, queue.last_sent_unix_ms) = (0, Some(crate::clock::unix_ms()));
                 queue.waiting.retain(|one| !is_meant(one));
@@ -285,7 +293,7 @@ impl Outbox {
     /// After its settings have changed, or a test has reached it.
     pub(super) fn retry_now(&mut self, receiver: &str, now: u64) {
         if let Some(queue) = self.queues.get_mut(receiver) {
-            (queue.failures, queue.paused_until) = (0, 0);
+            (queue.failures, queue.paused_until, queue.refused) = (0, 0, None);
             queue.waiting.iter_mut().for_each(|one| one.due = now);
         }
     }
@@ -319,6 +327,7 @@ impl Outbox {
             waiting: queue.waiting.len() as u64,
             messages: queue.waiting.iter().take(SHOWN).map(view).collect(),
             problem: queue.problem.clone(),
+            refused: queue.refused.clone(),
         }
     }
 }

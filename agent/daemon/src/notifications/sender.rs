@@ -200,8 +200,10 @@ impl Notifier {
             if matches!(receiver.channel, Channel::PagerDuty { .. }) { &[false, true][..] } else { &[false] };
         for resolved in steps {
             let message = Message { notice: notice.clone(), resolved: *resolved };
-            if let Err(error) = deliver(&receiver.channel, &[message], &origin).await {
-                return Some(Err(error.why));
+            match deliver(&receiver.channel, &[message], &origin).await {
+                Ok(None) => {}
+                Ok(Some(refused)) => return Some(Err(format!("it reached only some: {refused}"))),
+                Err(error) => return Some(Err(error.why)),
             }
         }
         self.change(|outbox, now| outbox.retry_now(name, now));
@@ -290,9 +292,12 @@ impl Notifier {
         }
         let Some(first) = mine.first().map(title) else { return };
         let (step, fate) = match deliver(&receiver.channel, &mine, origin).await {
-            Ok(()) => {
+            Ok(refused) => {
+                refused
+                    .iter()
+                    .for_each(|why| tracing::warn!("The receiver {name} reaches only some: {why}."));
                 tracing::info!(messages = mine.len(), "Told the receiver {name}: {first}.");
-                (Step::Delivered, Fate::Sent)
+                (Step::Delivered, Fate::Sent(refused))
             }
             Err(error) => {
                 tracing::warn!("The receiver {name} cannot be told, and is tried again: {}.", error.why);

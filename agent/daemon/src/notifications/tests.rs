@@ -44,7 +44,7 @@ fn of_record(sequence: u64, ending: Option<Ending>) -> Notice {
 fn send(outbox: &mut Outbox, receiver: &str, now: u64) -> Vec<String> {
     let due = outbox.due(receiver, false, now);
     outbox.begin_sending(receiver, &due);
-    outbox.settle(receiver, &due, &Fate::Sent, now);
+    outbox.settle(receiver, &due, &Fate::Sent(None), now);
     due.iter().map(formats::title).collect()
 }
 
@@ -128,6 +128,16 @@ fn a_day_of_failures_and_a_storm_keep_the_rollback_and_bounded_memory() {
     outbox.update(Vec::new(), |_| false, &receivers, 86_400 + GIVE_UP_AFTER_S);
     let view = outbox.view(&receivers[0], false, 0);
     assert_eq!((view.waiting, view.dropped, view.problem), (0, 1_501, None));
+}
+
+#[test]
+fn a_rollback_that_is_fixed_while_its_receiver_is_down_is_told_and_then_resolved() {
+    let (mut outbox, mut receivers) = (Outbox::default(), receivers());
+    receivers[1].after = Duration::ZERO;
+    outbox.add(of_record(1, Some(Ending::Stopped)), &receivers, 0);
+    outbox.update(Vec::new(), |_| false, &receivers, 10);
+    let told = [20, 21, 22].map(|now| send(&mut outbox, "pager", now).join("|"));
+    assert_eq!(told, ["web 1.1.0 was rolled back", "Resolved: web 1.1.0 was rolled back", ""]);
 }
 
 #[test]

@@ -131,8 +131,8 @@ impl Target {
         if status.is_success() {
             return Ok(());
         }
-        let seconds =
-            answer.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
+        let retry_after =
+            answer.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?));
         let start = answer
             .into_body()
             .frame()
@@ -141,7 +141,8 @@ impl Target {
             .unwrap_or_default();
         let mut said = String::from_utf8_lossy(&start).into_owned();
         // Some servers repeat the request in their error.
-        let secrets = self.headers.iter().filter_map(|(_, value)| value.to_str().ok());
+        let secrets =
+            self.headers.iter().filter_map(|(_, value)| value.to_str().ok()).flat_map(str::split_whitespace);
         for secret in secrets.chain([path, url.path()]).filter(|secret| secret.len() > 8) {
             said = said.replace(secret, "***");
         }
@@ -155,7 +156,7 @@ impl Target {
         Err(SendError {
             why: format!("it answered {status}{said}"),
             is_rejection: matches!(status.as_u16(), 400 | 413 | 422),
-            retry_after: seconds.map(Duration::from_secs),
+            retry_after,
         })
     }
 
@@ -184,14 +185,18 @@ impl Target {
         let name = ServerName::try_from(host_of(&self.url).to_owned()).map_err(|error| error.to_string())?;
         let connector = tokio::task::spawn_blocking(|| tls::connector(tls::file_of_environment())).await;
         let secured = connector.map_err(|error| error.to_string())??.connect(name, stream.compat()).await;
-        let secured = secured.map_err(|error| {
-            format!(
-                "TLS failed: {error}; it needs a certificate for this name, from an authority of the system or in \
-                 SSL_CERT_FILE"
-            )
-        })?;
+        let secured = secured.map_err(|error| tls::describe_failure(&error.to_string()))?;
         Ok(Box::new(secured.compat()))
     }
+}
+
+/// Seconds, or a date.
+fn retry_after(text: &str) -> Option<Duration> {
+    let of_date = || {
+        let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+        date.duration_since(jiff::Timestamp::now()).try_into().ok()
+    };
+    text.trim().parse().ok().map(Duration::from_secs).or_else(of_date)
 }
 
 fn with_proxy_login(request: hyper::http::request::Builder, proxy: &Url) -> hyper::http::request::Builder {
@@ -210,4 +215,33 @@ async fn exchange(
     let (mut sender, connection) = handshake.await.map_err(failed)?;
     let connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
     Ok((sender.send_request(request).await.map_err(failed)?, connection))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refusal_says_when_to_come_back_and_repeats_no_secret() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = Secret::Text(format!("http://{}/hook/sesame-of-path", listener.local_addr().unwrap()));
+        let headers =
+            [("Authorization".to_owned(), Secret::Text("Bearer sesame-of-header".to_owned()))].into();
+        let answer = "HTTP/1.1 429 Slow\r\nRetry-After: Fri, 01 Jan 2100 00:00:00 GMT\r\nContent-Length: 45\r\n\r\n\
+                      bad sesame-of-header for /hook/sesame-of-path";
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.read_u8().await.unwrap();
+            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream
+        };
+        let target = Endpoint { url, headers, proxy: None }.read().unwrap();
+        let error = tokio::join!(target.post("text/plain", Vec::new()), serve).0.unwrap_err();
+        assert!(
+            error.why.ends_with("bad *** for ***") && error.retry_after > Some(Duration::from_secs(86_400)),
+            "{error:?}"
+        );
+    }
 }

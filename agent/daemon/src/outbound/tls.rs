@@ -40,3 +40,17 @@ pub(crate) fn connector(file: Option<PathBuf>) -> Result<TlsConnector, String> {
     let builder = builder.map_err(|error| format!("TLS cannot be set up: {error}"))?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }
+
+/// Adds what to do to the error of a handshake.
+pub(crate) fn describe_failure(error: &str) -> String {
+    match error.contains("CaUsedAsEndEntity") {
+        true => {
+            "TLS failed: the server shows an authority's certificate as its own; a self-signed one needs \
+                 basicConstraints=CA:FALSE"
+                .to_owned()
+        }
+        false => format!(
+            "TLS failed: {error}; it needs a certificate for this name, from an authority of the system or in SSL_CERT_FILE"
+        ),
+    }
+}

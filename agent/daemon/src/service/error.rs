@@ -1,5 +1,6 @@
 //! Errors of the service supervisor, worded for the operator.
 
+use crate::telemetry::describe::LAST_OUTPUT;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -95,5 +96,5 @@ fn describe_output(last_lines: &[String]) -> String {
     if last_lines.is_empty() {
         return "; it printed nothing".to_owned();
     }
-    format!("; its last output: {}", last_lines.join(" | "))
+    format!("{LAST_OUTPUT}{}", last_lines.join(" | "))
 }

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{Account, ServiceError};
+use crate::telemetry::describe::LAST_OUTPUT;
 pub use crate::views::{InstanceState, RunnerKind};
 
 /// Everything that is fixed when a process starts.
@@ -113,7 +114,7 @@ impl CommandFailure {
 
     /// The exit and the last line of output.
     pub(crate) fn describe(&self) -> String {
-        let output = self.last_lines.last().map(|line| format!("; its last output: {line}"));
+        let output = self.last_lines.last().map(|line| format!("{LAST_OUTPUT}{line}"));
         format!("{}{}", self.exit, output.unwrap_or_default())
     }
 }

@@ -21,6 +21,16 @@ use groundswell_protocol::node::{DocumentName, Event};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::version::AgentVersion;
 
+/// Comes before a program's own words in a sentence, which they end.
+pub const LAST_OUTPUT: &str = "; its last output: ";
+
+/// For what leaves the machine or is kept for good: a program may print secrets.
+pub fn without_output(sentence: &str) -> String {
+    sentence
+        .split_once(LAST_OUTPUT)
+        .map_or_else(|| sentence.to_owned(), |(before, _)| format!("{before}; see its logs."))
+}
+
 pub fn describe_vote(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",

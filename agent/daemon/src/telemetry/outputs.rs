@@ -39,7 +39,7 @@ impl OutputMetrics {
         for receiver in receivers {
             let labels = vec![("receiver", receiver.name.clone())];
             now.insert((WAITING, labels.clone()), receiver.waiting as f64);
-            now.insert((FAILING, labels), flag(&receiver.problem));
+            now.insert((FAILING, labels), flag(&receiver.warning()));
         }
         self.gauges.replace(&self.exported, now);
     }

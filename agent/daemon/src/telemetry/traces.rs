@@ -19,7 +19,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{self as otlp, ResourceSpans, ScopeSpans, Span, span, status};
 use prost::Message;
 
-use super::describe::{describe_ending, describe_event, describe_stage, rollout_of};
+use super::describe::{describe_ending, describe_event, describe_stage, rollout_of, without_output};
 use crate::history::RolloutRecord;
 use crate::notifications::claims::{Claim, ITEMS_MAX, Item, Step, Witnesses};
 use crate::outbound::post::{Endpoint, SendError};
@@ -159,7 +159,7 @@ impl Tracer {
         if let Event::Stage { to, note, .. } = event {
             trace.stage = Some((*to, unix_ms));
             match to {
-                Stage::Failed | Stage::Stuck => trace.failure = Some(note.clone()),
+                Stage::Failed | Stage::Stuck => trace.failure = Some(without_output(note)),
                 Stage::Healthy => trace.failure = None,
                 _ => {}
             }
@@ -170,7 +170,7 @@ impl Tracer {
             &mut trace.fleet
         };
         events.truncate(EVENTS_MAX - 1);
-        let attributes = vec![text("message", describe_event(event))];
+        let attributes = vec![text("message", without_output(&describe_event(event)))];
         events.push(span::Event {
             time_unix_nano: nanos(unix_ms),
             name: name.to_owned(),

@@ -49,7 +49,18 @@ pub(in crate::cli) fn write_entries(
 ) -> io::Result<()> {
     let mut sheet = Sheet::new(
         out,
-        &["entry", "time_utc", "kind", "component", "version", "what", "signed_by", "rollout", "machine"],
+        &[
+            "entry",
+            "time_utc",
+            "kind",
+            "component",
+            "version",
+            "what",
+            "signed_by",
+            "rollout",
+            "machine",
+            "late",
+        ],
     )?;
     log.each(|entry, _| {
         let signers: Vec<String> =
@@ -64,6 +75,7 @@ pub(in crate::cli) fn write_entries(
             signers.join(", "),
             entry.rollout.map(|id| id.to_string()).unwrap_or_default(),
             entry.node.map(|node| node.to_string()).unwrap_or_default(),
+            entry.late.to_string(),
         ];
         if is_wanted(&entry) { sheet.row(&cells) } else { Ok(()) }
     })?;

@@ -270,7 +270,7 @@ fn list(args: &HistoryArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         } else {
             format!(" Signed by {}.", describe_signers(&one.signed_by))
         };
-        let time = utc(one.unix_ms / 1000).replace(" UTC", "");
+        let time = utc(one.unix_ms / 1000).replace(" UTC", if one.late { " or earlier" } else { "" });
         [
             one.number.to_string(),
             time,

@@ -114,6 +114,9 @@ pub(super) fn run(args: &IncidentArgs, screen: Screen) -> Result<CommandOutput, 
     let tar =
         tar::Builder::new(GzEncoder::new(NewFile::begin(&path, args.force, 0o600)?, Compression::default()));
     let mut archive = Archive { tar, folder, files: Vec::new(), missing: Vec::new() };
+    archive
+        .missing
+        .extend(snapshot.agent.history.warning().map(|why| format!("the end of the timeline: {why}")));
     let steps = daemon.run(async |client| client.timeline(record.rollout, 0).await).unwrap_or_default();
 
     let mut fill = || {

@@ -51,7 +51,11 @@ pub(super) fn entry_table<'a>(
         let subject =
             one.rollout.map_or_else(|| cell(one.subject()), |id| view.rollout_link(id, one.subject()));
         let what = html! { (one.what) @if !one.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&one.signed_by)) "." } } };
-        [cell(view.time(one.unix_ms)), if one.component.is_some() { subject } else { cell("") }, what]
+        [
+            html! { @if one.late { "by " } (view.time(one.unix_ms)) },
+            if one.component.is_some() { subject } else { cell("") },
+            what,
+        ]
     };
     titled(title, &["Time", "Release", "What"], entries.map(row))
 }

@@ -7,8 +7,8 @@ use super::{Address, Mode, View};
 /// Of a long table, at once.
 pub(super) const ROWS: usize = 200;
 
-/// A cell with more bytes of HTML keeps some width on a phone.
-const LONG_CELL: usize = 40;
+/// A cell with more bytes of HTML wraps. Shorter ones do not.
+const LONG_CELL: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tone {

@@ -1,123 +1,298 @@
 //! Takes secrets out of a program's output: the values that this machine gave it, and what looks like one.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
-use regex::{Regex, RegexBuilder};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use regex::Regex;
 
-pub const MARK: &str = "[removed]";
+const MARK: &str = "[removed]";
 /// Shorter values would match ordinary text.
 const KNOWN_MIN: usize = 6;
-const NAME: &str = r"pass(?:word|wd|phrase)?|pwd|secret|token|credentials?|(?:api|access|private|secret|routing|account|license)[_-]?key|signature|session(?:[_-]?id)?|dsn";
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// The first group of each stays.
-static PATTERNS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
-    let value = r#"(?:\\"(?:[^"\\]|\\[^"])*\\"|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s&"']+)"#;
-    let patterns = [
-        r#"((?:authorization|cookie)\\?["']?\s*[:=]\s*).+"#.to_owned(),
-        r"(\b(?:bearer|basic)\s+)[\w.~+/=-]{12,}".to_owned(),
-        r"(://[^\s/:@]*:)[^\s]+@".to_owned(),
-        format!(r#"((?:{NAME})(?:[_-][\w-]*)?\\?["']?\s*(?:=>|[:=])\s*){value}"#),
-        format!(r"(--[\w-]*(?:{NAME})\s+){value}"),
-        r"()\beyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*".to_owned(),
-        r"()\b(?:(?-i:A[KS]IA[0-9A-Z]{16})|(?:gh[pousr]_|github_pat_|glpat-|xox[abeprs]-|[sr]k[_-]|swell1_)[\w-]{16,})".to_owned(),
-        r"(hooks\.slack\.com/)\S+".to_owned(),
-        r"(-----BEGIN [A-Z ]*PRIVATE KEY-----).+".to_owned(),
-        // A key's lines, also where the output begins in their middle.
-        r"(^\s*|\s)[A-Z0-9+/]{64}(?:[A-Z0-9+/]{6}|[A-Z0-9+/]{12})?$".to_owned(),
-    ];
-    let compile = |pattern: &String| {
-        RegexBuilder::new(pattern).case_insensitive(true).build().expect("BUG: a valid pattern")
-    };
-    patterns.iter().map(compile).collect()
+fn compile(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("BUG: a valid pattern")
+}
+
+static COLOURS: LazyLock<Regex> = LazyLock::new(|| compile(r"\x1b\[[0-9;]*[A-Za-z]"));
+static WORDS: LazyLock<Regex> = LazyLock::new(|| compile("[A-Z]?[a-z]+|[A-Z]+"));
+static BASE64_LINE: LazyLock<Regex> =
+    LazyLock::new(|| compile(r#"(?:^|[\s"])([A-Za-z0-9+/]{64,76}={0,2})(?:\\n)?(?:"|$)"#));
+static KEY_LINE: LazyLock<Regex> =
+    LazyLock::new(|| compile(r#"(?:^|[\s"])([A-Za-z0-9+/]{4,}={0,2})(?:\\n)?(?:["},]*$|",)"#));
+static KEY_BEGINS: LazyLock<Regex> =
+    LazyLock::new(|| compile(r#"-----BEGIN [A-Z ]*PRIVATE KEY-----(?:\\n)?(?:"|$)"#));
+
+/// A name and what separates it from its value, in the usual formats.
+static NAMED: LazyLock<Regex> = LazyLock::new(|| {
+    compile(concat!(
+        r#"(?<name>[A-Za-z][\w.-]*)(?<between>\\?["'],\s*\\?"value\\?":\s*|\\?["'\]]?\s*(?:=>|%3[Dd]|[:=])\s*|>|["'],\s*)"#,
+        r"|--(?<flag>[\w-]+)\s+",
+    ))
 });
 
-static SECRET_NAME: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(&format!("(?i){NAME}|key$")).expect("BUG: a valid pattern"));
+/// Where that ends: quoted, perhaps in a wrapper such as `Some(`, or bare.
+static VALUE: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r#"^(?:\w*[(\[]|b)?(?:\\"((?:[^"\\]|\\[^"])*)|"((?:[^"\\]|\\.)*)|'([^']*))|^\[?(?<bare>[^\s"'<:=][^\s"<]*)"#,
+    )
+});
+
+/// The first group of each is a secret.
+static FORMS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
+    let forms = [
+        r#"://[^\s/:@"']*:([^\s"']+)@"#,
+        r"://([\w-]{20,})@",
+        r"\w:([^\s:]+)@(?:tcp|unix)\(",
+        r"jdbc:oracle:\w+:\w+/([^\s@]+)@",
+        r"(?i)[?&](?:key|sig|code)=([^\s&\x22]{6,})",
+        r"(?i)\b(?:bearer|basic)\s+([\w.~+/-]*[\d=][\w.~+/=-]*[\w=]|(?-i:\w*[a-z][A-Z]\w{8,}))",
+        r"(?i)\b(?:password|identified (?:with \w+ )?by)\s+'([^']+)'",
+        r#""(?i:auth)" (.+)"#,
+        r"\b(?:requirepass|masterauth)\s+(\S+)",
+        r"\bmysql\w*\s.*\s-p(\S+)",
+        r"\s(?:-u|--user)\s*'?[^\s:]+:(\S+)",
+        r"\b(eyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*)",
+        r"\b(A[KS]IA[0-9A-Z]{16}|(?:gh[pousr]_|github_pat_|glpat-|xox[abeprs]-|[sr]k[_-]|swell1_|hvs\.|npm_|whsec_|hf_|AIza)[\w-]{20,})",
+        r"(?:hooks\.slack\.com/|/bot\d+:)([\w/-]+)",
+        r"-----BEGIN [A-Z ]*PRIVATE KEY-----((?:\\n|\s)[\w+/=\\\s]{40,}|\\n[\w+/=\\]+)",
+    ];
+    forms.map(compile).into()
+});
+
+/// Goes by whole words, so that `bypass` and `token_count` are none.
+fn is_secret_name(name: &str) -> bool {
+    const ENDINGS: [&str; 9] = [
+        "password",
+        "passwd",
+        "passphrase",
+        "secret",
+        "token",
+        "apikey",
+        "credential",
+        "credentials",
+        "sessionid",
+    ];
+    const WHOLE: [&str; 8] =
+        ["pass", "pwd", "auth", "authorization", "cookie", "dsn", "signature", "session"];
+    const OPEN_KEYS: [&str; 8] =
+        ["public", "cache", "primary", "foreign", "sort", "partition", "idempotency", "object"];
+    let words: Vec<String> = WORDS.find_iter(name).map(|word| word.as_str().to_lowercase()).collect();
+    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+    words.pop_if(|last| ["confirmation", "hash", "value", "base"].contains(last));
+    match words[..] {
+        // The shell's folder, and Go's tests.
+        _ if name == "PWD" || name == "PASS" => false,
+        [.., "session", "id"] => true,
+        [.., before, "key"] => !OPEN_KEYS.contains(&before),
+        [.., last] => WHOLE.contains(&last) || ENDINGS.iter().any(|ending| last.ends_with(ending)),
+        [] => false,
+    }
+}
+
+/// The value of a secret name that ends at `at`. `between` separates the two.
+fn value_at(text: &str, name: Range<usize>, between: &str, at: usize) -> Option<Range<usize>> {
+    let found = VALUE.captures(&text[at..])?;
+    let value = found.iter().skip(1).flatten().next().filter(|value| value.len() > 1)?;
+    let (start, rest) = (at + value.start(), &text[at + value.end()..]);
+    let Some(bare) = found.name("bare").map(|bare| bare.as_str()) else {
+        return Some(start..at + value.end());
+    };
+    let (before, lower) = (&text[..name.start], text[name].to_lowercase());
+    let is_prose = between.trim_end() == ":" && between.ends_with(' ');
+    let is_word = |word: &str| word.trim_end_matches([',', '.', ')', ';']).chars().all(char::is_alphabetic);
+    let is_header = lower.ends_with("authorization") && !matches!(bare, "denied" | "failed" | "missing")
+        || lower.ends_with("cookie");
+    let length = match () {
+        _ if between.contains(',') && !between.contains("value")
+            || between == ">" && !rest.starts_with("</") =>
+        {
+            return None;
+        }
+        _ if is_prose && (is_header || before.trim().is_empty() && lower.contains("pass")) => {
+            text.len() - start
+        }
+        // As in "cannot refresh token: connection refused".
+        _ if is_prose && (is_word(bare) && rest.starts_with(' ') || matches!(bare, "YES)" | "NO)")) => {
+            return None;
+        }
+        _ if before.ends_with(['?', '&']) => bare.find('&').unwrap_or(bare.len()),
+        _ => bare.trim_end_matches([',', ';', ')', '}', ']']).len(),
+    };
+    Some(start..start + length)
+}
+
+/// What looks like a secret. The ranges may overlap.
+fn secrets_in(text: &str) -> Vec<Range<usize>> {
+    let named = NAMED.captures_iter(text).filter_map(|found| {
+        let name = found.name("name").or(found.name("flag")).filter(|name| is_secret_name(name.as_str()))?;
+        value_at(
+            text,
+            name.range(),
+            found.name("between").map_or(" ", |between| between.as_str()),
+            found.get(0)?.end(),
+        )
+    });
+    let formed = FORMS.iter().flat_map(|form| form.captures_iter(text)).filter_map(|found| found.get(1));
+    // A key's lines, also where the output begins in their middle. A digest has letters of one case.
+    let is_mixed = |line: &regex::Match<'_>| {
+        line.as_str().contains(char::is_uppercase) && line.as_str().contains(char::is_lowercase)
+    };
+    let keys = BASE64_LINE.captures_iter(text).filter_map(|found| found.get(1)).filter(is_mixed);
+    named.chain(formed.chain(keys).map(|found| found.range())).collect()
+}
 
 /// Takes the lines of one stream in their order.
 #[derive(Default)]
 pub struct Redactor {
-    /// The longest first.
     known: Vec<String>,
-    is_in_key: bool,
+    /// Lines that may still belong to a private key.
+    key_lines_left: u8,
 }
 
 impl Redactor {
-    /// A secret file may hold one value, or lines such as `NAME=value`.
+    /// The content of a secret file: one value, settings among which some are secret, or a key.
     pub fn add_secret(&mut self, text: &str) {
-        for line in text.lines().map(str::trim).filter(|line| !line.starts_with("-----")) {
-            let value =
-                line.split_once(['=', ':']).map(|(_, value)| value.trim_matches([' ', '"', '\'', ',']));
-            self.known.extend(
-                [Some(line), value]
-                    .into_iter()
-                    .flatten()
-                    .filter(|one| one.len() >= KNOWN_MIN)
-                    .map(str::to_owned),
-            );
+        let is_alone = text.trim().lines().count() == 1;
+        for line in text
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.starts_with(['#', '[']) && !line.starts_with("-----") || is_alone)
+        {
+            // Settings also have values such as `postgres`, which a log needs.
+            match line.split_once(['=', ':']).map(|(_, value)| value.trim_matches([' ', '"', '\'', ',', '=']))
+            {
+                Some(value) if !is_alone && !value.is_empty() && value.chars().all(char::is_lowercase) => {}
+                Some(value) if !is_alone && !value.is_empty() => self.add_value(value),
+                _ => self.add_value(line),
+            }
+            self.add_parts(line);
         }
-        self.known.sort_by_key(|one| std::cmp::Reverse(one.len()));
     }
 
     pub fn add_variable(&mut self, name: &str, value: &str) {
-        if SECRET_NAME.is_match(name) {
-            self.add_secret(value);
+        if is_secret_name(name) { self.add_secret(value) } else { self.add_parts(value) }
+    }
+
+    /// Such as the password in a URL, which a program may print alone.
+    fn add_parts(&mut self, text: &str) {
+        for part in secrets_in(text) {
+            self.add_value(&text[part.clone()]);
+            self.add_value(&percent_decode_str(&text[part]).decode_utf8_lossy());
+        }
+    }
+
+    fn add_value(&mut self, value: &str) {
+        if value.len() >= KNOWN_MIN {
+            let json = serde_json::Value::from(value).to_string();
+            let encoded = utf8_percent_encode(value, RESERVED).to_string();
+            self.known.extend([value.to_owned(), json[1..json.len() - 1].to_owned(), encoded]);
+            self.known.dedup();
         }
     }
 
     pub fn line(&mut self, line: &str) -> String {
-        let is_mark = |word: &str| line.contains(word) && line.contains("PRIVATE KEY");
-        let is_key_text = line.split_whitespace().last().is_some_and(|word| {
-            word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
-        });
-        if self.is_in_key && is_key_text {
-            return MARK.to_owned();
+        let line = COLOURS.replace_all(line, "");
+        let mut secrets = secrets_in(&line);
+        secrets.extend(
+            self.known
+                .iter()
+                .flat_map(|known| line.match_indices(known))
+                .map(|(at, found)| at..at + found.len()),
+        );
+        if KEY_BEGINS.is_match(&line) {
+            // The longest RSA keys have as many.
+            self.key_lines_left = 200;
+        } else if self.key_lines_left > 0 {
+            self.key_lines_left = if line.contains("-----END") { 0 } else { self.key_lines_left - 1 };
+            secrets.extend(KEY_LINE.captures_iter(&line).filter_map(|found| Some(found.get(1)?.range())));
         }
-        self.is_in_key =
-            !is_mark("-----END") && (is_mark("-----BEGIN") || self.is_in_key && line.trim().is_empty());
-        let mut text = self.known.iter().fold(line.to_owned(), |text, secret| text.replace(secret, MARK));
-        for pattern in PATTERNS.iter() {
-            let end = if pattern.as_str().ends_with('@') { "@" } else { "" };
-            text = pattern.replace_all(&text, format!("${{1}}{MARK}{end}")).into_owned();
+        secrets.sort_by_key(|secret| secret.start);
+        let (mut clean, mut done) = (String::new(), 0);
+        for secret in secrets {
+            if secret.start > done || clean.is_empty() {
+                clean.extend([&line[done..secret.start], MARK]);
+            }
+            done = done.max(secret.end);
         }
-        text
+        clean + &line[done..]
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    fn redactor() -> Redactor {
+        let mut redactor = Redactor::default();
+        redactor.add_secret("host=postgres\nsslmode=require\nDB_LOGIN=sesame-of-file\n");
+        redactor.add_secret(r#"{"user":"postgres","password":"sesame-in-json"}"#);
+        redactor.add_secret("a/\"sesame\n");
+        redactor.add_variable("STRIPE_KEY", "sesame-of-variable");
+        redactor.add_variable("DATABASE_URL", "postgres://app:sesame%2Fin-url@db/shop");
+        redactor.add_variable("SESSION_STORE", "memcached");
+        redactor
+    }
+
+    const SECRET: &str = r#"login with sesame-of-file, sesame-in-json, sesame/in-url or sesame-of-variable failed
+        {"v":"a/\"sesame"} v=a%2F%22sesame
+        postgres://app:ses@me-sesame@db/shop app:sesame@tcp(db)/shop https://sesame0123456789abcdef@git
+        GET /a?access_token=sesame&b=1 /cb?next=%3Faccess_token%3Dsesame /maps?v=1&sig=sesame
+        {"level":"info","dbPassword": "open sesame","X-Api-Key":["sesame"],"passwordConfirmation":"sesame"}
+        body="{\"password\":\"open sesame\"}" {"name":"DB_PASSWORD","value":"sesame"}
+        {'password': b'sesame'} [(b'authorization', b'Token sesame')] ["--password", "sesame"]
+        Config { password: Some("sesame") } {User:app Password:sesame Port:1} map[X-Api-Key:[sesame]]
+        <password>sesame</password> [password] => sesame
+        > Authorization: Bearer sesame
+        password: correct horse sesame
+        Using generated security password: sesame
+        AWS_SECRET_ACCESS_KEY=sesame/1 PGPASSWORD=a&sesame RAILS_MASTER_KEY=sesame
+        started with --password sesame; mysql -uroot -psesame; curl -u ann:sesame
+        ALTER USER app WITH PASSWORD 'sesame'; CREATE USER a IDENTIFIED BY 'sesame'
+        {"key":"-----BEGIN PRIVATE KEY-----\nsesame\n-----END PRIVATE KEY-----\n"}
+        -----BEGIN RSA PRIVATE KEY-----
+        Proc-Type: 4,ENCRYPTED
+        {"log":"MIIsesame+/"}
+        sesame==
+        -----END RSA PRIVATE KEY-----"#;
+
+    const ORDINARY: &str = r#"error: expected -----BEGIN PRIVATE KEY----- in tls.key
+        panic: out of memory
+        {"url":"http://db:5432/x","status":500,"token_count":12,"user":"ann@example.org"}
+        failed to refresh token: connection refused
+        open /etc/passwd: no such file
+        Access denied for user 'a'@'h' (using password: YES)
+        basic authentication failed for ann
+        could not connect to postgres: required field missing, memcached is down
+        --- PASS: TestCheckout bypass=true PWD=/srv session_timeout=30 cache_key=orders
+        at auth::token::refresh (src/token.rs:12)
+        pulled e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"#;
 
     #[test]
     fn secrets_go_and_the_rest_stays() {
-        let mut redactor = Redactor::default();
-        redactor.add_secret("DB_LOGIN=sesame-of-file\n");
-        redactor.add_variable("STRIPE_KEY", "sesame-of-variable");
-        redactor.add_variable("REGION", "eu-west-1");
-        for line in [
-            "login with sesame-of-file failed",
-            "using sesame-of-variable",
-            "postgres://app:ses@me-sesame@db/shop",
-            "GET /a?access_token=sesame&b=1",
-            r#"{"level":"info","dbPassword": "open sesame"}"#,
-            r#"body="{\"password\":\"open sesame\"}""#,
-            "Authorization: Bearer sesame",
-            "AWS_SECRET_ACCESS_KEY=sesame/1",
-            "started with --password sesame",
-            "-----BEGIN RSA PRIVATE KEY-----",
-            "MIIsesame+/",
-            "sesame==",
-        ] {
+        let mut redactor = redactor();
+        for line in SECRET.lines().chain(["\x1b[3mpassword\x1b[0m\x1b[2m=\x1b[0msesame"]) {
             let clean = redactor.line(line);
             assert!(!clean.contains("sesame"), "{clean}");
         }
-        for line in [
-            "-----END RSA PRIVATE KEY-----",
-            "listening",
-            "3 passed, 1 failed in eu-west-1: http://db:5432/a",
-            "tokens: 12",
-        ] {
+        for line in ORDINARY.lines() {
             assert_eq!(redactor.line(line), line);
+        }
+        assert_eq!(
+            redactor.line(r#"{"cookie":"a=b","status":500}"#),
+            r#"{"cookie":"[removed]","status":500}"#
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn a_known_value_never_stays(around in "(password|[ =:\"'\\\\é\\[>,]|--|a){0,12}", at in 0..3_usize) {
+            let mut parts = vec![around.as_str(); 2];
+            parts.insert(at, "sesame-of-file");
+            prop_assert!(!redactor().line(&parts.concat()).contains("sesame"));
         }
     }
 }
