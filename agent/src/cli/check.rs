@@ -86,6 +86,12 @@ impl CheckReport {
             }
         }
         for receiver in &config.notifications.receivers {
+            for name in receiver.components.iter().filter(|name| !config.component_names().contains(name)) {
+                self.notes.push(format!(
+                    "the receiver {} names {name}, which is no component of this machine",
+                    receiver.name
+                ));
+            }
             if let Err(why) = receiver.check_machine() {
                 self.add_unmet(
                     format!("receiver {}", receiver.name),
@@ -93,6 +99,13 @@ impl CheckReport {
                     "change the receiver, or put that file in place",
                 );
             }
+        }
+        let collector = config.traces.as_ref().and_then(|traces| traces.url.read().ok());
+        if collector.is_some_and(|url| url.contains(":4317")) {
+            self.notes.push(
+                "4317 is usually a collector's port for gRPC, and `traces` needs that for HTTP, 4318"
+                    .to_owned(),
+            );
         }
         if let Some(Err(problem)) =
             config.web.clone().map(|web| groundswell_web::access::Access::new(web, None))

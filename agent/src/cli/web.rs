@@ -14,14 +14,17 @@ use groundswell_agent::config::web::{WebConfig, parse_listen};
 use groundswell_agent::control::Client;
 use groundswell_agent::control::command::Operator;
 use groundswell_agent::telemetry::logs::{self, LogFormat};
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
+use groundswell_release::signers::choose_signers;
 use groundswell_web::access::{Access, Role};
 use groundswell_web::feed::{Feed, Reconnect};
 use groundswell_web::server::{self, Site};
 use groundswell_web::signing::Signing;
 
-use super::daemon::SocketArgs;
+use super::daemon::{Daemon, SocketArgs};
 use super::failure::CliError;
 use super::names::NamesArgs;
 use super::operator::{ConsoleOperator, OperatorArgs};
@@ -96,17 +99,30 @@ impl WebArgs {
     }
 
     /// The inner error says why the page can only show. Keys that were asked for must work.
-    fn operator(&self) -> Result<Result<ConsoleOperator, String>, Problem> {
+    fn operator(&self, daemon: &Daemon) -> Result<Result<ConsoleOperator, String>, Problem> {
         if self.read_only {
             return Ok(Err("--read-only".to_owned()));
         }
+        let lets_operators_in = self.operator_token_file.is_some() || self.operator_authority.is_some();
+        if !lets_operators_in && (self.token_file.is_some() || self.client_authority.is_some()) {
+            return Ok(Err(
+                "without --operator-token-file or --operator-authority all visitors are readers".to_owned()
+            ));
+        }
         let args = self.operator.with_keys_in(&self.names.directory());
         let operator = ConsoleOperator::new(&args, &Rc::new(Cell::new(false)))?;
-        let is_wanted = self.operator.is_given()
-            || self.operator_token_file.is_some()
-            || self.operator_authority.is_some();
-        match operator.keys() {
-            Ok(_) => Ok(Ok(operator)),
+        let is_wanted = self.operator.is_given() || lets_operators_in;
+        let bundle = daemon.bundle();
+        let may_sign = |keys: Vec<AnySigner>| match &bundle {
+            Ok(bundle) => {
+                choose_signers(bundle.newest_policy(), RoleName::Operator, &keys, "cannot sign commands")
+                    .map(drop)
+            }
+            // Each command checks again.
+            Err(_) => Ok(()),
+        };
+        match operator.keys().and_then(may_sign) {
+            Ok(()) => Ok(Ok(operator)),
             Err(problem) if is_wanted => Err(problem),
             Err(problem) => {
                 Ok(Err(format!("{}: {}; name an operator's key with --key", problem.what, problem.why)))
@@ -116,7 +132,7 @@ impl WebArgs {
 }
 
 pub(super) fn run(args: &WebArgs, screen: Screen) -> Result<ExitCode, CliError> {
-    let (config, operator) = (args.config()?, args.operator()?);
+    let (config, operator) = (args.config()?, args.operator(&args.socket.daemon()?)?);
     let role = if operator.is_ok() { Role::Operator } else { Role::Reader };
     // Other users of this machine can reach loopback too.
     let token = (!config.has_credentials()).then(groundswell_web::random_token);

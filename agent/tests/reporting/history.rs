@@ -45,6 +45,12 @@ async fn the_history_has_each_step_once_and_verifies_without_the_fleet() {
         "{entries:#?}"
     );
     assert!(entries.iter().any(|one| one["kind"] == "switch" && one["version"] == "1"), "{entries:#?}");
+    let is_first = |one: &&Value| {
+        one["kind"] == "switch"
+            && one["what"].as_str().unwrap().starts_with("Switched")
+            && one["version"] == "1"
+    };
+    assert_eq!(entries.iter().filter(is_first).count(), 1, "a start is no switch: {entries:#?}");
     let command = entries.iter().find(|one| one["kind"] == "command").unwrap();
     assert_eq!((&command["version"], &command["signed_by"][0]["role"]), (&"2".into(), &"operator".into()));
     let month = &json(&story.swell("history dora --json"))["figures"][0];

@@ -86,6 +86,12 @@ async fn each_kind_of_receiver_gets_one_message_for_an_event() {
         "{}",
         read(&said)
     );
+    story.swell("rollback web 1 --key FLEET/keys/release.key --waves --yes");
+    until("the rollback", async || {
+        titles(&server).contains(&"Resolved: web is being rolled back to 1".to_owned()).then_some(())
+    })
+    .await;
+    assert!(story.swell("history report --bundle FLEET").contains(">rolled back<"));
     let tested = String::from_utf8_lossy(&story.run("notifications test").stdout).into_owned();
     assert!(
         tested.matches("delivered").count() == 4 && tested.contains("only some: gone@example.org"),

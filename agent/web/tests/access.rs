@@ -270,6 +270,9 @@ async fn a_client_certificate_has_the_role_of_its_authority() {
         })
         .await;
         assert!(served.ask("GET /", "").await.contains("needs https"));
+        // Its first line would make a token that everybody knows.
+        let mistaken = WebConfig { token_file: file(&served.agent, "tokens", &own.pem()), ..loopback() };
+        assert!(Access::new(mistaken, None).is_err_and(|problem| problem.why.contains("a certificate")));
         for (authority, expected) in [
             (None, ["401"; 2]),
             (Some(&readers), ["200", "403"]),

@@ -76,7 +76,7 @@ impl Verifier {
         }
         if entry.number != number {
             return Err(format!(
-                "it is entry {}, where {number} belongs: entries were removed or moved",
+                "it is entry {}, where {number} belongs: entries were removed or moved, or filtered out of an export",
                 entry.number
             ));
         }

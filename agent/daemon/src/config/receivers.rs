@@ -103,7 +103,7 @@ impl Receiver {
         let parts = [
             Some(level.to_owned()),
             list("only", self.events.iter().map(|event| event.as_str()).collect()),
-            list("of", self.components.iter().map(ComponentName::as_str).collect()),
+            list("components", self.components.iter().map(ComponentName::as_str).collect()),
             (!self.after.is_zero())
                 .then(|| format!("if still open after {}", span(self.after.as_secs().saturating_mul(1000)))),
             list("quiet", self.quiet.iter().map(|(written, _)| written.as_str()).collect()),
@@ -323,6 +323,11 @@ impl ReceiverFile {
                         .to_owned(),
                 );
             }
+            (None, None, Some(key), None, [])
+                if !key.trim().starts_with("file:") && key.contains(['/', '.']) =>
+            {
+                return Err("`pagerduty` is no key; for a file write pagerduty = \"file:PATH\"".to_owned());
+            }
             (None, None, Some(key), None, []) => {
                 let endpoint = endpoint(self.url.as_deref().unwrap_or(PAGERDUTY_URL))?;
                 (Channel::PagerDuty { endpoint, key: Secret::new(key, base) }, &["url", "headers", "proxy"])
@@ -408,7 +413,7 @@ mod tests {
         assert!(matches!(&mail.channel, Channel::Email(mail) if mail.to.len() == 2));
         assert_eq!(
             mail.describe(),
-            "warning and critical; only rolled_back, machine_lost; of web; quiet 22:00-07:00 UTC+1"
+            "warning and critical; only rolled_back, machine_lost; components web; quiet 22:00-07:00 UTC+1"
         );
         // 1_800_000_000 is 08:00 UTC.
         assert_eq!(
@@ -428,6 +433,7 @@ mod tests {
             ("slack = 'hooks.example.org/sesame'", "must begin with https://"),
             ("webhook = 'http://a'\nheaders = { 'a b' = 'sesame' }", "HTTP does not allow"),
             ("pagerduty = 'https://sesame'", "integration key"),
+            ("pagerduty = 'sesame.key'", "file:PATH"),
             ("email = 'ops'\nfrom = 'a@b'", "not a mail address"),
             ("email = 'a@b'", "needs a sender"),
             ("email = 'a@b'\nfrom = 'a@b'\nsmtp = 'mail:587'", "must begin with smtp://"),

@@ -311,10 +311,14 @@ impl Client {
             Endpoint::Socket(socket) => Either::Left(Self::open(socket).await?),
             Endpoint::Tunnel(tunnel) => {
                 let (near, far) = tokio::io::duplex(UPLOAD_CHUNK);
-                tunnel
-                    .send(far)
-                    .await
-                    .map_err(|_| ClientError::interrupted("the connection to its machine has ended"))?;
+                tunnel.send(far).await.map_err(|_| {
+                    ClientError::new(
+                        ClientErrorKind::AgentFailure,
+                        "the agent cannot be reached",
+                        "the connection to its machine has ended",
+                        "check that ssh to it works, and try again",
+                    )
+                })?;
                 Either::Right(near)
             }
         };

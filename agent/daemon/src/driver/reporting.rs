@@ -1,6 +1,6 @@
 //! Passes what happens on to those outside the fleet: the audit log, receivers, the trace collector and the web page.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::{Event, Node, SignedBy, Status};
+use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::time::timeout;
 
@@ -42,6 +43,8 @@ pub(super) struct Reporting {
     names: Vec<(RolloutId, ComponentName, String)>,
     /// The release that each component was last switched to.
     running: BTreeMap<ComponentName, RolloutId>,
+    /// The rollouts that had ended before this start.
+    ended_before: BTreeSet<RolloutId>,
     has_membership: bool,
 }
 
@@ -79,12 +82,23 @@ impl Reporting {
                     Some((one.component.clone(), slot.rollout))
                 })
                 .collect(),
+            ended_before: records.iter().filter(|one| one.ending.is_some()).map(|one| one.rollout).collect(),
             has_membership: status.members.iter().any(|member| member.enrolment.node == status.node),
         };
         Ok(reporting)
     }
 
     pub(super) fn observe_event(&mut self, node: &Node, event: &Event, signed_by: &[SignedBy]) {
+        // At each start the core derives their waves and ends anew.
+        if let Event::Opened { rollout, .. } | Event::Done { rollout } | Event::Stopped { rollout, .. } =
+            event
+            && self.ended_before.contains(rollout)
+        {
+            return;
+        }
+        if let Event::StopTakenBack { rollout } = event {
+            self.ended_before.remove(rollout);
+        }
         self.timelines.observe(event, unix_ms());
         self.tracer.observe_event(event, unix_ms());
         if let Event::Rollout { rollout, component, version, .. } = event {
@@ -99,6 +113,11 @@ impl Reporting {
             let mut slots =
                 installed.flat_map(|all| [&all.trial, &all.active, &all.anchor, &all.previous]).flatten();
             if let Some(slot) = slots.find(|slot| slot.tree == *tree) {
+                let is_settled = node.installed(component).is_some_and(|all| all.trial.is_none());
+                if is_settled && self.running.get(component) == Some(&slot.rollout) {
+                    // At each start the core activates again what runs.
+                    return;
+                }
                 // A revert belongs to the rollout that it undoes.
                 let left = self.running.insert(component.clone(), slot.rollout).filter(|_| *revert);
                 (entry.rollout, entry.version) = (left.or(Some(slot.rollout)), Some(slot.version.clone()));
@@ -108,6 +127,16 @@ impl Reporting {
         if let Some((_, component, version)) = self.names.iter().rfind(|(id, ..)| Some(*id) == entry.rollout)
         {
             (entry.component, entry.version) = (Some(component.clone()), Some(version.clone()));
+        }
+        if let (Event::Commanded { rollout, instruction: Instruction::Approve(ring), .. }, Some(component)) =
+            (event, &entry.component)
+        {
+            let manifest = node.manifests_of(component).find(|(id, _)| id == rollout);
+            let ring = manifest.and_then(|(_, manifest)| manifest.plan.rings.get(*ring as usize));
+            entry.what.extend(ring.map(|ring| format!(" That is ring {}.", ring.name)));
+        }
+        if let Some(rollout) = entry.rollout.filter(|_| entry.rolls_back) {
+            self.notifier.note_rollback(rollout);
         }
         self.audit.write(entry);
         let membership = document.filter(|_| !self.has_membership);

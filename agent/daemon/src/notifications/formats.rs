@@ -7,7 +7,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::policy::FleetId;
 use serde_json::{Value, json};
 
-use super::notice::Severity;
+use super::notice::{EventKind, Severity};
 use super::outbox::Message;
 
 /// Mattermost, which takes the same format, has the lower limit.
@@ -48,7 +48,15 @@ pub(super) fn title(message: &Message) -> String {
 }
 
 fn text(message: &Message) -> &str {
-    if message.resolved { "This is no longer so." } else { &message.notice.text }
+    match message.notice.event {
+        _ if !message.resolved => &message.notice.text,
+        EventKind::RolledBack => "Another release has followed, or the rollback has ended.",
+        EventKind::Held => "It goes on, is paused, or has ended.",
+        EventKind::ApprovalWanted => "It is approved, or no longer waits for that.",
+        EventKind::MachineLost => "All machines are heard again, or were retired.",
+        EventKind::PolicyExpires => "The policy was renewed.",
+        EventKind::Started | EventKind::Finished | EventKind::Test => "It is over.",
+    }
 }
 
 fn time(message: &Message) -> String {

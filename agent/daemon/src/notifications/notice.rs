@@ -19,6 +19,7 @@ use crate::history::RolloutRecord;
 use crate::telemetry::describe::{describe_signers, describe_waiting, needs_operator, without_output};
 
 const DAY: u64 = 86_400;
+const BY_RELEASE: &str = "rollback";
 const MACHINES_SHOWN: usize = 12;
 /// Machines that die together sent their last beacons up to a minute apart.
 const LOST_TOGETHER: Duration = Duration::from_secs(75);
@@ -166,8 +167,26 @@ impl Notice {
         Some(Self { unix_ms, ..notice })
     }
 
-    /// A rollback is open until its component has a later release.
+    /// What `started` is for a release that brings an earlier version back.
+    pub(super) fn into_rollback(self) -> Self {
+        let Some(release) = self.release.as_ref().filter(|_| self.event == EventKind::Started) else {
+            return self;
+        };
+        Self {
+            key: self.key.replacen(self.event.as_str(), BY_RELEASE, 1),
+            event: EventKind::RolledBack,
+            severity: Severity::Critical,
+            title: format!("{} is being rolled back to {}", release.component, release.version),
+            ..self
+        }
+    }
+
+    /// A stop is open until its component has a later release, and `swell rollback` until it has ended.
     pub(super) fn is_unanswered_rollback(&self, status: &Status) -> bool {
+        if self.key.starts_with(BY_RELEASE) {
+            let id = self.release.as_ref().map(|release| release.rollout);
+            return status.rollouts.iter().any(|one| Some(one.rollout) == id && one.ending.is_none());
+        }
         let kept = status.rollouts.iter().map(|one| (&one.component, one.order));
         let mut known = kept.chain(status.ended.iter().map(|one| (&one.component, one.order)));
         let stopped = self.release.as_ref().filter(|_| self.event == EventKind::RolledBack);

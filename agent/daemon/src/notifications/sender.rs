@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_release::disk::{read_json, write_atomic};
@@ -27,6 +28,7 @@ const POLL: Duration = Duration::from_millis(500);
 const SAVE_CLOCK_EVERY: Duration = Duration::from_secs(60);
 /// Until then a new agent may still be learning of the past, and a restarted one knows no more than before.
 const SETTLES_IN: Duration = Duration::from_secs(90);
+const ROLLBACKS_MAX: usize = 1_024;
 const ASK_AGAIN_S: u64 = 3;
 /// More than so many at once become one message, where people read them.
 const SEPARATE_MAX: usize = 3;
@@ -50,6 +52,8 @@ struct State {
     clock_at_start_s: u64,
     /// It had no receivers before this start.
     is_new: bool,
+    /// The latest releases that bring an earlier version back.
+    rollbacks: Vec<RolloutId>,
 }
 
 impl State {
@@ -84,6 +88,7 @@ impl Notifier {
         let state = State {
             clock_at_start_s: stored.clock_s,
             is_new: since == 0,
+            rollbacks: Vec::new(),
             stored,
             config,
             origin,
@@ -111,6 +116,13 @@ impl Notifier {
         self.state().config.receivers.iter().map(|receiver| receiver.name.clone()).collect()
     }
 
+    /// Comes before the status that has this rollout.
+    pub(crate) fn note_rollback(&self, rollout: RolloutId) {
+        let rollbacks = &mut self.state().rollbacks;
+        rollbacks.drain(..rollbacks.len().saturating_sub(ROLLBACKS_MAX));
+        rollbacks.push(rollout);
+    }
+
     pub(crate) fn configure(&self, config: NotificationsConfig) {
         self.change(|outbox, now| {
             config.receivers.iter().for_each(|receiver| outbox.retry_now(&receiver.name, now));
@@ -124,7 +136,7 @@ impl Notifier {
     pub(crate) fn observe(&self, status: &Status, records: &[RolloutRecord]) {
         let mut state = self.state();
         let (now, running) = (state.now(), state.started.elapsed());
-        let State { stored, config, origin, is_new, .. } = &mut *state;
+        let State { stored, config, origin, is_new, rollbacks, .. } = &mut *state;
         if config.receivers.is_empty() {
             if std::mem::take(&mut stored.observed_unix_ms) > 0 {
                 stored.outbox = Outbox::default();
@@ -139,6 +151,9 @@ impl Notifier {
         for notice in
             records.iter().filter(|one| !is_past(one)).filter_map(|one| Notice::of_record(one, status))
         {
+            let rolls_back =
+                notice.release.as_ref().is_some_and(|release| rollbacks.contains(&release.rollout));
+            let notice = if rolls_back { notice.into_rollback() } else { notice };
             stored.outbox.add(notice, &config.receivers, now);
         }
         let stays = |open: &Notice| match open.event {
@@ -151,7 +166,10 @@ impl Notifier {
                 if running < SETTLES_IN && open.unix_ms + (running.as_secs() + 1) * 1000 < unix_ms() =>
             {
                 let id = open.release.as_ref().map(|release| release.rollout);
-                status.rollouts.iter().any(|one| Some(one.rollout) == id && one.ending.is_none())
+                status
+                    .rollouts
+                    .iter()
+                    .any(|one| Some(one.rollout) == id && one.ending.is_none() && !one.paused)
             }
             _ => open.is_unanswered_rollback(status),
         };

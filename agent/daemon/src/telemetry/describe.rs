@@ -343,7 +343,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::Vote { node, state, attempt, numbers, note, .. } => {
             vote_sentence(&node.short(), *state, *attempt, numbers, note)
         }
-        Event::Opened { from, to, .. } => format!("Opened {}; {from} were open.", nodes(*to)),
+        Event::Opened { from, to, .. } => format!("Opened {}, up from {from}.", nodes(*to)),
         Event::Term { term, leader, .. } => format!("Term {term}: {} leads.", leader.short()),
         Event::Proposed { term, open, .. } => format!("Proposed to open {}, in term {term}.", nodes(*open)),
         Event::StopBallot { reason, .. } => {

@@ -236,7 +236,7 @@ mod tests {
         let lines: Vec<serde_json::Value> =
             text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert_eq!(lines[0]["rollout"], "cdcdcdcd");
-        assert_eq!(lines[0]["message"], "Opened 3 nodes; 1 were open.");
+        assert_eq!(lines[0]["message"], "Opened 3 nodes, up from 1.");
         assert_eq!(lines[1].get("rollout"), None);
     }
 

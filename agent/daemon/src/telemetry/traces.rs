@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
@@ -147,6 +147,7 @@ impl Tracer {
     pub(crate) fn observe_event(&self, event: &Event, unix_ms: u64) {
         let name = match event {
             Event::Stage { to, .. } => describe_stage(*to),
+            Event::Vote { node, state: VoteState::Failed(_), .. } if *node == self.node => "vote",
             Event::Trouble { .. } => "error",
             Event::Opened { .. } => "wave",
             Event::Commanded { .. } => "command",
@@ -156,15 +157,20 @@ impl Tracer {
         let mut state = self.state();
         let trace = rollout_of(event).and_then(|rollout| state.trace(rollout));
         let Some(trace) = trace else { return };
+        if let Event::Vote { note, .. } = event {
+            trace.failure = Some(note.clone());
+        }
         if let Event::Stage { to, note, .. } = event {
             trace.stage = Some((*to, unix_ms));
             match to {
-                Stage::Failed | Stage::Stuck => trace.failure = Some(without_output(note)),
+                Stage::Failed | Stage::Stuck if trace.failure.is_none() => {
+                    trace.failure = Some(without_output(note))
+                }
                 Stage::Healthy => trace.failure = None,
                 _ => {}
             }
         }
-        let events = if matches!(event, Event::Stage { .. } | Event::Trouble { .. }) {
+        let events = if matches!(event, Event::Stage { .. } | Event::Trouble { .. } | Event::Vote { .. }) {
             &mut trace.own
         } else {
             &mut trace.fleet

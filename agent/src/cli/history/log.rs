@@ -83,9 +83,11 @@ impl Log {
         mut take: impl FnMut(Entry, &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         let (mut has_entries, mut skipped, mut why) = (false, 0_u64, "");
+        let (mut number, mut has_gaps) = (0, false);
         self.lines("reading", |text| match Line::read(text) {
             Ok(line) => {
                 has_entries = true;
+                has_gaps |= line.entry.number != std::mem::replace(&mut number, line.entry.number) + 1;
                 take(Entry { document: None, ..line.entry }, text)
             }
             Err(found) => {
@@ -96,10 +98,10 @@ impl Log {
         if skipped > 0 && !has_entries {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("line 1: {why}")));
         }
-        if skipped > 0 && !std::mem::replace(&mut self.has_warned, true) {
+        if (skipped > 0 || has_gaps) && !std::mem::replace(&mut self.has_warned, true) {
             let _ = writeln!(
                 io::stderr(),
-                "note: damaged lines were left out ({skipped}); `swell history verify` finds the first"
+                "note: entries are missing or damaged; `swell history verify` finds the first"
             );
         }
         Ok(())

@@ -284,7 +284,9 @@ fn list(args: &HistoryArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         ["ENTRY", "TIME (UTC)", "KIND", "RELEASE", "WHAT"],
         &latest.iter().map(row).collect::<Vec<_>>(),
     );
-    if all > latest.len() {
+    if all == 0 {
+        text = "there is no such entry; `swell history` without filters shows what there is\n".to_owned();
+    } else if all > latest.len() {
         let _ = writeln!(
             text,
             "{}",

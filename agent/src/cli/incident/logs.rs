@@ -75,7 +75,7 @@ pub(super) fn add(
             Call::Direct { order: order() }
         } else {
             let key =
-                key.as_ref().map_err(|error| io::Error::other(format!("{}; {}", error.why, error.todo)))?;
+                key.as_ref().map_err(|error| io::Error::other(format!("it needs a key from its `log_readers` ({}: {}); name one with --key, or the fleet directory with --dir", error.what, error.why)))?;
             let permit =
                 Permit { node, challenge: client.call(node, Call::Challenge).await?, order: order() };
             Call::Permitted {

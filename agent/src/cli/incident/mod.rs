@@ -101,6 +101,7 @@ pub(super) fn run(args: &IncidentArgs, screen: Screen) -> Result<CommandOutput, 
     let daemon = args.which.socket.daemon()?;
     let snapshot = daemon.request(async |client| Snapshot::take(client).await)?;
     let (status, wording) = (&snapshot.agent.node, args.names.wording(&snapshot.agent.node));
+    args.which.check_unique(&snapshot.records)?;
     let (record, votes, explanation, numbers) =
         match args.which.find(status, || Ok(snapshot.records.to_vec()))? {
             RolloutMatch::Tracked(one) => {
@@ -127,7 +128,14 @@ pub(super) fn run(args: &IncidentArgs, screen: Screen) -> Result<CommandOutput, 
             Ok(mut log) => archive.add("timeline.csv", &timeline(&mut log, &record, &snapshot)?)?,
             Err(error) => archive.missing.push(format!("timeline: {}: {}", error.what, error.why)),
         }
-        archive.add_json("versions.json", &versions(&daemon, &snapshot, &record))?;
+        let versions = versions(&daemon, &snapshot, &record);
+        if versions["changes"]["not_known"].is_string() {
+            let todo = "compare the two build folders, or ask an agent that has both";
+            archive
+                .missing
+                .push(format!("the files that differ: this agent no longer has both versions; {todo}"));
+        }
+        archive.add_json("versions.json", &versions)?;
         logs::add(&mut archive, args, &daemon, &machines, (status.node, &record.component), screen)?;
         let summary = summary(&archive, &record, &snapshot, &explanation);
         archive.add("README.txt", summary.as_bytes())

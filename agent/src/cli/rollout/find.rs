@@ -37,6 +37,18 @@ pub(super) fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u
 }
 
 impl RolloutSelector {
+    /// Fails if it is a version that several components have had, tracked or not.
+    pub(in crate::cli) fn check_unique(&self, records: &[RolloutRecord]) -> Result<(), CliError> {
+        let id = self.id.as_deref().unwrap_or_default().trim();
+        let same: Vec<&RolloutRecord> = records.iter().filter(|record| record.version == id).collect();
+        if same.iter().all(|record| record.component == same[0].component) {
+            return Ok(());
+        }
+        let found: Vec<_> =
+            same.into_iter().map(|record| RolloutMatch::Past(Box::new(record.clone()))).collect();
+        Err(ambiguous(&format!("{id:?} matches several rollouts"), &found))
+    }
+
     /// Also searches `history`, which must return the newest record first.
     pub(in crate::cli) fn find<'a>(
         &self,

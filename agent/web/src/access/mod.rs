@@ -176,6 +176,15 @@ impl Access {
 
     pub(crate) fn refuse_certificate(&self, from: IpAddr, why: &str) {
         let tries = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).count(from, Instant::now());
+        let why = match why {
+            _ if why.contains("UnsupportedCertVersion") => {
+                "it has version 1; make it with extendedKeyUsage=clientAuth"
+            }
+            _ if why.contains("CaUsedAsEndEntity") => {
+                "it is an authority's own; use one that the authority has signed"
+            }
+            why => why,
+        };
         tracing::warn!(%from, tries, "The web page refused a client certificate: {why}.");
     }
 }
@@ -197,6 +206,7 @@ fn read_tokens(path: &Path) -> Result<Vec<(String, String)>, Problem> {
         let line = line.split(" #").next().unwrap_or_default().trim();
         match line.rsplit_once(char::is_whitespace).unwrap_or(("", line)) {
             _ if line.is_empty() || line.starts_with('#') => {}
+            _ if line.starts_with("-----") => return Err(refuse("it is a certificate or a key".to_owned())),
             (_, token) if token.len() < TOKEN_MIN => {
                 return Err(refuse(format!(
                     "the token at the end of line {number} has fewer than {TOKEN_MIN} characters"

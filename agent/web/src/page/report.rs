@@ -1,6 +1,6 @@
 //! The compliance report: one file that says what was released, by whom, and what became of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_agent::audit::dora::Figures;
 use groundswell_agent::audit::verify::Verification;
@@ -98,6 +98,12 @@ impl Report<'_> {
         for entry in self.entries.iter().filter(is_told) {
             entry.rollout.into_iter().for_each(|id| by_rollout.entry(id).or_default().push(entry));
         }
+        let (mut running, mut undone) = (BTreeMap::new(), BTreeSet::new());
+        for done in self.entries.iter().filter(|entry| entry.kind == Kind::Done) {
+            let rolls_back =
+                done.rollout.and_then(|id| by_rollout.get(&id)).is_some_and(|all| all[0].rolls_back);
+            undone.extend(running.insert(&done.component, done.rollout).flatten().filter(|_| rolls_back));
+        }
         let mut all: Vec<_> = by_rollout.into_iter().collect();
         all.sort_by_key(|(_, entries)| entries[0].number);
         let row = |(id, entries): (RolloutId, Vec<&Entry>)| {
@@ -108,7 +114,11 @@ impl Report<'_> {
             [
                 cell(time(entries[0])),
                 html! { (entries[0].subject()) br; code { (id.0.short()) } },
-                badge(Tone::of_state(result), result),
+                if undone.contains(&id) {
+                    badge(Tone::Bad, "rolled back")
+                } else {
+                    badge(Tone::of_state(result), result)
+                },
                 html! { @for entry in entries { div { span.soft { "#" (entry.number) " " } (signed(entry)) } } },
             ]
         };

@@ -144,8 +144,8 @@ fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
         h2 { "Gate" }
         (figures([
             ("Good machines", tally.good.to_string()),
-            ("Bad machines", format!("{}; {} stop it", tally.bad, tally.stop_at)),
-            ("Jurors heard", format!("{}; {} needed", tally.fresh_jurors, rollout.quorum.quorum)),
+            ("Bad machines", format!("{} (stops at {})", tally.bad, tally.stop_at)),
+            ("Jurors heard", format!("{} (needs {})", tally.fresh_jurors, rollout.quorum.quorum)),
             ("Trial, then bake", format!("{}, {}", time(plan.trial_s), time(plan.bake_s))),
         ]))
         (titled("Waves", &["Wave", "Open", "On trial", "Healthy", "Failed"], waves))
