@@ -164,7 +164,7 @@ impl Tracer {
             trace.stage = Some((*to, unix_ms));
             match to {
                 Stage::Failed | Stage::Stuck if trace.failure.is_none() => {
-                    trace.failure = Some(without_output(note))
+                    trace.failure = Some(without_output(note));
                 }
                 Stage::Healthy => trace.failure = None,
                 _ => {}

@@ -272,7 +272,7 @@ pub(super) fn over_time(
         (legend(&std::array::from_fn(|state| i32::from(!paths[state].is_empty())), false))
         div.chart {
             div.down aria-hidden="true" { span { (ranks.start) } span { (ranks.end.saturating_sub(1)) } }
-            svg.raster.heat.spaced[grid.rows.len() <= 60] viewBox={ "0 0 " (COLUMNS) " " (grid.rows.len()) } preserveAspectRatio="none"
+            svg.raster.shared[grid.per_row > 1].spaced[grid.rows.len() <= 60] viewBox={ "0 0 " (COLUMNS) " " (grid.rows.len()) } preserveAspectRatio="none"
                 height=((grid.rows.len() * 16).clamp(48, ROWS_MAX)) role="img"
                 aria-label={ "Heat map of votes over time. Now: " (now) ". The table of votes has each machine." } {
                 @for (path, (_, class)) in paths.iter().zip(LEGEND).filter(|(path, _)| !path.is_empty()) { path class=(class) d=(path) {} }
