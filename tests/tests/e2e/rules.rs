@@ -108,6 +108,12 @@ async fn a_leak_errors_and_slowness_are_stopped_and_a_good_release_passes() {
 
     // Twelve noisy machines do not always give the odds for a stop. The comparison then holds it until it expires.
     let slower = publish(&cluster, 4, &format!("hold_s = 45\n{RULES}"), "work_ms = 70").await;
+    // It may hold an earlier wave for most of that time too, so each wave has its own wait.
+    for open in [4, 8] {
+        let is_past = |rollout: RolloutStatus| rollout.open >= open || rollout.stopped_why.is_some();
+        let has_passed = async || cluster.rollout(0, slower.rollout()).await.is_some_and(is_past);
+        cluster.wait_until(&format!("the slower release is stopped, or open on {open}"), has_passed).await;
+    }
     let rollout = stopped(&cluster, &slower).await;
     let why = rollout.stopped_why.clone().expect("a reason");
     let is_certain = why == "machines with it measure worse than those without";
