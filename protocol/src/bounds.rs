@@ -61,6 +61,8 @@ pub const RINGS_MAX: usize = 16;
 pub const CHECK_BYTES_MAX: usize = 1_024;
 /// Pins in force at once.
 pub const PINS_MAX: u16 = 1_024;
+/// Feature flags that are killed at once.
+pub const KILLS_MAX: u16 = 1_024;
 pub const PROBES_MAX: usize = 16;
 /// Rules of a plan, the usual ones included.
 pub const RULES_MAX: usize = 24;

@@ -14,6 +14,7 @@ use groundswell_protocol::search::index_of;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::command::{Command, Instruction};
+use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
@@ -474,6 +475,11 @@ impl Fleet {
     /// Signs a pin with the operator key.
     pub fn pin(&self, pin: Pin) -> SignedFact {
         Fact::sign(self.id, Statement::Pin(pin.into()), &[&self.operator_key]).signed
+    }
+
+    /// Signs a kill with the operator key.
+    pub fn kill(&self, kill: Kill) -> SignedFact {
+        Fact::sign(self.id, Statement::Kill(kill.into()), &[&self.operator_key]).signed
     }
 
     /// A machine's records at the start of a run: policy, census and the completed releases that it runs.

@@ -34,15 +34,16 @@ fn assert_no_problems(problems: &[String]) {
 
 #[test]
 fn crates_depend_on_each_other_in_one_direction() {
-    let allowed: [(&str, &[&str]); 8] = [
+    let allowed: [(&str, &[&str]); 9] = [
         ("protocol", &[]),
         ("delta", &[]),
         ("simulator", &["protocol", "delta"]),
         ("agent/release", &["protocol", "delta"]),
-        ("agent/daemon", &["protocol", "delta", "release"]),
+        ("agent/settings", &["protocol", "release"]),
+        ("agent/daemon", &["protocol", "delta", "release", "settings"]),
         ("agent/lab", &["protocol", "delta", "release", "daemon"]),
         ("agent/web", &["protocol", "release", "daemon"]),
-        ("agent", &["protocol", "delta", "release", "daemon", "lab", "web", "simulator"]),
+        ("agent", &["protocol", "delta", "release", "settings", "daemon", "lab", "web", "simulator"]),
     ];
     for (package, allowed) in allowed {
         for used in SECTIONS.iter().flat_map(|section| workspace_dependencies(package, section)) {

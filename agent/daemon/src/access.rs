@@ -65,6 +65,23 @@ pub(crate) fn let_others_enter(data: &Path, component: &str) {
     passages.iter().chain(&own).for_each(|path| change_mode(path, |mode| mode | OTHERS_ENTER));
 }
 
+/// Lets other users traverse a folder.
+pub(crate) fn open_for_passage(folder: &Path) {
+    change_mode(folder, |mode| mode | OTHERS_ENTER);
+}
+
+/// Atomic and durable. Writes nothing if the link is right already.
+pub(crate) fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
+    if fs::read_link(link).is_ok_and(|found| found == target) {
+        return Ok(());
+    }
+    let new = link.with_extension("new");
+    let _ = fs::remove_file(&new);
+    std::os::unix::fs::symlink(target, &new)?;
+    fs::rename(new, link)?;
+    groundswell_release::disk::sync_directory(groundswell_release::disk::parent(link))
+}
+
 /// Ignores missing paths, links and sockets.
 fn change_mode(path: &Path, to: impl Fn(u32) -> u32) {
     let Ok(found) = fs::symlink_metadata(path) else { return };

@@ -20,6 +20,7 @@
 //! | [`calls`] | requests from one member to another |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`component`] | switches, hooks, shares of traffic and healing, by its definition |
+//! | `secrets`, [`flags`] | opens what is sealed for this machine; answers for feature flags |
 //! | [`maintenance`] | routine jobs in windows, and warnings before something runs out |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
@@ -46,6 +47,7 @@ pub mod copies;
 pub mod courtesy;
 pub mod driver;
 pub mod explain;
+pub mod flags;
 pub mod health;
 pub mod history;
 pub mod joining;
@@ -56,6 +58,7 @@ pub mod notifications;
 mod notify;
 pub mod outbound;
 pub mod scrape;
+mod secrets;
 pub mod self_update;
 pub mod service;
 pub mod slots;

@@ -83,6 +83,7 @@ pub enum BuildStep {
     Scan,
     /// Reading an earlier version's files.
     ScanFrom,
+    Encrypt,
     /// Writing the new version's chunks.
     Chunk,
     /// Making the delta from an earlier version.
@@ -261,7 +262,7 @@ fn check_selection_not_empty(request: &BuildRequest<'_>, left_out: &LeftOut) -> 
     ))
 }
 
-fn open_directory(path: &Path) -> Result<Directory, Problem> {
+pub(crate) fn open_directory(path: &Path) -> Result<Directory, Problem> {
     Directory::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Problem::not_found(
             format!("cannot read the files in {}", path.display()),
@@ -303,7 +304,7 @@ pub fn min_agent_for_tree(tree: &Path) -> Result<AgentVersion, Problem> {
 }
 
 /// Rejects files with setuid, setgid or capabilities, which would be lost on the nodes.
-fn check_privileges(files: &Directory) -> Result<(), Problem> {
+pub(crate) fn check_privileges(files: &Directory) -> Result<(), Problem> {
     let found = files.privileged().map_err(|error| Problem::reading(files.path(), &error))?;
     let Some((path, privilege)) = found.first() else { return Ok(()) };
     let full_path = files.path().join(path.as_str());
@@ -323,7 +324,7 @@ fn check_privileges(files: &Directory) -> Result<(), Problem> {
     ))
 }
 
-fn scan_with_progress(
+pub(crate) fn scan_with_progress(
     directory: &Directory,
     step: BuildStep,
     number: usize,
@@ -419,7 +420,7 @@ fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
     fs::write(path, bytes).map_err(|error| Problem::writing(path, &error))
 }
 
-fn files_changed_problem(path: &Path) -> Problem {
+pub(crate) fn files_changed_problem(path: &Path) -> Problem {
     Problem::bad_input(
         format!("cannot build a release of {}", path.display()),
         "its files changed while they were read",

@@ -217,6 +217,23 @@ impl ReleaseDirectory {
         Ok(tree)
     }
 
+    /// A file of its tree, verified. `None` if there is none.
+    pub fn read_file(&self, tree: &Tree, path: &str) -> Result<Option<Vec<u8>>, Problem> {
+        let entry = tree.entries().iter().find(|entry| entry.path.as_str() == path);
+        let Some(EntryKind::File { chunks, .. }) = entry.map(|entry| &entry.kind) else { return Ok(None) };
+        let mut bytes = Vec::new();
+        for chunk in chunks {
+            let digest = Digest(*chunk.digest.as_bytes());
+            let blob = read_bounded(&self.blob_path(&digest), chunk.bytes as usize)?;
+            if Digest::of(&blob) != digest {
+                let what = format!("cannot read {path} in the release {}", self.path.display());
+                return Err(Problem::bad_input(what, "it is damaged", "build the release again"));
+            }
+            bytes.extend(blob);
+        }
+        Ok(Some(bytes))
+    }
+
     /// All blobs that nodes may ask for: the index, the deltas, each chunk once.
     pub fn blobs(&self) -> Result<Vec<NamedBlob>, Problem> {
         if self.is_rollback() {

@@ -90,6 +90,11 @@ impl FleetDirectory {
         self.path.join(BUNDLE_FILE)
     }
 
+    /// Protects the secrets in folders of settings. It is no role's key.
+    pub fn secrets_key_path(&self) -> PathBuf {
+        self.path().join("secrets.key")
+    }
+
     pub fn keys_path(&self) -> PathBuf {
         self.path.join(KEYS_DIRECTORY)
     }

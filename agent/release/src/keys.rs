@@ -20,6 +20,7 @@ use std::rc::Rc;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
 
 pub use locked::{LockedKey, LockedSigner, PassphrasePrompt, Passphrases};
+pub(crate) use program::KeyProgram;
 pub use program::ProgramSigner;
 pub use signer::{AnySigner, Signer, sign_statement, signatures};
 

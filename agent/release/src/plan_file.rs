@@ -25,7 +25,7 @@ use crate::problem::Problem;
 use crate::text;
 
 pub use estimate::{estimate, fitting_expiry};
-pub use fleet::{Fleet, default_plan};
+pub use fleet::{Fleet, default_plan, default_settings_plan};
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 

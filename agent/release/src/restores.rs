@@ -16,7 +16,7 @@ pub(crate) fn version_after_restore(version: u32) -> u32 {
 }
 
 /// The sequence for the release after `highest`.
-pub(crate) fn next_sequence(highest: u64, fleet: &FleetBundle) -> Option<u64> {
+pub fn next_sequence(highest: u64, fleet: &FleetBundle) -> Option<u64> {
     let first = fleet.census().map_or(0, |census| u64::from(census.version / CENSUS_STEP) * SEQUENCE_STEP);
     // Jurors would take a longer jump for a theft.
     if (1..SEQUENCE_LEAD_MAX - SEQUENCE_STEP).contains(&first.saturating_sub(highest)) {

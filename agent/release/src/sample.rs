@@ -152,6 +152,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         facts: 100,
         needs_agent: Vec::new(),
         pins: Vec::new(),
+        kills: Vec::new(),
         clock: Default::default(),
     }
 }

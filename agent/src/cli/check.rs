@@ -253,6 +253,9 @@ impl CheckReport {
         if let Some(web) = &config.web {
             self.try_port("web", &web.listen.to_string(), TcpListener::bind(web.listen).map(drop));
         }
+        if let Some(address) = config.flags {
+            self.try_port("flags", &address.to_string(), TcpListener::bind(address).map(drop));
+        }
         if let Some(address) = config.metrics {
             self.try_port("metrics", &address.to_string(), TcpListener::bind(address).map(drop));
         }

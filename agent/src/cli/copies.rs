@@ -10,10 +10,10 @@ use groundswell_agent::calls::Call;
 use groundswell_agent::calls::permit::Order;
 use groundswell_agent::copies::{Head, StateCopy};
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_release::encryption::sealing::{seal, unseal};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_release::sealing::{seal, unseal};
 use groundswell_release::signed::Signed;
 
 use super::daemon::Daemon;

@@ -60,6 +60,15 @@ impl SocketArgs {
         remote::connect(&AGENT_OPTION.get().cloned().or(of_variable)?).ok()
     }
 
+    /// The socket of the options, or else the usual one, unless another kind of agent is named.
+    pub(super) fn path(&self) -> Result<Option<PathBuf>, CliError> {
+        Ok(if named_agent(self.socket.as_deref())?.is_some() {
+            self.socket.clone()
+        } else {
+            Some(default_socket())
+        })
+    }
+
     pub(super) fn client(&self) -> Result<Client, CliError> {
         Ok(named_agent(self.socket.as_deref())?.unwrap_or_else(|| Client::new(default_socket())))
     }

@@ -40,6 +40,8 @@ mod rollout;
 mod run;
 mod runtime;
 mod screen;
+mod secrets_key;
+mod settings;
 mod signers;
 mod snapshot;
 mod status;
@@ -104,6 +106,12 @@ enum Verb {
     Status(status::StatusArgs),
     #[command(subcommand)]
     Component(component::ComponentVerb),
+    #[command(subcommand)]
+    Config(settings::config::ConfigVerb),
+    #[command(subcommand)]
+    Secret(settings::secret::SecretVerb),
+    #[command(subcommand)]
+    Flag(settings::flag::FlagVerb),
     Logs(component::logs::LogsArgs),
     Reload(reload::ReloadArgs),
     #[command(subcommand)]
@@ -171,6 +179,9 @@ fn choose_agent(agent: Option<String>, verb: &Verb) -> Result<(), CliError> {
 fn dispatch(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
     let answer = match verb {
         Verb::Fleet(verb) => fleet::run(verb, screen)?,
+        Verb::Config(verb) => settings::config::run(verb, screen)?,
+        Verb::Secret(verb) => settings::secret::run(verb, screen)?,
+        Verb::Flag(verb) => settings::flag::run(verb, screen)?,
         Verb::Identity(args) => identity::run(&args, screen)?,
         Verb::Reload(args) => reload::run(&args, screen)?,
         Verb::Maintenance(verb) => maintenance::run(verb, screen)?,

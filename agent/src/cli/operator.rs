@@ -8,10 +8,12 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::FleetId;
 
+use super::daemon::Daemon;
+use super::failure::CliError;
 use super::own_bundle::{LocalBundle, LocalBundleArgs};
 use super::prompt;
 use super::signers::SignerArgs;
-use groundswell_agent::control::command::Operator;
+use groundswell_agent::control::command::{Operator, fleet_documents};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
@@ -49,6 +51,18 @@ pub(super) struct OperatorArgs {
 impl OperatorArgs {
     pub(super) fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
         self.signers.read(&self.files(), &[])
+    }
+
+    /// The keys, and the fleet's documents as far as they can be verified.
+    pub(super) fn with_documents(
+        &self,
+        daemon: &Daemon,
+        fleet: FleetId,
+    ) -> Result<(Vec<AnySigner>, FleetBundle), CliError> {
+        let keys = self.keys()?;
+        let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
+        let own = self.local_bundle(&public, fleet)?.map(|own| own.bundle);
+        Ok((keys, daemon.request(async |client| fleet_documents(client, own.as_ref()).await)?))
     }
 
     /// Whether a key or a signing program was named.

@@ -88,6 +88,7 @@ impl SampleFleet {
             facts: 61,
             needs_agent: Vec::new(),
             pins: Vec::new(),
+            kills: Vec::new(),
             clock: Default::default(),
         };
         let mut fleet = Self { status, bad: BTreeMap::new(), steps: 0 };

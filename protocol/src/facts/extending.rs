@@ -74,7 +74,7 @@ impl Statement {
                 let readings = (READINGS, x.readings.as_deref().map(codec::encode));
                 (AgentVersion::FIRST, vec![readings, (CHECK, x.check.as_deref().map(codec::encode))])
             }
-            Self::Pin(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
+            Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
             Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => (AgentVersion::FIRST, Vec::new()),
         };
         let extension = |(number, value): (u16, Option<Vec<u8>>)| {
@@ -124,7 +124,12 @@ impl Statement {
             Self::Census(x) => Arc::make_mut(x).needs_agent = needs,
             Self::Manifest(x) => Arc::make_mut(x).needs_agent = needs,
             Self::Beacon(x) => x.needs_agent = needs,
-            Self::Vote(_) | Self::Ballot(_) | Self::Propose(_) | Self::Command(_) | Self::Pin(_) => {}
+            Self::Vote(_)
+            | Self::Ballot(_)
+            | Self::Propose(_)
+            | Self::Command(_)
+            | Self::Pin(_)
+            | Self::Kill(_) => {}
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::identity::{KeyPair, NodeId, PublicKey, Signature};
 use crate::mutations::swappable;
 use crate::trust::census::Census;
 use crate::trust::command::Command;
+use crate::trust::kill::Kill;
 use crate::trust::manifest::Manifest;
 use crate::trust::names::{is_label, is_note};
 use crate::trust::pin::Pin;
@@ -71,6 +72,7 @@ pub enum Statement {
     Command(Command),
     Beacon(Beacon),
     Pin(Arc<Pin>),
+    Kill(Arc<Kill>),
 }
 
 /// A decoded fact. It has not necessarily been accepted.
@@ -123,6 +125,7 @@ impl Statement {
             Self::Command(_) => 7,
             Self::Beacon(_) => 8,
             Self::Pin(_) => 9,
+            Self::Kill(_) => 10,
         }
     }
 
@@ -137,6 +140,7 @@ impl Statement {
             Self::Command(x) => codec::encode(x),
             Self::Beacon(x) => codec::encode(x),
             Self::Pin(x) => codec::encode(x.as_ref()),
+            Self::Kill(x) => codec::encode(x.as_ref()),
         }
     }
 
@@ -165,6 +169,7 @@ impl Statement {
             7 => Self::Command(codec::decode(payload).map_err(bad)?),
             8 => Self::Beacon(codec::decode(payload).map_err(bad)?),
             9 => Self::Pin(Arc::new(codec::decode(payload).map_err(bad)?)),
+            10 => Self::Kill(Arc::new(codec::decode(payload).map_err(bad)?)),
             _ => return Err(BadFact::UnknownFormat),
         })
     }
@@ -178,6 +183,7 @@ impl Statement {
             Self::Command(x) => is_note(&x.note),
             Self::Beacon(x) => x.is_valid(),
             Self::Pin(x) => x.is_valid(),
+            Self::Kill(x) => x.is_valid(),
             Self::Ballot(_) | Self::Propose(_) => true,
         }
     }
@@ -189,7 +195,12 @@ impl Statement {
             Self::Ballot(x) => Some(x.juror),
             Self::Propose(x) => Some(x.leader),
             Self::Beacon(x) => Some(x.node),
-            Self::Policy(_) | Self::Census(_) | Self::Manifest(_) | Self::Command(_) | Self::Pin(_) => None,
+            Self::Policy(_)
+            | Self::Census(_)
+            | Self::Manifest(_)
+            | Self::Command(_)
+            | Self::Pin(_)
+            | Self::Kill(_) => None,
         }
     }
 
@@ -211,6 +222,7 @@ impl Statement {
             Self::Beacon(x) if x.needs_agent.is_first() => Key::Beacon(x.node),
             Self::Beacon(x) => Key::LaterBeacon(x.node, x.needs_agent),
             Self::Pin(x) => Key::Pin(x.register),
+            Self::Kill(x) => Key::Kill(x.register),
         }
     }
 
@@ -223,6 +235,7 @@ impl Statement {
             Self::Command(x) => x.rank(),
             Self::Beacon(x) => x.rank(),
             Self::Pin(x) => x.rank(),
+            Self::Kill(x) => x.rank(),
         }
     }
 }
@@ -317,7 +330,7 @@ impl Fact {
             (Some(tag), Some(version)) => (tag, version),
             _ => return Err(BadFact::Malformed),
         };
-        if !matches!(version, PLAIN | EXTENDED) || !(1..=9).contains(&tag) {
+        if !matches!(version, PLAIN | EXTENDED) || !(1..=10).contains(&tag) {
             return Err(BadFact::UnknownFormat);
         }
         if body.len() > body_max(tag) {
@@ -333,10 +346,10 @@ impl Fact {
             PLAIN => (Statement::decode(tag, &body[HEADER_BYTES..])?, AgentVersion::FIRST),
             _ => Self::read_extended(tag, &body[HEADER_BYTES..])?,
         };
-        // The first agents refuse `judge = 2` and pins, so those must not reach them.
+        // The first agents refuse `judge = 2`, pins and kills, so those must not reach them.
         let hides_its_needs = match &statement {
             Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
-            Statement::Pin(_) => needs.is_first(),
+            Statement::Pin(_) | Statement::Kill(_) => needs.is_first(),
             Statement::Beacon(x) => x.clock.is_some() && x.needs_agent.is_first(),
             _ => false,
         };

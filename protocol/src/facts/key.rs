@@ -22,6 +22,7 @@ pub enum Key {
     /// A beacon for agents of at least this version, covering all that they understand.
     LaterBeacon(NodeId, AgentVersion),
     Pin(u16),
+    Kill(u16),
 }
 
 impl Key {
@@ -46,6 +47,10 @@ impl Key {
                 numbers = register.to_be_bytes().to_vec();
                 (3, vec![b"k", &numbers])
             }
+            Self::Kill(register) => {
+                numbers = register.to_be_bytes().to_vec();
+                (3, vec![b"f", &numbers])
+            }
         };
         let digest = Digest::of_parts("groundswell 2026 key", &parts);
         class << 62 | prefix_u64(&digest.0) >> 2
@@ -58,13 +63,16 @@ impl Key {
             | Self::Ballot(rollout, _, _)
             | Self::Propose(rollout, _)
             | Self::Vote(rollout, _) => Some(*rollout),
-            Self::Policy(..) | Self::Census(..) | Self::Beacon(_) | Self::LaterBeacon(..) | Self::Pin(_) => {
-                None
-            }
+            Self::Policy(..)
+            | Self::Census(..)
+            | Self::Beacon(_)
+            | Self::LaterBeacon(..)
+            | Self::Pin(_)
+            | Self::Kill(_) => None,
         }
     }
 
-    /// The policy, census or manifest that the register is about; `None` for beacons and pins.
+    /// The policy, census or manifest that the register is about; `None` for beacons, pins and kills.
     pub fn document(&self) -> Option<Digest> {
         match self {
             Self::Policy(_, id) | Self::Census(_, id) => Some(*id),

@@ -38,6 +38,7 @@ fn sort_key(key: &Key, unsynced: &[RolloutId]) -> u64 {
         Key::Beacon(node) => (prefix_u64(&node.0), 0, BEACONS),
         Key::LaterBeacon(node, _) => (prefix_u64(&node.0), 1, BEACONS),
         Key::Pin(register) => (u64::from(*register).reverse_bits(), 0, 3),
+        Key::Kill(register) => (u64::from(*register).reverse_bits(), 1, 3),
     };
     names & !0x3f | which << CATEGORY_BITS | category
 }
@@ -194,6 +195,7 @@ impl Registers {
         let policy = match &fact.statement {
             Statement::Command(command) => self.policy_versions.get(&command.policy).copied(),
             Statement::Pin(pin) => self.policy_versions.get(&pin.policy).copied(),
+            Statement::Kill(kill) => self.policy_versions.get(&kill.policy).copied(),
             _ => None,
         };
         let document = fact.key.document().map(|document| self.document_needs(document));

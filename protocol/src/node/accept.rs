@@ -63,13 +63,8 @@ impl Node {
             }
             Statement::Manifest(manifest) => self.check_manifest(fact, manifest),
             Statement::Command(command) => self.check_command(fact, command),
-            Statement::Pin(pin) => {
-                let policy = self.trust.policy(pin.policy).ok_or(Refusal::MissingParent)?;
-                if self.is_withdrawn(fact, None, RoleName::Operator) {
-                    return Err(Refusal::StalePolicy);
-                }
-                self.signed_by(fact, policy, RoleName::Operator)
-            }
+            Statement::Pin(pin) => self.check_operators(fact, pin.policy),
+            Statement::Kill(kill) => self.check_operators(fact, kill.policy),
             Statement::Vote(vote) => {
                 let roster = self.roster_of(fact)?;
                 roster.rank(&vote.node).ok_or(Refusal::NoSeat)?;
@@ -188,7 +183,11 @@ impl Node {
             return Err(Refusal::OutOfRange);
         }
         self.check_agent_version(fact)?;
-        let policy = self.trust.policy(command.policy).ok_or(Refusal::MissingParent)?;
+        self.check_operators(fact, command.policy)
+    }
+
+    fn check_operators(&self, fact: &Arc<Fact>, policy: u32) -> Result<(), Refusal> {
+        let policy = self.trust.policy(policy).ok_or(Refusal::MissingParent)?;
         if self.is_withdrawn(fact, None, RoleName::Operator) {
             return Err(Refusal::StalePolicy);
         }

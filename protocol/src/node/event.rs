@@ -12,6 +12,7 @@ use crate::measure::{Rule, Value};
 use crate::node::versions::DocumentName;
 pub use crate::rollout::gate::Hold;
 use crate::trust::command::Instruction;
+use crate::trust::kill::Kill;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
 use crate::trust::pin::Pin;
@@ -322,6 +323,10 @@ pub enum Event {
         ok: bool,
         what: String,
     },
+    /// A feature flag was killed, or that was lifted.
+    Killed {
+        kill: Box<Kill>,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -344,4 +349,8 @@ pub enum ServiceStep {
     /// Instances were added or removed automatically.
     Scale,
     Maintenance,
+    /// It took changed settings.
+    Reload,
+    /// It was given secrets.
+    Secret,
 }

@@ -121,6 +121,10 @@ impl Node {
                 self.rollouts.review_all_at(now);
                 out.report(Event::Pinned { pin: Pin::clone(pin) });
             }
+            Statement::Kill(kill) => {
+                self.kills.insert(kill.register, Arc::clone(fact));
+                out.report(Event::Killed { kill: Box::new(kill.as_ref().clone()) });
+            }
             Statement::Beacon(beacon) => self.handle_beacon(now, beacon, out),
         }
     }
@@ -323,7 +327,8 @@ fn must_persist(statement: &Statement) -> bool {
         | Statement::Census(_)
         | Statement::Manifest(_)
         | Statement::Command(_)
-        | Statement::Pin(_) => true,
+        | Statement::Pin(_)
+        | Statement::Kill(_) => true,
         Statement::Ballot(_) | Statement::Vote(_) | Statement::Propose(_) | Statement::Beacon(_) => false,
     }
 }

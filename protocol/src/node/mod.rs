@@ -144,6 +144,7 @@ pub struct Node {
     addresses: Vec<String>,
     clocks: Clocks,
     /// By register, as are the signers.
+    kills: BTreeMap<u16, Arc<Fact>>,
     pins: BTreeMap<u16, Pin>,
     pin_signers: BTreeMap<u16, OnceCell<Vec<SignedBy>>>,
     leasing: Leasing,

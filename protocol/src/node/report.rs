@@ -71,6 +71,7 @@ impl Node {
                 .cloned()
                 .collect(),
             pins: self.pin_statuses(now),
+            kills: self.kill_statuses(),
             clock: self.clock_status(now),
         }
     }

@@ -62,6 +62,7 @@ pub(super) fn node(
         trials_at_once: 1,
         installed_elsewhere: InstalledElsewhere::default(),
         clocks: Clocks::default(),
+        kills: BTreeMap::new(),
         pins: BTreeMap::new(),
         pin_signers: BTreeMap::new(),
         leasing: Leasing::default(),
@@ -140,6 +141,7 @@ impl Node {
                 }
             }
             Statement::Pin(pin) => self.add_pin(pin),
+            Statement::Kill(kill) => drop(self.kills.insert(kill.register, Arc::clone(fact))),
             statement => {
                 if let Some(rollout) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
                     rollout.record(statement);

@@ -8,9 +8,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::rollout::Rollout;
+use super::status::KillStatus;
 use super::{Event, Node};
 use crate::facts::{Fact, Key, Statement};
 use crate::identity::PublicKey;
+use crate::trust::kill::Kill;
 use crate::trust::lane::Emergency;
 use crate::trust::policy::RoleName;
 
@@ -44,12 +46,32 @@ impl Node {
         let by_people = |key: &Key| {
             matches!(
                 key,
-                Key::Policy(..) | Key::Census(..) | Key::Manifest(..) | Key::Command(..) | Key::Pin(_)
+                Key::Policy(..)
+                    | Key::Census(..)
+                    | Key::Manifest(..)
+                    | Key::Command(..)
+                    | Key::Pin(_)
+                    | Key::Kill(_)
             )
         };
         let mut facts: Vec<_> = self.registers.iter().filter(|(key, _)| by_people(key)).collect();
         facts.sort_unstable_by_key(|(key, _)| *key);
         facts.into_iter().map(|(_, fact)| (Arc::clone(fact), self.signers(fact))).collect()
+    }
+
+    /// By register, lifted ones too.
+    pub fn kills(&self) -> impl Iterator<Item = &Kill> {
+        self.kills.values().filter_map(|fact| match &fact.statement {
+            Statement::Kill(kill) => Some(kill.as_ref()),
+            _ => None,
+        })
+    }
+
+    /// The keys beside each kill, which were verified only up to the role's threshold.
+    pub(super) fn kill_statuses(&self) -> Vec<KillStatus> {
+        let keys = |fact: &Arc<Fact>| fact.signed.signatures.iter().map(|one| one.key).collect();
+        let both = self.kills().zip(self.kills.values());
+        both.map(|(kill, fact)| KillStatus { kill: kill.clone(), keys: keys(fact) }).collect()
     }
 
     /// Verified once, then cached.
@@ -77,6 +99,10 @@ impl Node {
                 let fact = self.registers.get(&Key::Pin(pin.register))?;
                 matches!(&fact.statement, Statement::Pin(held) if **held == *pin).then_some(fact)
             }
+            Event::Killed { kill } => {
+                let fact = self.kills.get(&kill.register)?;
+                matches!(&fact.statement, Statement::Kill(held) if **held == **kill).then_some(fact)
+            }
             _ => None,
         }
     }
@@ -89,6 +115,7 @@ impl Node {
             Statement::Manifest(manifest) => (RoleName::Release, [manifest.policy, newest]),
             Statement::Command(command) => (RoleName::Operator, [command.policy, newest]),
             Statement::Pin(pin) => (RoleName::Operator, [pin.policy, newest]),
+            Statement::Kill(kill) => (RoleName::Operator, [kill.policy, newest]),
             _ => return Vec::new(),
         };
         let role_of = |key: &PublicKey| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Node;
 use crate::bounds::{
-    CENSUSES_MAX, COMPONENTS_MAX, JURY_MAX, MEMBERS_MAX, PENDING_MAX, PINS_MAX, POLICIES_MAX,
+    CENSUSES_MAX, COMPONENTS_MAX, JURY_MAX, KILLS_MAX, MEMBERS_MAX, PENDING_MAX, PINS_MAX, POLICIES_MAX,
     ROLLOUTS_HELD_MAX, SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
 };
 use crate::trust::names::ComponentName;
@@ -52,6 +52,7 @@ impl Node {
             size("syncs", self.syncs.len(), SYNCS_MAX),
             size("members heard from", self.freshness.len(), members),
             size("pins", self.pins.len(), PINS_MAX.into()),
+            size("kills", self.kills.len(), KILLS_MAX.into()),
             size("leases", self.book.entries.len(), members),
             size("links", self.links.len(), MEMBERS_MAX),
             size("nodes seen beyond a rollout's members", seen.unwrap_or(0), 0),
@@ -78,6 +79,7 @@ impl Node {
         of_rollouts.sum::<usize>()
             + members
             + self.pins.len()
+            + self.kills.len()
             + self.trust.policy_count()
             + self.censuses_max()
     }

@@ -12,12 +12,14 @@ use super::versions::NewerDocument;
 use crate::facts::health::{HealthNumbers, HealthReport};
 use crate::facts::{BeaconInstalled, RolloutId, StopReason, VoteState};
 use crate::identity::NodeId;
+use crate::identity::PublicKey;
 use crate::measure::Readings;
 use crate::measure::condition::Condition;
 use crate::measure::panel::Summary;
 pub use crate::rollout::quorum::Quorum;
 pub use crate::rollout::view::Tally;
 use crate::trust::census::Enrolment;
+use crate::trust::kill::Kill;
 use crate::trust::manifest::{ComponentKind, ReleaseOrder};
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
@@ -56,8 +58,19 @@ pub struct Status {
     /// By register, ended ones too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pins: Vec<PinStatus>,
+    /// By register, lifted ones too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kills: Vec<KillStatus>,
     #[serde(default)]
     pub clock: ClockStatus,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KillStatus {
+    #[serde(flatten)]
+    pub kill: Kill,
+    /// Those that it carries signatures of.
+    pub keys: Vec<PublicKey>,
 }
 
 /// A short summary of one rollout on this node.

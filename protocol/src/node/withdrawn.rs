@@ -99,6 +99,15 @@ impl Node {
                 out.forget(Record::fact_key(&key));
             }
         }
+        for fact in self.kills.values().cloned().collect::<Vec<_>>() {
+            if let Key::Kill(register) = fact.key
+                && self.is_withdrawn(&fact, None, RoleName::Operator)
+            {
+                self.registers.remove(&fact.key);
+                self.kills.remove(&register);
+                out.forget(Record::fact_key(&fact.key));
+            }
+        }
         for tracked in self.rollouts.iter_mut() {
             tracked.stale = true;
             tracked.review_at = tracked.review_at.min(now);

@@ -8,6 +8,7 @@
 pub mod bundle;
 pub mod census;
 pub mod command;
+pub mod kill;
 pub mod lane;
 pub mod left_out;
 pub mod limits;

@@ -168,6 +168,9 @@ fn describe_event(event: &Event) -> Option<String> {
             format!("{component}: {}", words::alert(rule, *firing, *value))
         }
         Event::Compared { rollout, what, .. } => format!("{}: {what}", rollout.0.short()),
+        Event::Killed { kill } => {
+            format!("kill {} of {}, lifted: {}", kill.register, kill.flag, kill.is_lifted)
+        }
         Event::Pinned { pin } => format!("pin {} until {}: {}", pin.register, pin.until, pin.reason),
         Event::Clock { ahead_s } => format!("its clock is {ahead_s:+} s off"),
         Event::Checked { rollout, passed, note, .. } => {

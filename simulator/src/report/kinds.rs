@@ -97,7 +97,7 @@ impl EventKind {
                 Key::Vote(..) => Self::Vote,
                 Key::Ballot(..) => Self::Ballot,
                 Key::Propose(..) => Self::Propose,
-                Key::Command(..) | Key::Pin(_) => Self::Command,
+                Key::Command(..) | Key::Pin(_) | Key::Kill(_) => Self::Command,
                 Key::Beacon(_) | Key::LaterBeacon(..) => Self::Beacon,
             },
             Some(Ok(DecodedFrame::Direct(frame))) => match &**frame {

@@ -86,6 +86,16 @@ pub struct ReleaseTimes {
     pub last_back_ms: Option<u64>,
 }
 
+/// How far the latest kill of a flag got.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct KillSpread {
+    pub counter: u32,
+    pub at_ms: u64,
+    /// Those that have it.
+    pub machines: u32,
+    pub last_after_ms: u64,
+}
+
 /// What became of a published release.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReleaseOutcome {
@@ -112,6 +122,8 @@ pub struct Outcome {
     /// Virtual time at which all machines had settled.
     pub settled_ms: Option<u64>,
     pub times: ReleaseTimes,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kill: Option<KillSpread>,
     pub releases: Vec<ReleaseOutcome>,
     /// Waits that wall clocks jumped over. No virtual time includes them.
     pub skipped_ms: u64,
@@ -187,6 +199,9 @@ impl Outcome {
             text,
             "  release    {ending}; {exposed} of {of} machines ran it{behind}{unnoticed}; settled {settled}"
         );
+        if let Some(KillSpread { machines, last_after_ms, .. }) = self.kill {
+            let _ = writeln!(text, "  kill       on {machines} of {of} machines after {last_after_ms} ms");
+        }
         let _ = writeln!(
             text,
             "  waves      {}",

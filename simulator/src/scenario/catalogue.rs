@@ -71,6 +71,7 @@ shipped![
     "pinned-ring",
     "bad-bundle",
     "hundred-components",
+    "kill-switch",
 ];
 
 pub fn names() -> Vec<&'static str> {

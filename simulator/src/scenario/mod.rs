@@ -177,6 +177,8 @@ pub enum Act {
     Approve { release: usize, ring: String },
     /// An operator pins machines, or lifts their pin.
     Pin(PinSpec),
+    /// An operator kills a feature flag, through the agent of this machine.
+    KillFlag { on: u32 },
     /// A temporary fault. Files use the fault's own name as the key.
     Fault(Fault),
 }

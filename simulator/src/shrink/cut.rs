@@ -154,6 +154,7 @@ fn releases_of(step: &mut Step) -> Vec<&mut usize> {
         Act::Fault(_)
         | Act::Core
         | Act::Rotate
+        | Act::KillFlag { .. }
         | Act::Enrol { .. }
         | Act::Crash { .. }
         | Act::Split { .. }

@@ -61,6 +61,7 @@ fn lasting_obstacles(scenario: &Scenario) -> BTreeSet<String> {
             | Act::Pin(_)
             | Act::Enrol { .. }
             | Act::Rotate
+            | Act::KillFlag { .. }
             | Act::Crash { .. }
             | Act::Fault(_)
             | Act::Snapshot { .. }

@@ -102,6 +102,7 @@ fn selectors_mut(step: &mut Step) -> Vec<&mut Selector> {
         | Act::Heal
         | Act::Core
         | Act::Rotate
+        | Act::KillFlag { .. }
         | Act::Command { .. }
         | Act::Approve { .. } => Vec::new(),
     }

@@ -1,13 +1,15 @@
-//! The world's side of rings and pins: the operator approves and pins, and machines run checks.
+//! The world's side of rings, pins and kills: the operator gives orders, and machines run checks.
 
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Input;
 use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::trust::rings::{Check, CheckResult};
 
 use super::{SimEvent, World};
 use crate::fleet::{CheckModel, Release};
+use crate::report::KillSpread;
 use crate::report::trace::OPERATOR;
 use crate::scenario::{Keep, PinSpec, Selector};
 
@@ -63,6 +65,23 @@ impl World {
             self.pins.retain(|other| other.register != pin.register);
             self.pins.push(pin.clone());
             self.submit(0, self.fleet.pin(pin), None);
+        }
+    }
+
+    pub(super) fn kill_flag(&mut self, on: u32) {
+        let (flag, reason, policy) = ("simulated".to_owned(), String::new(), self.fleet.policy_version());
+        let counter = self.kill.map_or(1, |kill| kill.counter + 1);
+        let kill = Kill { register: 0, policy, counter, flag, variant: None, reason, is_lifted: false };
+        self.narrator.log(self.now, "an operator kills a flag");
+        self.kill =
+            Some(KillSpread { counter, at_ms: self.now.as_milliseconds(), machines: 0, last_after_ms: 0 });
+        self.submit(on % self.scenario.nodes, self.fleet.kill(kill), None);
+    }
+
+    pub(super) fn count_kill(&mut self, kill: &Kill) {
+        if let Some(spread) = self.kill.as_mut().filter(|spread| spread.counter == kill.counter) {
+            spread.machines += 1;
+            spread.last_after_ms = self.now.as_milliseconds() - spread.at_ms;
         }
     }
 

@@ -55,7 +55,7 @@ use crate::machine::records::RecordKey;
 use crate::report::kinds::EventKind;
 use crate::report::narrator::Narrator;
 use crate::report::trace::{Trace, TraceRecorder};
-use crate::report::{Outcome, ReleaseTimes, RunCounters};
+use crate::report::{KillSpread, Outcome, ReleaseTimes, RunCounters};
 use crate::scenario::{Act, Group, Lie, Scenario};
 use event::SimEvent;
 use faults::Faults;
@@ -84,6 +84,7 @@ pub struct World {
     machines: Vec<Machine>,
     meters: Vec<Meter>,
     times: ReleaseTimes,
+    kill: Option<KillSpread>,
     /// By machine, the bytes of the votes that it signed.
     vote_bytes: Vec<u64>,
     links: Links,
@@ -149,7 +150,10 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
             || !release.needs_agent.is_first()
     };
     scenario.emergency.is_some()
-        || scenario.steps.iter().any(|step| matches!(step.act, Act::Rotate | Act::Pin(_)))
+        || scenario
+            .steps
+            .iter()
+            .any(|step| matches!(step.act, Act::Rotate | Act::Pin(_) | Act::KillFlag { .. }))
         || scenario.releases.iter().any(is_later)
 }
 
@@ -246,6 +250,7 @@ impl World {
             queue: Queue::default(),
             meters: measure::meters(&scenario, &fleet, &root),
             times: ReleaseTimes::default(),
+            kill: None,
             vote_bytes: vec![0; nodes],
             links,
             faults: Faults::default(),

@@ -280,6 +280,7 @@ impl World {
             Event::Stopped { rollout, .. } => {
                 self.endings.insert((node, *rollout), Ending::Stopped);
             }
+            Event::Killed { kill } => self.count_kill(kill),
             Event::Refused { .. } => self.counters.refusals += 1,
             _ => {}
         }
@@ -314,6 +315,7 @@ fn is_activity(event: &Event) -> bool {
     matches!(
         event,
         Event::Opened { .. }
+            | Event::Killed { .. }
             | Event::Term { .. }
             | Event::Proposed { .. }
             | Event::StopBallot { .. }

@@ -116,6 +116,7 @@ impl World {
             Act::Rotate => self.rotate(),
             Act::Command { release, order } => self.command(release, order),
             Act::Approve { release, ring } => self.approve(release, &ring),
+            Act::KillFlag { on } => self.kill_flag(on),
             Act::Pin(pin) => self.pin(step, &pin),
         }
         if let Some(Step { when: When::After(milliseconds), .. }) = self.scenario.steps.get(step + 1) {
@@ -344,6 +345,7 @@ impl World {
             virtual_ms: self.now.as_milliseconds(),
             settled_ms: self.settled_at.map(Moment::as_milliseconds),
             times: self.times,
+            kill: self.kill,
             stop_reason: self.narrator.stop_reason(goal.rollout),
             unnoticed: self.unnoticed(),
             left_behind: u32::try_from(self.left_behind()).unwrap_or(u32::MAX),

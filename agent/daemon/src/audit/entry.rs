@@ -26,6 +26,10 @@ pub enum Kind {
     Release,
     Command,
     Pin,
+    /// A feature flag was killed, or that was lifted.
+    Flag,
+    /// A service was given secrets.
+    Secret,
     /// More machines were opened.
     Wave,
     /// This machine's verdict on its trial, or as a juror to stop.
@@ -57,6 +61,8 @@ impl Kind {
             Self::Release => "release",
             Self::Command => "command",
             Self::Pin => "pin",
+            Self::Flag => "flag",
+            Self::Secret => "secret",
             Self::Wave => "wave",
             Self::Vote => "vote",
             Self::Check => "check",
@@ -177,6 +183,10 @@ impl Entry {
                 let what = describe_event(&Event::Pinned { pin: pin.as_ref().clone() });
                 Self { component: pin.component.clone(), ..Self::new(Kind::Pin, what) }
             }
+            Statement::Kill(kill) => Self::new(
+                Kind::Flag,
+                describe_event(&Event::Killed { kill: Box::new(kill.as_ref().clone()) }),
+            ),
             _ => return None,
         };
         let document = (entry.kind != Kind::Census).then(|| encode_document(&fact.signed));
@@ -209,6 +219,7 @@ impl Entry {
             }
             Event::Commanded { .. } => Kind::Command,
             Event::Pinned { .. } => Kind::Pin,
+            Event::Killed { .. } => Kind::Flag,
             Event::Opened { rollout, to, .. } => {
                 key = key_of(&[b"wave", &rollout.0.0, &to.to_le_bytes()]);
                 Kind::Wave
@@ -235,9 +246,9 @@ impl Entry {
             } => {
                 return None;
             }
-            Event::Service { component: name, .. } => {
+            Event::Service { component: name, step, .. } => {
                 component = Some(name.clone());
-                Kind::Service
+                if *step == ServiceStep::Secret { Kind::Secret } else { Kind::Service }
             }
             Event::Conflict { what } => {
                 key = key_of(&[b"conflict", what.as_bytes()]);

@@ -152,6 +152,7 @@ impl Verifier {
                 is_named.then_some((command.policy, RoleName::Operator)).ok_or("it is for another rollout")?
             }
             Statement::Pin(pin) => (pin.policy, RoleName::Operator),
+            Statement::Kill(kill) => (kill.policy, RoleName::Operator),
             _ => return Err("it is not one that people sign".to_owned()),
         };
         let named = self

@@ -64,6 +64,12 @@ pub enum Call {
         step: claims::Step,
         items: Vec<(claims::Item, u64)>,
     },
+    /// Answered with the key of this envelope, sealed for the caller, if that is in its audience.
+    Key {
+        header: String,
+        /// The key as the envelope has it for the node that is called, in base64.
+        sealed: Option<String>,
+    },
     /// Only on the node's own socket.
     Direct {
         order: permit::Order,

@@ -105,6 +105,10 @@ impl Worker {
 
     /// Returns false if no file is altered.
     async fn begin_repair(&mut self, tree: Digest) -> bool {
+        if self.forget_decrypted(tree) {
+            self.healing.repaired_at = Some(Instant::now());
+            return self.start_again().await.is_ok();
+        }
         let altered = self.on_slots(move |slots| {
             if let Some(slot) = slots.slots().iter().find(|slot| slot.tree == tree) {
                 // The whole folder may be gone. If it cannot be made, the scan finds nothing.

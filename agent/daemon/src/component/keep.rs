@@ -122,7 +122,16 @@ mod tests {
 
     fn version((id, bytes, ran_unix_ms, confirmed): (u8, u64, u64, bool)) -> VersionRecord {
         let (tree, version) = (Digest([id; 32]), id.to_string());
-        VersionRecord { tree, version, bytes, definition: None, confirmed, ran_unix_ms, snapshot: None }
+        VersionRecord {
+            tree,
+            version,
+            bytes,
+            definition: None,
+            confirmed,
+            ran_unix_ms,
+            snapshot: None,
+            labels: None,
+        }
     }
 
     proptest! {

@@ -118,7 +118,10 @@ pub fn read(sources: LogSources, request: LogRequest) -> LogStream {
 /// Splits output into lines of bounded length.
 fn split(bytes: &[u8], source: &str, unix_ms: Option<u64>) -> Vec<LogLine> {
     let mut lines = Vec::new();
-    for mut rest in String::from_utf8_lossy(bytes).lines() {
+    let text = String::from_utf8_lossy(bytes);
+    #[cfg(target_os = "linux")]
+    let text = crate::secrets::mask::mask(&text);
+    for mut rest in text.lines() {
         loop {
             let text;
             (text, rest) = rest.split_at(rest.floor_char_boundary(LINE_BYTES_MAX));

@@ -37,6 +37,7 @@ impl Measuring {
             subject: subject.subscribe(),
             demand: context.demand.clone(),
             overview: supervisor.overview(),
+            statuses: Arc::clone(&context.statuses),
             probes: probes.clone(),
             reports: context.reports.clone(),
             status: context.status.clone(),
@@ -66,7 +67,9 @@ impl Worker {
         }
         let subject = self.subject();
         if self.measuring.subject.borrow().as_deref() != subject.as_ref() {
-            self.measuring.subject.send_replace(subject.map(Arc::new));
+            let subject = subject.map(Arc::new);
+            self.context.status.send_modify(|status| status.subject.clone_from(&subject));
+            self.measuring.subject.send_replace(subject);
         }
     }
 
@@ -74,6 +77,9 @@ impl Worker {
         let version = self.running.as_ref().filter(|version| self.current() == Some(version.tree))?;
         if self.supervisor.previous().is_some() && !self.supervisor.is_ready() {
             // Other processes still serve in its place.
+            return None;
+        }
+        if self.is_reader_recovering() {
             return None;
         }
         let definition = &version.definition;
@@ -88,7 +94,7 @@ impl Worker {
             state_folders.push(Folders::of(&self.context.data, self.name()).state);
         }
         let container = self.supervisor.current().filter(|_| definition.image.is_some());
-        Some(Subject {
+        let own = Subject {
             generation: self.measuring.generation,
             tree: version.tree,
             version: version.name.clone(),
@@ -101,6 +107,8 @@ impl Worker {
             own_ports: self.supervisor.own_ports(),
             probed_ports: probed_ports.collect(),
             state_folders,
-        })
+            reader: None,
+        };
+        Some(self.readers_subject(version, &own).unwrap_or(own))
     }
 }

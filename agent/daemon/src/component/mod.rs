@@ -6,6 +6,7 @@
 //! | `worker` | the task, its jobs and timers |
 //! | `version` | turns a definition into programs |
 //! | `switching`, `state` | the steps from one version to another: snapshot, hooks, restore |
+//! | `decrypting`, `settings` | makes the files that programs see, of an encrypted release or of settings |
 //! | `running` | starts a version and waits until it is ready |
 //! | `shares` | raises a new version's share of traffic |
 //! | `probing`, `healing` | watches the running version, and puts it right |
@@ -19,6 +20,7 @@ pub(crate) mod admission;
 pub mod api;
 pub(crate) mod backup;
 pub(crate) mod checking;
+pub(crate) mod decrypting;
 pub mod diff;
 mod error;
 mod healing;
@@ -33,6 +35,7 @@ mod running;
 mod scaler;
 mod scaling;
 mod schedule;
+pub(crate) mod settings;
 mod shares;
 mod state;
 pub(crate) mod status;

@@ -50,12 +50,14 @@ impl Worker {
     }
 
     fn drop_probes(&mut self) {
+        self.context.status.send_if_modified(|status| status.failing.take().is_some());
         self.probing = Probing { plan: self.probing.plan.take(), ..Probing::default() };
     }
 
     pub(super) async fn start_probes(&mut self) {
         self.drop_probes();
         self.follow_liveness(false);
+        self.begin_watching();
         let Some((tree, probes)) = self.probing.plan.clone() else { return };
         let failed_agent = self.context.launched.as_ref().and_then(|launched| launched.failure_of(tree));
         let (health, note) =
@@ -76,6 +78,11 @@ impl Worker {
     /// A trial does not pass before the version has had all traffic.
     pub(super) async fn handle_health(&mut self, mut report: HealthReport) {
         self.judge_agent(&mut report);
+        self.judge_by_readers(&mut report);
+        let failing = (report.health == Health::Unhealthy).then(|| report.note.clone());
+        self.context
+            .status
+            .send_if_modified(|status| std::mem::replace(&mut status.failing, failing) != status.failing);
         self.probing.last_failure =
             (report.health != Health::Healthy && !report.note.is_empty()).then(|| report.note.clone());
         self.probing.is_healthy = report.health == Health::Healthy;
@@ -129,7 +136,7 @@ impl Worker {
     /// Folder, user and environment of exec probes and of the commands of metrics.
     pub(super) fn probe_program(&self, version: &Version) -> Program {
         let own = self.supervisor.own_ports();
-        let Program { slot, account, secrets, mut environment, .. } = version.base.clone();
+        let Program { slot, account, secrets, secret_variables, mut environment, .. } = version.base.clone();
         if version.is_released {
             environment.extend(own.iter().flat_map(|port| port_variables(&port.name, port.address)));
         } else {
@@ -137,7 +144,7 @@ impl Worker {
                 !version.definition.environment.contains_key(name) || name.ends_with("_DIRECTORY")
             });
         }
-        Program { slot, account, secrets, environment, ..Program::default() }
+        Program { slot, account, secrets, secret_variables, environment, ..Program::default() }
     }
 
     /// The probes reach this version alone, even while another one has most of the traffic. A readiness probe is not
@@ -159,13 +166,14 @@ impl Worker {
                 ProbeAction::Exec { .. } | ProbeAction::Process => {}
             }
         }
-        let target = ProbeTarget {
+        let mut target = ProbeTarget {
             program,
             directory: self.context.data.join("services").join(self.name()),
             addresses: own.iter().map(|port| port.address).collect(),
             service: version.definition.has_process().then(|| self.supervisor.status()),
             shim: OWN_BINARY.into(),
         };
+        self.aim_at_reader(version, &mut probes, &mut target);
         let (reports, received) = mpsc::channel(REPORTS_MAX);
         let log = if is_measured { self.measuring.probes.clone() } else { ProbeLog::default() };
         let monitor = Monitor::start_logged(probes, target, reports, &log)

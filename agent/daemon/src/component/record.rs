@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::census::Labels;
 use groundswell_release::definition::Keep;
 use groundswell_release::disk::write_atomic;
 use serde::{Deserialize, Serialize};
@@ -93,6 +94,9 @@ pub struct VersionRecord {
     pub ran_unix_ms: u64,
     /// The snapshot of the state as this version left it.
     pub snapshot: Option<u64>,
+    /// The machine's when its trial began. They choose overlays, so that no census changes settings without waves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<Labels>,
 }
 
 impl ComponentRecord {
@@ -106,7 +110,7 @@ impl ComponentRecord {
             .map_err(|problem| format!("{}: {}", problem.what, problem.why))
     }
 
-    pub(super) fn version(&self, tree: Digest) -> Option<&VersionRecord> {
+    pub(crate) fn version(&self, tree: Digest) -> Option<&VersionRecord> {
         self.versions.iter().find(|version| version.tree == tree)
     }
 
@@ -114,7 +118,7 @@ impl ComponentRecord {
         self.versions.iter_mut().find(|version| version.tree == tree)
     }
 
-    pub(super) fn version_name(&self, tree: Digest) -> String {
+    pub(crate) fn version_name(&self, tree: Digest) -> String {
         self.version(tree).map_or_else(|| tree.short(), |found| found.version.clone())
     }
 

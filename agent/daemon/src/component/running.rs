@@ -49,6 +49,7 @@ impl Worker {
                 .await;
             }
             version.prepare_folders().await?;
+            self.take_at_start(version).await?;
         }
         match anew {
             true => self.supervisor.replace(&service, count, sockets).await?,

@@ -4,14 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Need;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::api::{ComponentState, ComponentView, InstanceView};
 use super::record::StoppedBy;
+use super::settings::Offer;
+use super::worker::Job;
+use crate::measure::Subject;
 use crate::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
 use crate::telemetry::describe::LAST_OUTPUT;
 
@@ -38,7 +42,18 @@ pub(crate) struct WorkerStatus {
     pub(super) needs: Vec<Need>,
     pub(super) stopped: Option<StoppedBy>,
     pub(super) remark: Option<String>,
-    pub(super) overview: Option<watch::Receiver<Overview>>,
+    pub(crate) overview: Option<watch::Receiver<Overview>>,
+    /// For settings that its service must take.
+    pub(crate) jobs: Option<mpsc::WeakSender<Job>>,
+    /// The components whose files it reads.
+    pub(super) reads: Vec<ComponentName>,
+    /// Its link `current` has been put right since the agent started.
+    pub(super) has_files: bool,
+    pub(super) offer: Option<Arc<Offer>>,
+    /// These three let the settings that it reads be judged by it.
+    pub(super) subject: Option<Arc<Subject>>,
+    pub(super) service_status: Option<watch::Receiver<ServiceStatus>>,
+    pub(super) failing: Option<String>,
 }
 
 impl WorkerStatus {
@@ -48,7 +63,14 @@ impl WorkerStatus {
 
     /// Whether others can use it.
     pub(super) fn is_up(&self) -> bool {
-        self.version.is_some() && (!self.has_process || self.service().state == ServiceState::Running)
+        self.version.is_some()
+            && if self.has_process { self.service().state == ServiceState::Running } else { self.has_files }
+    }
+
+    /// Whether any flags that it has are served, or cannot be.
+    pub(crate) fn has_settled(&self) -> bool {
+        self.blocked_by.is_some()
+            || self.is_open && (self.has_process || self.has_files || self.version.is_none())
     }
 
     /// Why it does not run or switch.

@@ -58,6 +58,7 @@ impl Worker {
             self.supervisor.check_ports(&service).await?;
         }
         self.wait_for_needs(&version).await?;
+        self.check_settings(&version).await?;
         Ok(version)
     }
 
@@ -163,6 +164,7 @@ impl Worker {
         self.supervisor.stop().await;
         (self.record.switch, self.running, self.must_start) = (None, None, false);
         self.on_slots(Component::deactivate).await?;
+        self.withdraw_files();
         if let Some(unit) = self.record.unit_taken_over.take() {
             self.supervisor.systemd().hand_back(&unit).await?;
         }
@@ -182,10 +184,12 @@ impl Worker {
     pub(super) async fn start_current(&mut self) -> Result<(), WorkError> {
         let Some(tree) = self.current() else { return Ok(()) };
         let outcome = async {
-            let version = self.load(tree).await?;
+            let mut version = self.load(tree).await?;
             if self.running.is_none() && self.supervisor.current().is_none() && self.record.stopped.is_none()
             {
                 self.wait_for_needs(&version).await?;
+                // Its secrets may have come meanwhile.
+                version = self.load(tree).await?;
             }
             self.continue_switch(&version).await
         };
@@ -262,6 +266,7 @@ impl Worker {
     async fn continue_switch(&mut self, version: &Version) -> Result<(), WorkError> {
         let switch = self.run_steps_before_start(version).await?;
         self.link(switch).await?;
+        self.deliver(version, switch).await?;
         self.run_version(version, false).await?;
         if switch.next != SwitchStep::Done {
             let hooked = self.run_after_hook(version, switch).await;
@@ -402,7 +407,7 @@ impl Worker {
         self.run_command(version, "install", program, INSTALL_TIMEOUT).await
     }
 
-    async fn run_command(
+    pub(super) async fn run_command(
         &mut self,
         version: &Version,
         step: &'static str,
@@ -424,7 +429,7 @@ impl Worker {
     }
 
     /// In a revert a failed step is noted and passed over: the old version must serve again.
-    async fn tolerate<T: Default>(
+    pub(super) async fn tolerate<T: Default>(
         &mut self,
         is_revert: bool,
         outcome: Result<T, WorkError>,

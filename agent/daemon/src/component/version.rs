@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_release::definition::{Definition, Hook, Ready, SwitchMode, variable_name};
+use groundswell_release::placeholders::secret_names;
 
 use super::error::{WorkError, blocking};
 use super::record::ComponentRecord;
+use super::settings::{files_link, secrets_link};
 use crate::access;
 use crate::config::ComponentConfig;
 use crate::service::runner::{Program, RunnerKind};
@@ -76,7 +78,13 @@ impl Version {
             grace: definition.grace(),
             ..Program::default()
         };
-        base.secrets.retain(|name, _| released.is_none() || definition.secrets.contains(name));
+        let wanted = definition.all_secrets();
+        base.secrets.retain(|name, _| released.is_none() || wanted.contains(name.as_str()));
+        for name in wanted.into_iter().filter(|name| !config.secrets.contains_key(*name)) {
+            let mut paths =
+                definition.config.iter().map(|other| secrets_link(data, other.as_str()).join(name));
+            base.secrets.extend(paths.find(|path| path.exists()).map(|path| (name.to_owned(), path)));
+        }
         if let Some(wanted) = RunAs::of(&definition) {
             base.account = Some(wanted.look_up().await?);
             access::let_others_enter(data, config.name.as_str());
@@ -112,13 +120,16 @@ impl Version {
                 variables.extend(port_variables(&port.name, port.address));
             }
             for other in &self.definition.config {
-                let files = data.join("components").join(other.as_str()).join("active");
+                let files = files_link(data, other.as_str());
                 variables.insert(variable_name("SWELL_CONFIG", other.as_str()), files.display().to_string());
             }
             self.variables.clone_from(&variables);
         }
-        let written = self.definition.environment.iter();
-        variables.extend(written.map(|(name, value)| (name.clone(), expand(value, &self.variables))));
+        for (name, value) in &self.definition.environment {
+            let is_secret = secret_names(value).next().is_some();
+            let all = if is_secret { &mut self.base.secret_variables } else { &mut variables };
+            all.insert(name.clone(), expand(value, &self.variables));
+        }
         self.base.environment = variables;
     }
 
@@ -145,6 +156,11 @@ impl Version {
         Some(program)
     }
 
+    /// For the commands of `reload`.
+    pub(super) fn reload_program(&self, words: &[String]) -> Program {
+        Program { command: self.command(words, &self.variables), ..self.base.clone() }
+    }
+
     pub(super) fn packages(&self) -> Vec<PathBuf> {
         self.definition.packages.iter().map(|file| self.base.slot.join(file)).collect()
     }
@@ -162,6 +178,13 @@ impl Version {
             return Ok(None);
         }
         self.check()?;
+        if let Some(name) =
+            definition.all_secrets().into_iter().find(|name| !self.base.secrets.contains_key(*name))
+        {
+            return Err(WorkError::Blocked(format!(
+                "it uses the secret {name}, which none of the settings in its `config` has for this machine"
+            )));
+        }
         let switch_mode = definition.switch_mode();
         let mut program = Program {
             command: self.command(&definition.run, &self.variables),

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::api::{Action, ActionError, ActionOutcome, HistoryEntry};
 use super::backup::{BackupOutcome, BackupRequest};
 use super::checking::{self, CheckRequest, Checking};
+use super::decrypting::plain_files;
 use super::error::{WorkError, blocking};
 use super::healing::Healing;
 use super::keep::retained;
@@ -34,12 +35,15 @@ use super::probing::{Probing, next_report};
 use super::record::{ComponentRecord, VersionRecord};
 use super::scaling::ScalingState;
 use super::schedule;
+use super::settings::{Handover, SettingsState};
 use super::shares::Shares;
 use super::status::{Statuses, WorkerStatus};
 use super::version::{Version, parse};
 use crate::clock::unix_ms;
 use crate::config::ComponentConfig;
+use crate::flags::Flags;
 use crate::measure::{Demand, Machine};
+use crate::secrets::keyring::Keyring;
 use crate::self_update::channel::Launched;
 use crate::service::runner::RunnerKind;
 use crate::service::{OWN_BINARY, Supervisor, image, sandbox};
@@ -76,6 +80,7 @@ pub(crate) enum Job {
     Probe { tree: Digest, probes: Vec<Probe> },
     Check(CheckRequest),
     BackUp(BackupRequest, oneshot::Sender<BackupOutcome>),
+    Settings(Handover, oneshot::Sender<Result<(), String>>),
     Configure(Box<ComponentConfig>),
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
     ShutDown { keep_running: bool, done: oneshot::Sender<()> },
@@ -126,6 +131,8 @@ pub(crate) struct Context {
     pub(crate) launched: Option<Arc<Launched>>,
     pub(crate) has_recovery_key: bool,
     pub(crate) machine: Arc<Machine>,
+    pub(crate) keyring: Arc<Keyring>,
+    pub(crate) flags: Arc<Flags>,
     pub(crate) demand: watch::Receiver<Demand>,
 }
 
@@ -175,6 +182,7 @@ pub(super) struct Worker {
     pub(super) healing: Healing,
     pub(super) measuring: Measuring,
     pub(super) scaling: ScalingState,
+    pub(super) settings: SettingsState,
     pub(super) snapshot_at: Option<Instant>,
 }
 
@@ -200,6 +208,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
             Ok(Some(Job::Configure(config))) => context.config = *config,
             Ok(Some(Job::Act(_, answer))) => drop(answer.send(Err(ActionError::Failed(error.to_string())))),
             Ok(Some(Job::BackUp(_, answer))) => drop(answer.send(BackupOutcome::Failed(error.to_string()))),
+            Ok(Some(Job::Settings(_, answer))) => drop(answer.send(Err(error.to_string()))),
             Ok(Some(Job::ShutDown { .. }) | None) => return,
             Ok(Some(Job::Confirm { .. } | Job::Probe { .. })) | Err(_) => {}
         }
@@ -220,6 +229,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
         probing: Probing::default(),
         checking: Checking::default(),
         healing: Healing::default(),
+        settings: SettingsState::default(),
         snapshot_at: None,
     };
     worker.run(queue).await;
@@ -262,8 +272,10 @@ impl Worker {
     }
 
     async fn work(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
-        let is_switching =
-            matches!(job, Job::Activate { .. } | Job::Revert(_) | Job::Act(..) | Job::BackUp(..));
+        let is_switching = matches!(
+            job,
+            Job::Activate { .. } | Job::Revert(_) | Job::Act(..) | Job::BackUp(..) | Job::Settings(..)
+        );
         self.context.status.send_modify(|status| status.is_switching = is_switching);
         if is_switching || matches!(job, Job::Configure(_)) {
             self.recommend(None);
@@ -297,6 +309,13 @@ impl Worker {
                 let outcome = self.back_up(request).await;
                 self.end_job();
                 // The job may have been stopped.
+                let _ = answer.send(outcome);
+            }
+            Job::Settings(handover, answer) => {
+                let outcome = self.answer_handover(handover).await;
+                self.end_job();
+                self.publish_subject();
+                // The agent may be shutting down.
                 let _ = answer.send(outcome);
             }
             Job::Confirm { tree, keep, listed_at } => {
@@ -369,6 +388,14 @@ impl Worker {
             return self.context.set_blocked(held.err().map(|error| error.to_string()));
         }
         self.heal().await;
+        self.must_start |= self.has_lost_files();
+        if self.has_watched_enough() {
+            self.remove_old_files();
+            self.start_probes().await;
+        }
+        if self.settings_remark().is_some() {
+            self.publish();
+        }
         // What follows the last restart is up to healing.
         if self.must_start && !self.supervisor.has_ended_instance() {
             // The reason shows in the status.
@@ -390,7 +417,11 @@ impl Worker {
             confirmed: false,
             ran_unix_ms: unix_ms(),
             snapshot: None,
+            labels: None,
         });
+        if release.is_trial || version.labels.is_none() {
+            version.labels = self.context.keyring.labels();
+        }
         version.version.clone_from(&release.version);
         if let Some(manifest) = &release.manifest {
             (version.bytes, version.definition) = (manifest.bytes, manifest.definition.clone());
@@ -415,11 +446,12 @@ impl Worker {
         self.on_slots(move |slots| slots.set_anchor(&tree)).await?;
         keep.extend(retained(&self.record, &self.linked_trees(), unix_ms()));
         self.on_slots(move |slots| slots.remove_unused(&keep, listed_at)).await?;
+        self.prune_decrypted().await?;
         let archives: Vec<PathBuf> = self
             .slots
             .slots()
             .iter()
-            .filter_map(|slot| Some(slot.path.join(self.released(slot.tree)?.image?)))
+            .filter_map(|slot| Some(plain_files(slot)?.join(self.released(slot.tree)?.image?)))
             .collect();
         image::prune(self.name(), &self.context.data, &archives).await;
         Ok(())
@@ -443,6 +475,10 @@ impl Worker {
         self.context.config.name.as_str()
     }
 
+    pub(super) fn component_folder(&self) -> PathBuf {
+        self.context.data.join("components").join(self.name())
+    }
+
     /// The version that runs or should run.
     pub(super) fn current(&self) -> Option<Digest> {
         self.record.switch.map(|switch| switch.to).or_else(|| self.slots.active().map(|slot| slot.tree))
@@ -464,7 +500,8 @@ impl Worker {
     pub(super) async fn load(&self, tree: Digest) -> Result<Version, WorkError> {
         let slot = self.slots.slots().into_iter().find(|slot| slot.tree == tree);
         let slot = slot.ok_or_else(|| SlotError::NotHere { component: self.name().to_owned(), tree })?;
-        Version::load(slot, &self.record, &self.context.config, &self.context.data).await
+        Version::load(self.decrypted(slot).await?, &self.record, &self.context.config, &self.context.data)
+            .await
     }
 
     pub(super) async fn on_slots<T: Send + 'static>(
@@ -526,12 +563,15 @@ impl Worker {
             .describe_replacement()
             .or(forbidden)
             .or_else(|| self.record.warning.clone())
+            .or_else(|| self.settings_remark())
             .or_else(|| sandbox::unenforced(&own?.program));
         self.context.status.send_modify(|status| {
             status.is_open = true;
             status.has_process = definition.has_process();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
             status.needs = definition.all_needs();
+            status.reads.clone_from(&definition.config);
+            status.service_status = Some(self.supervisor.status());
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
             status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
             status.has_schedule = schedule::interval(&definition, true).is_some();

@@ -46,8 +46,11 @@ impl ComponentConfig {
         if let Some((what, key)) = self.first_forbidden(released, &all) {
             return Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow"));
         }
-        if let Some(name) = all.secrets.iter().find(|name| !self.secrets.contains_key(*name)) {
-            return Err(format!("it uses the secret {name}: name its file in `secrets` in agent.toml"));
+        let mut missing = all.all_secrets().into_iter().filter(|name| !self.secrets.contains_key(*name));
+        if let Some(name) = missing.next().filter(|_| all.config.is_empty()) {
+            return Err(format!(
+                "it uses the secret {name}: name the settings that have it in `config`, or its file in `secrets` in agent.toml"
+            ));
         }
         self.check_overrides(released)
     }

@@ -1,7 +1,7 @@
 //! Suggestions for keys of `agent.toml` that are misplaced, or come from another tool.
 
 /// Settings that belong above the first heading.
-const TOP_LEVEL_KEYS: [&str; 13] = [
+const TOP_LEVEL_KEYS: [&str; 14] = [
     "data",
     "fleet",
     "fleet_id",
@@ -10,6 +10,7 @@ const TOP_LEVEL_KEYS: [&str; 13] = [
     "bootstrap",
     "socket",
     "metrics",
+    "flags",
     "web",
     "traces",
     "prometheus",

@@ -77,6 +77,8 @@ pub struct Config {
     pub socket: PathBuf,
     /// A TCP address that serves metrics and nothing else.
     pub metrics: Option<SocketAddr>,
+    /// Where feature flags are answered.
+    pub flags: Option<SocketAddr>,
     /// The page that shows the fleet.
     pub web: Option<web::WebConfig>,
     /// The OpenTelemetry collector.
@@ -138,6 +140,7 @@ struct ConfigFile {
     copies_bytes_max: Option<Size>,
     socket: Option<Spanned<PathBuf>>,
     metrics: Option<Spanned<SocketAddr>>,
+    flags: Option<SocketAddr>,
     web: Option<Spanned<web::Short<web::WebFile>>>,
     traces: Option<Spanned<web::Short<web::TracesFile>>>,
     #[serde(default)]
@@ -249,6 +252,7 @@ impl Config {
         let mut listens: Vec<warnings::ListenSetting> =
             peers.map(|address| ("`listen` for peers".to_owned(), address)).collect();
         listens.extend(file.metrics.iter().map(|address| ("`metrics`".to_owned(), *address.get_ref())));
+        listens.extend(file.flags.map(|address| ("`flags`".to_owned(), address)));
         listens.extend(web.iter().map(|web| ("`web`".to_owned(), web.listen)));
         for component in file.component.iter().map(Spanned::get_ref) {
             let setting = format!("`listen` of the component {}", component.name);
@@ -296,6 +300,7 @@ impl Config {
             recovery_key: file.recovery_key.map(|key| key.0),
             copies_bytes_max: file.copies_bytes_max.map_or_else(default_store_bytes_max, |size| size.0),
             metrics: file.metrics.map(Spanned::into_inner),
+            flags: file.flags,
             web,
             traces,
             notifications: receivers::check(file.notifications, &file.receiver, base, diagnostics),

@@ -89,6 +89,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
         Vec::new()
     }
 
+    fn flags(&self) -> crate::flags::FlagList {
+        crate::flags::FlagList::default()
+    }
+
     /// Sends a test message. `None` if there is no such receiver.
     fn test_receiver(&self, _: String) -> impl Future<Output = Option<Result<(), String>>> + Send {
         async { None }

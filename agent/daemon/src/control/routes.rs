@@ -5,6 +5,7 @@
 mod components;
 mod history;
 mod maintenance;
+mod settings;
 mod stored;
 
 use std::time::Duration;
@@ -65,6 +66,7 @@ pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router
         .route("/v1/reload", post(reload::<B>))
         .route("/v1/calls/{node}", post(call::<B>))
         .merge(components::routes())
+        .merge(settings::routes())
         .merge(history::routes())
         .merge(maintenance::routes())
         .route("/metrics", get(metrics_text::<B>))

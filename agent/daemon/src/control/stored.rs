@@ -29,3 +29,20 @@ pub struct SnapshotVerdict {
     /// `None` if it is intact.
     pub damage: Option<String>,
 }
+
+/// A version of settings, before a machine has filled anything in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsView {
+    pub version: String,
+    pub definition: Option<String>,
+    /// It came as an encrypted release.
+    pub encrypted: bool,
+    pub files: Vec<SettingsFile>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SettingsFile {
+    pub path: String,
+    pub base64: String,
+    pub executable: bool,
+}

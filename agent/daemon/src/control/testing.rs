@@ -93,6 +93,7 @@ pub fn status() -> Status {
         facts: 2,
         needs_agent: Vec::new(),
         pins: Vec::new(),
+        kills: Vec::new(),
         clock: Default::default(),
     }
 }

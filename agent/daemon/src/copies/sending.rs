@@ -10,7 +10,7 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::sealing::seal;
+use groundswell_release::encryption::sealing::seal;
 use groundswell_release::signed::Signed;
 
 use super::transfer::{ReadObject, push};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use groundswell_protocol::identity::KeyPair;
-use groundswell_release::sealing::unseal;
+use groundswell_release::encryption::sealing::unseal;
 
 use super::sending::{Outgoing, Owner};
 use super::*;

@@ -27,6 +27,7 @@ use crate::control::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use crate::control::stored::Storage;
 use crate::control::timeline::{Step, Timelines};
 use crate::control::{Backend, EventLog, EventStream, ImportError};
+use crate::flags::{FlagList, Flags};
 use crate::history::{self, RolloutRecord};
 use crate::link::Link;
 use crate::maintenance::RunResult;
@@ -75,6 +76,7 @@ pub(super) struct AgentBackend {
     pub(super) membership: Arc<Membership>,
     pub(super) notifier: Notifier,
     pub(super) timelines: Timelines,
+    pub(super) flags: Arc<Flags>,
     pub(super) is_drill: bool,
     pub(super) config_path: PathBuf,
     pub(super) history_path: PathBuf,
@@ -114,7 +116,7 @@ impl AgentBackend {
 
 /// Checks that the active version contains the configured program, so that a typo cannot stop a working service.
 fn check_program_exists(component: &ComponentConfig, data: &Path) -> Result<(), String> {
-    let active = data.join("components").join(component.name.as_str()).join("active");
+    let active = data.join("components").join(component.name.as_str()).join("current");
     match component.run.first() {
         Some(program) if program.contains('/') && active.exists() && !active.join(program).exists() => {
             Err(format!(
@@ -267,6 +269,10 @@ impl Backend for AgentBackend {
 
     fn timeline(&self, rollout: RolloutId, skipped: usize) -> Vec<Step> {
         self.timelines.steps(rollout, skipped)
+    }
+
+    fn flags(&self) -> FlagList {
+        self.flags.list()
     }
 
     async fn test_receiver(&self, name: String) -> Option<Result<(), String>> {

@@ -12,7 +12,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::disk::read_bounded;
-use groundswell_release::sealing::unseal;
+use groundswell_release::encryption::sealing::unseal;
 use groundswell_release::signed::{Signed, Signers};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
@@ -107,6 +107,15 @@ impl AgentBackend {
             }
             Call::Receivers => answer(self.notifier.receivers(), &[]),
             Call::Witness { step, items } => answer(self.notifier.witness(caller, step, &items), &[]),
+            Call::Key { header, sealed } => {
+                let granted = membership.keyring.grant(&caller, &header, sealed.as_deref());
+                let granted = granted.ok_or_else(|| refusal("this key is not for both machines"))?;
+                tracing::info!(
+                    node = caller.short(),
+                    "Passed a key on to a member that joined after its sealing."
+                );
+                answer(granted, &[])
+            }
             Call::Routes => answer(self.link.routes(), &[]),
             Call::State => answer(membership.view().copies, &[]),
             Call::Challenge => answer(membership.challenges.issue(caller)?, &[]),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -22,13 +22,16 @@ use crate::component::status::{Statuses, WorkerStatus};
 use crate::component::worker::{self, Context, Job, Release, Report};
 use crate::config::ComponentConfig;
 use crate::control::api::ServiceView;
+use crate::flags::Flags;
 use crate::measure::{Demand, Machine};
+use crate::secrets::keyring::Keyring;
 use crate::self_update::channel::Launched;
 use crate::service::{OWN_BINARY, ServiceState, Supervisor};
 use crate::slots::Slots;
 
 /// Capacity of a worker's queue. The core has only a few jobs in flight.
 const JOBS_MAX: usize = 32;
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct WorkerHandle {
     jobs: mpsc::Sender<Job>,
@@ -61,12 +64,20 @@ async fn stop_unconfigured(configured: Arc<Statuses>, data: PathBuf) {
     }
 }
 
+/// What all workers use.
+pub(super) struct Shared {
+    pub(super) has_recovery_key: bool,
+    pub(super) machine: Arc<Machine>,
+    pub(super) keyring: Arc<Keyring>,
+    pub(super) flags: Arc<Flags>,
+}
+
 /// All configured components.
 pub(super) struct Components {
     handles: BTreeMap<ComponentName, WorkerHandle>,
     statuses: Arc<Statuses>,
     data: PathBuf,
-    pub(super) machine: Arc<Machine>,
+    pub(super) shared: Shared,
     /// Each component's latest trial, with the means to end its switch early.
     trials: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
 }
@@ -80,18 +91,18 @@ impl Components {
         slots: &Arc<Slots>,
         reports: &mpsc::Sender<(ComponentName, Report)>,
         launched: Option<&Arc<Launched>>,
-        has_recovery_key: bool,
-        machine: Machine,
+        shared: Shared,
     ) -> Self {
         let senders: Vec<watch::Sender<WorkerStatus>> =
             configured.iter().map(|_| watch::Sender::default()).collect();
         let statuses =
             configured.iter().zip(&senders).map(|(config, status)| (config.name.clone(), status.subscribe()));
         let statuses: Arc<Statuses> = Arc::new(statuses.collect());
-        let (mut handles, machine) = (BTreeMap::new(), Arc::new(machine));
+        let mut handles = BTreeMap::new();
         for (config, status) in configured.iter().zip(senders) {
             let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
             let demand = watch::Sender::default();
+            status.send_modify(|status| status.jobs = Some(jobs.downgrade()));
             let context = Context {
                 config: config.clone(),
                 data: data.to_owned(),
@@ -101,8 +112,10 @@ impl Components {
                 reports: reports.clone(),
                 shutdown: shutdown.clone(),
                 launched: launched.filter(|_| config.agent).cloned(),
-                has_recovery_key,
-                machine: Arc::clone(&machine),
+                has_recovery_key: shared.has_recovery_key,
+                machine: Arc::clone(&shared.machine),
+                keyring: Arc::clone(&shared.keyring),
+                flags: Arc::clone(&shared.flags),
                 demand: demand.subscribe(),
             };
             tokio::spawn(worker::run(context, queue));
@@ -110,7 +123,7 @@ impl Components {
                 .insert(config.name.clone(), WorkerHandle { jobs, config: config.clone(), shutdown, demand });
         }
         tokio::spawn(stop_unconfigured(Arc::clone(&statuses), data.to_owned()));
-        Self { handles, statuses, data: data.to_owned(), machine, trials: BTreeMap::new() }
+        Self { handles, statuses, data: data.to_owned(), shared, trials: BTreeMap::new() }
     }
 
     /// Whether this machine takes the release that `work` would fetch or build.
@@ -200,6 +213,18 @@ impl Components {
 
     pub(super) fn statuses(&self) -> &Statuses {
         &self.statuses
+    }
+
+    /// Ends once the installed settings have their files, or have had time for that.
+    pub(super) fn settings_delivered(&self) -> impl Future<Output = ()> + use<> {
+        let all: Vec<_> = self.statuses.values().cloned().collect();
+        let delivered = async move {
+            for mut status in all {
+                // Its worker may have ended.
+                let _ = status.wait_for(WorkerStatus::has_settled).await;
+            }
+        };
+        async { drop(tokio::time::timeout(DELIVERY_TIMEOUT, delivered).await) }
     }
 
     pub(super) fn list(&self) -> Vec<ComponentView> {

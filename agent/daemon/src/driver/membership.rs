@@ -23,6 +23,7 @@ use crate::joining::asking::Asking;
 use crate::joining::hearing::Hearing;
 use crate::joining::record::JoinRecord;
 use crate::joining::{JoinView, collectors};
+use crate::secrets::keyring::Keyring;
 
 const PASS_ON_EVERY: Duration = Duration::from_secs(2);
 
@@ -30,6 +31,7 @@ pub(super) struct Membership {
     pub(super) identity: KeyPair,
     pub(super) documents: watch::Sender<Option<Arc<FleetBundle>>>,
     pub(super) hearing: Arc<Hearing>,
+    pub(super) keyring: Arc<Keyring>,
     pub(super) recovery_key: Option<PublicKey>,
     pub(super) challenges: Challenges,
     /// What this machine keeps for others.
@@ -42,7 +44,12 @@ pub(super) struct Membership {
 impl Membership {
     pub(super) fn new(config: &Config, identity: KeyPair, record: Option<JoinRecord>, node: &Node) -> Self {
         let documents = watch::Sender::new(None);
+        let guest = record
+            .as_ref()
+            .filter(|record| record.token.invitation.guest)
+            .map(|record| record.labels.clone());
         let membership = Self {
+            keyring: Arc::new(Keyring::new(identity.clone(), documents.subscribe(), guest, &config.data)),
             recovery_key: config
                 .recovery_key
                 .or(record.as_ref().and_then(|record| record.token.invitation.recovery_key)),
@@ -108,6 +115,13 @@ impl Agent {
             let backend = backend.clone();
             tasks.spawn(async move { asking.run(|fact| backend.submit(fact)).await });
         }
+        let caller = backend.clone();
+        self.membership.keyring.ask.get_or_init(|| {
+            Box::new(move |node, call| {
+                let caller = caller.clone();
+                Box::pin(async move { caller.call(node, call).await })
+            })
+        });
         tasks.spawn(backend.clone().accept_calls());
         tasks.spawn(self.reporting.notifier.clone().run(backend.clone()));
         tasks.spawn(self.reporting.tracer.clone().run(backend.clone()));

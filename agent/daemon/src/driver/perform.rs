@@ -139,6 +139,9 @@ impl Agent {
 
     pub(super) fn report(&mut self, event: Event) {
         self.follow_membership(&event);
+        if matches!(event, Event::Killed { .. } | Event::Policy { .. }) {
+            self.components.shared.flags.set_kills(self.node.kills());
+        }
         if cleaning::may_leave_garbage(&event) {
             self.fetcher.clean_up.schedule();
         }

@@ -29,7 +29,7 @@ impl Agent {
                 }
                 live if TRANSFER_FIELDS.contains(&live) || ["log_readers", "prometheus"].contains(&live) => {
                     self.config.prometheus.clone_from(&config.prometheus);
-                    self.components.machine.set_prometheus(config.prometheus.clone());
+                    self.components.shared.machine.set_prometheus(config.prometheus.clone());
                     self.config.log_readers.clone_from(&config.log_readers);
                     self.config.transfer = config.transfer.clone();
                     self.adopt_raw(config, &field);

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::backend::{AgentBackend, REQUESTS_MAX, Request};
 use super::clock::Clock;
-use super::components::Components;
+use super::components::{Components, Shared};
 use super::feedback::FEEDBACK_MAX;
 use super::fetch::Fetcher;
 use super::ledger::Ledger;
@@ -36,6 +36,7 @@ use crate::control::events::unix_ms;
 use crate::control::server::{BindError, Server};
 use crate::control::{EventLog, api::AgentStatus};
 use crate::courtesy::{BackgroundLimit, OwnTraffic, Uplink};
+use crate::flags::{self, Flags};
 use crate::joining::identity::set_aside_if_cloned;
 use crate::joining::record::JoinRecord;
 use crate::link::{IncomingPieces, Link, LinkError, LinkSettings};
@@ -179,6 +180,9 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     let key = identity(config, join.is_some())?;
     // Bind first: this gives the clearest error to a second agent on the same data directory.
     let server = Server::bind(&config.socket, config.metrics).await?;
+    let for_flags =
+        config.flags.map(|at| flags::server::bind(at).map_err(|error| BindError::Flags(at, error)));
+    let for_flags = for_flags.transpose()?;
     let journal = Journal::open(&config.data.join("journal"))?;
     let (node, head) = restore(config, fleet, documents, &key, &journal)?;
     let membership = Arc::new(Membership::new(config, key.clone(), join, &node));
@@ -199,9 +203,14 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         &slots,
         &reporter,
         launched.as_ref(),
-        membership.recovery_key.is_some(),
-        Machine::new(key.public().to_string(), config.prometheus.clone()),
+        Shared {
+            has_recovery_key: membership.recovery_key.is_some(),
+            machine: Arc::new(Machine::new(key.public().to_string(), config.prometheus.clone())),
+            keyring: Arc::clone(&membership.keyring),
+            flags: Arc::new(Flags::new(config.flags)),
+        },
     );
+    components.shared.flags.set_kills(node.kills());
     let (link, link_events, incoming) = Link::start(link_settings(config, &membership, fleet)).await?;
     let (transfer, transfer_events) = start_transfer(config, &key, &store, &slots, &link, incoming);
     let yields = config.transfer.yields();
@@ -276,6 +285,12 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     };
     agent.take_snapshot(true);
     let stop = CancellationToken::new();
+    if let Some(listener) = for_flags {
+        let (served, ready) =
+            (Arc::clone(&agent.components.shared.flags), agent.components.settings_delivered());
+        flags::server::start(listener, served, ready, stop.clone())
+            .map_err(|source| AgentError::System { what: "cannot start the thread for flags", source })?;
+    }
     let backend = backend(&agent, file.to_owned(), requests);
     let (tasks, serving) = (agent.start_member_tasks(&backend), server.serve(backend, stop.clone()));
     let served = tokio::spawn(async {
@@ -307,6 +322,7 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
         link: agent.link.clone(),
         membership: Arc::clone(&agent.membership),
         notifier: agent.reporting.notifier.clone(),
+        flags: Arc::clone(&agent.components.shared.flags),
         timelines: agent.reporting.timelines.clone(),
         is_drill: agent.is_drill,
         config_path: config,

@@ -38,7 +38,7 @@ pub(super) fn shorten(text: &str, bytes: usize) -> String {
 /// The last line that is not blank.
 pub(super) fn last_line(bytes: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(bytes);
-    text.lines().map(str::trim).rfind(|line| !line.is_empty()).map(str::to_owned)
+    crate::secrets::mask::mask(&text).lines().map(str::trim).rfind(|line| !line.is_empty()).map(str::to_owned)
 }
 
 #[cfg(test)]

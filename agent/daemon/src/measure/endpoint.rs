@@ -191,6 +191,7 @@ mod tests {
     fn subject(lines: &str) -> Subject {
         let definition = Definition::parse(&format!("run = 's'\n{lines}")).unwrap();
         Subject {
+            reader: None,
             generation: 0,
             tree: Digest::of(b""),
             version: String::new(),

@@ -27,6 +27,7 @@ use std::path::PathBuf;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::measure::{Metric, Value, Wanted};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, LoadKind, Port};
 use tokio::time::Instant;
 
@@ -73,6 +74,8 @@ pub(crate) struct Subject {
     /// Where HTTP probes go.
     pub(crate) probed_ports: Vec<u16>,
     pub(crate) state_folders: Vec<PathBuf>,
+    /// For settings: the service that is measured in their place, and its restarts before them.
+    pub(crate) reader: Option<(ComponentName, u32)>,
 }
 
 /// The load of all instances together, as far as it is known.

@@ -19,7 +19,7 @@ use super::served::ServedLog;
 use super::source::{Findings, Outcome, Source, failure};
 use super::usage::{self, Usage, share};
 use super::{Demand, Load, Machine, Subject};
-use crate::component::status::WorkerStatus;
+use crate::component::status::{Statuses, WorkerStatus};
 use crate::component::worker::Report;
 use crate::health::{ProbeCounts, ProbeLog};
 use crate::service::Overview;
@@ -41,6 +41,7 @@ pub(crate) struct Channels {
     pub(crate) subject: watch::Receiver<Option<Arc<Subject>>>,
     pub(crate) demand: watch::Receiver<Demand>,
     pub(crate) overview: watch::Receiver<Overview>,
+    pub(crate) statuses: Arc<Statuses>,
     pub(crate) probes: ProbeLog,
     pub(crate) reports: mpsc::Sender<(ComponentName, Report)>,
     pub(crate) status: watch::Sender<WorkerStatus>,
@@ -188,7 +189,15 @@ impl Session {
         due: Instant,
     ) -> Findings {
         let (patience, machine) = ((needs.every / 2).min(PATIENCE_MAX), &channels.machine);
-        let overview = channels.overview.borrow().clone();
+        let reader = subject
+            .reader
+            .as_ref()
+            .and_then(|(name, _)| channels.statuses.get(name)?.borrow().overview.clone());
+        let overview = reader.as_ref().unwrap_or(&channels.overview).borrow().clone();
+        let restarts = overview
+            .status()
+            .restarts
+            .saturating_sub(subject.reader.as_ref().map_or(0, |(_, before)| *before));
         let usage = self.usage.sample(patience, |usage| {
             usage.read(Arc::clone(machine), Arc::clone(subject), overview.clone(), due)
         });
@@ -222,7 +231,7 @@ impl Session {
         let (mut all, disk, endpoint, custom) = tokio::join!(usage, disk, endpoint, custom);
         all.samples.extend([disk, endpoint].into_iter().chain(custom).flat_map(|findings| findings.samples));
         let restarts = match subject.definition.has_process() {
-            true => Ok(Sample::Level(share(overview.status().restarts.into(), 1))),
+            true => Ok(Sample::Level(share(restarts.into(), 1))),
             false => Err(failure(Missing::NoProcess, "no process of it runs")),
         };
         all.samples.push((Metric::Restarts, restarts));

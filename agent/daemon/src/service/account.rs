@@ -134,12 +134,19 @@ impl Account {
         &self.name
     }
 
-    pub(super) fn uid(&self) -> u32 {
+    pub(crate) fn uid(&self) -> u32 {
         self.rights.user
     }
 
-    pub(super) fn gid(&self) -> u32 {
+    pub(crate) fn gid(&self) -> u32 {
         self.rights.group
+    }
+
+    /// By its owner and group alone. A file that is gone counts as readable.
+    pub(crate) fn can_read(&self, file: &Path) -> bool {
+        let Ok(found) = file.metadata() else { return true };
+        let is_in_group = found.gid() == self.gid() || self.groups().contains(&found.gid());
+        self.uid() == 0 || found.uid() == self.uid() || is_in_group && found.mode() & 0o040 != 0
     }
 
     pub(super) fn groups(&self) -> &[u32] {

@@ -38,6 +38,9 @@ pub struct Program {
     pub resources: Resources,
     /// Files to copy into `$CREDENTIALS_DIRECTORY`, by name.
     pub secrets: BTreeMap<String, PathBuf>,
+    /// Variables with `${secret:NAME}`, which are filled in only as the process starts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_variables: BTreeMap<String, String>,
     /// The process sends `READY=1` within this time of each start.
     pub notify_within: Option<Duration>,
     pub watchdog: Option<Duration>,

@@ -87,7 +87,8 @@ fn install(files: &[OsString]) -> u8 {
 }
 
 fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<Infallible> {
-    let confinement = Confinement::inherited()?;
+    let mut confinement = Confinement::inherited()?;
+    confinement.fill_in_secrets()?;
     confinement.enter(Rights::inherited()?.as_ref())?;
     match std::env::var_os(RECORDS_VARIABLE) {
         // Started without a keeper by a 0.1 agent whose binary has been replaced.

@@ -168,6 +168,8 @@ pub fn step_name(step: ServiceStep) -> &'static str {
         ServiceStep::HealStop => "heal_stop",
         ServiceStep::Scale => "scale",
         ServiceStep::Maintenance => "maintenance",
+        ServiceStep::Reload => "reload",
+        ServiceStep::Secret => "secret",
     }
 }
 
@@ -304,6 +306,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Service { .. }
         | Event::Alert { .. }
         | Event::Pinned { .. }
+        | Event::Killed { .. }
         | Event::Clock { .. }
         | Event::Maintenance { .. }
         | Event::FreezeSuspected { .. }
@@ -363,6 +366,8 @@ pub fn describe_event(event: &Event) -> String {
             utc(pin.until),
             note_suffix(&pin.reason)
         ),
+        Event::Killed { kill } if kill.is_lifted => format!("The kill of the flag {} was lifted.", kill.flag),
+        Event::Killed { kill } => format!("The flag {} was killed{}.", kill.flag, note_suffix(&kill.reason)),
         Event::Clock { ahead_s: 0 } => "This machine's clock agrees with the fleet's again.".to_owned(),
         Event::Clock { ahead_s } => {
             format!(

@@ -260,7 +260,7 @@ impl EventMetrics {
                 ],
             ),
             (&self.ended, &["stopped", "done"]),
-            (&self.commands, &["pause", "resume", "promote", "stop", "approve", "pin", "unpin"]),
+            (&self.commands, &["pause", "resume", "promote", "stop", "approve", "pin", "unpin", "kill", "lift"]),
             (&self.switches, &["activate", "revert"]),
             (
                 &self.service_steps,
@@ -370,6 +370,9 @@ impl EventMetrics {
             }
             Event::Health { report, .. } => count_case(&self.health, health_case(report.health)),
             Event::Pinned { pin } => count_case(&self.commands, if pin.until == 0 { "unpin" } else { "pin" }),
+            Event::Killed { kill } => {
+                count_case(&self.commands, if kill.is_lifted { "lift" } else { "kill" });
+            }
             Event::Checked { passed, .. } => {
                 count_case(&self.ring_checks, if *passed { "passed" } else { "failed" });
             }

@@ -14,6 +14,7 @@ use toml::{Spanned, Value};
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::model::*;
 use super::needs::{HOW_TO_WRITE, least_version};
+use super::reload::Reload;
 use super::rules::Mistake;
 use super::values::{
     Capability, Count, ResourcesFile, Time, address, command_line, name_or_number, unit_name,
@@ -50,6 +51,9 @@ pub(super) struct DefinitionFile {
     needs: NeedsFile,
     config: Vec<ComponentName>,
     secrets: Vec<String>,
+    reload: Reload,
+    flags: Option<PathBuf>,
+    judged_by: Option<ComponentName>,
     state: Option<StateFile>,
     hooks: HooksFile,
     heal: HealFile,
@@ -278,6 +282,9 @@ impl DefinitionFile {
                 .collect(),
             config: self.config,
             secrets: self.secrets,
+            reload: self.reload,
+            flags: self.flags,
+            judged_by: self.judged_by,
             state: self.state.map(|StateFile { folders, restore_on_rollback, snapshots, every, copies }| {
                 State {
                     folders,
@@ -392,6 +399,7 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "command" | "cmd" | "exec" | "execstart" | "entrypoint" | "program" | "args" | "arguments" => {
             "write run = [\"./server\", \"--quiet\"]"
         }
+        "execreload" | "reloadsignal" | "onchange" | "sighup" => "write reload = { signal = \"HUP\" }",
         "env" => "use [environment]",
         "port" | "listen" | "expose" | "listenstream" => "use [ports], as in http = 8080",
         "replicas" | "count" | "scale" => "use `instances`",

@@ -4,6 +4,7 @@ mod file;
 mod measuring;
 mod model;
 mod needs;
+mod reload;
 mod rules;
 pub mod template;
 #[cfg(test)]
@@ -16,7 +17,8 @@ pub(crate) use self::rules::check_ring_programs;
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use model::*;
 pub use needs::{find_cycle, needs_of};
-pub use rules::{Mistake, variable_name};
+pub use reload::{Reload, ReloadBy};
+pub use rules::{Mistake, is_secret_name, variable_name};
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
 use crate::disk::read_bounded;

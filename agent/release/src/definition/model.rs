@@ -1,6 +1,6 @@
 //! A checked definition. The serde forms here are for the agent's records, not for `component.toml`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use serde::{Deserialize, Serialize};
 
-use super::{MetricsEndpoint, Scaling};
+use super::{MetricsEndpoint, Reload, Scaling};
+use crate::placeholders::secret_names;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
@@ -45,8 +46,14 @@ pub struct Definition {
     pub needs: Vec<Need>,
     /// Components whose files it reads. Each is a required need too.
     pub config: Vec<ComponentName>,
-    /// Names of secrets, which the machine supplies.
+    /// Names of secrets, which the machine or one of `config` supplies.
     pub secrets: Vec<String>,
+    /// How it takes a change of what `config` brings.
+    pub reload: Reload,
+    /// For the kind `config`: its file of feature flags, if that has no usual name.
+    pub flags: Option<PathBuf>,
+    /// For the kind `config`: the service whose ports and metrics a plan means. Default: the first that reads it.
+    pub judged_by: Option<ComponentName>,
     /// Without it no snapshot is made at a switch.
     pub state: Option<State>,
     pub hooks: Hooks,
@@ -58,6 +65,22 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Whether each machine fills in its files: overlays, values and secrets.
+    pub fn is_settings(&self) -> bool {
+        self.kind == Some(ComponentKind::Config) && !self.has_process() && self.packages.is_empty()
+    }
+
+    /// Tells whether it serves: that of `[ready]`, else that of `[live]`.
+    pub fn own_probe(&self) -> Option<&Probe> {
+        if let Ready::Probe { probe, .. } = &self.ready { Some(probe) } else { self.live.as_ref() }
+    }
+
+    /// Includes those that its variables name.
+    pub fn all_secrets(&self) -> BTreeSet<&str> {
+        let in_variables = self.environment.values().flat_map(|value| secret_names(value));
+        self.secrets.iter().map(String::as_str).chain(in_variables).collect()
+    }
+
     pub fn has_process(&self) -> bool {
         !self.run.is_empty() || self.unit.is_some() || self.image.is_some()
     }

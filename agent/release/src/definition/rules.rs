@@ -12,7 +12,9 @@ use groundswell_protocol::trust::plan::Plan;
 
 use super::measuring::Scaling;
 use super::model::*;
+use super::{Reload, ReloadBy};
 use crate::nearest::nearest;
+use crate::placeholders::secret_names;
 use crate::problem::Problem;
 use crate::tree_files::is_executable;
 
@@ -44,6 +46,10 @@ fn is_name(name: &str, more: &str) -> bool {
     (1..=128).contains(&name.len())
         && !name.starts_with(['.', '-'])
         && name.chars().all(|letter| letter.is_ascii_alphanumeric() || more.contains(letter))
+}
+
+pub fn is_secret_name(name: &str) -> bool {
+    is_name(name, "_-.") && !name.ends_with(".previous")
 }
 
 fn goes_up(path: &Path) -> bool {
@@ -119,6 +125,22 @@ impl Definition {
                 "scaling.memory",
                 "memory below 1 MB is too little: add a unit, like \"256 MiB\"",
             ),
+            (
+                self.reload != Reload::default() && (self.config.is_empty() || !self.has_process()),
+                "reload",
+                "`reload` belongs to the service that reads the settings, beside config = [\"NAME\"]",
+            ),
+            (
+                self.image.is_some() && self.reload.by != ReloadBy::Restart,
+                "reload",
+                "a container sees new settings only after a restart",
+            ),
+            (self.flags.is_some() && !self.is_settings(), "flags", "`flags` needs kind = \"config\""),
+            (
+                self.judged_by.is_some() && !self.is_settings(),
+                "judged_by",
+                "`judged_by` needs kind = \"config\"",
+            ),
             (self.ports.len() > PORTS_MAX, "ports", "there are more than 16 ports"),
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
         ])
@@ -141,10 +163,11 @@ impl Definition {
                 "a port's name has only letters, digits, _ and -",
             ),
             (
-                !self.secrets.iter().all(|name| is_name(name, "_-.")),
+                !self.all_secrets().into_iter().all(is_secret_name),
                 "secrets",
-                "write names like \"db-password\": agent.toml has the files",
+                "write names like \"db-password\", and no paths or values",
             ),
+            (self.flags.as_deref().is_some_and(is_outside), "flags", "the file must be inside the tree"),
             (
                 self.packages.iter().any(|file| is_outside(file)),
                 "packages",
@@ -241,6 +264,10 @@ impl Definition {
             .map(|(hook, words)| (format!("hooks.{}", hook.name()), &words[..]))
             .collect();
         all.extend((!self.run.is_empty() && self.image.is_none()).then(|| ("run".to_owned(), &self.run[..])));
+        all.extend(self.reload.check.iter().map(|words| ("reload.check".to_owned(), &words[..])));
+        if let ReloadBy::Command(words) = &self.reload.by {
+            all.push(("reload.command".to_owned(), words));
+        }
         let ready = if let Ready::Probe { probe, .. } = &self.ready { Some(probe) } else { None };
         for (key, probe) in [("ready.exec", ready), ("live.exec", self.live.as_ref())] {
             if let Some(ProbeAction::Exec { command }) = probe.map(|probe| &probe.action) {
@@ -275,6 +302,10 @@ fn bad_command(words: &[String]) -> Option<String> {
     let program = words.first().map_or("", |program| program.trim());
     let needs_shell = words.iter().any(|word| ["&&", "||", "|", ">", ">>", "2>&1"].contains(&word.as_str()));
     match () {
+        () if words.iter().any(|word| secret_names(word).next().is_some()) => Some(
+            "every user can read a command line: put the secret into [environment], or read it from $CREDENTIALS_DIRECTORY"
+                .to_owned(),
+        ),
         () if program.is_empty() => Some("it must name a program".to_owned()),
         () if needs_shell => Some(format!("no shell reads this: write {:?}", ["sh", "-c", &words.join(" ")])),
         () if program.contains(" -") || program.contains(' ') && !program.starts_with(['.', '/']) => {

@@ -31,11 +31,8 @@ const QUOTED_MAX: usize = 500;
 /// A key that a program signs with.
 #[derive(Clone, Debug)]
 pub struct ProgramSigner {
-    command: String,
+    program: KeyProgram,
     public: PublicKey,
-    timeout: Duration,
-    /// Pass stderr through instead of capturing it.
-    show_stderr: bool,
 }
 
 impl ProgramSigner {
@@ -45,14 +42,47 @@ impl ProgramSigner {
     }
 
     fn with_timeout(command: &str, timeout: Duration, show_stderr: bool) -> Result<Self, Problem> {
-        let mut signer =
-            Self { command: command.to_owned(), public: PublicKey([0; 32]), timeout, show_stderr };
+        let program = KeyProgram { command: command.to_owned(), timeout, show_stderr };
+        let mut signer = Self { program, public: PublicKey([0; 32]) };
         signer.public = PublicKey(signer.query("public-key", b"")?);
         Ok(signer)
     }
 
     /// Runs the program and decodes its hexadecimal output.
     fn query<const BYTES: usize>(&self, verb: &str, input: &[u8]) -> Result<[u8; BYTES], Problem> {
+        let (output, stderr) = self.program.ask(verb, input).map_err(|why| self.problem(verb, why))?;
+        parse_hex_output(&output).ok_or_else(|| {
+            let digits = 2 * BYTES;
+            self.problem(verb, format!("it did not print {digits} hexadecimal digits{}", quoted(&stderr)))
+        })
+    }
+
+    fn problem(&self, verb: &str, why: String) -> Problem {
+        let command = &self.program.command;
+        Problem::bad_input(
+            format!("cannot use the signer `{command}`"),
+            why,
+            format!("try it yourself: {command} {verb}"),
+        )
+    }
+}
+
+/// A program that has a key.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyProgram {
+    pub(crate) command: String,
+    timeout: Duration,
+    /// Pass stderr through instead of capturing it.
+    show_stderr: bool,
+}
+
+impl KeyProgram {
+    pub(crate) fn new(command: &str) -> Self {
+        Self { command: command.to_owned(), timeout: SIGNER_TIMEOUT, show_stderr: io::stderr().is_terminal() }
+    }
+
+    /// Returns its standard output and error, or why it failed.
+    pub(crate) fn ask(&self, verb: &str, input: &[u8]) -> Result<(Vec<u8>, Vec<u8>), String> {
         // Use a separate thread, because the caller may already be inside a runtime.
         let result = std::thread::scope(|scope| {
             let talk = scope.spawn(|| {
@@ -65,18 +95,14 @@ impl ProgramSigner {
         });
         let (status, output, stderr) = result.map_err(|error| match error.kind() {
             io::ErrorKind::TimedOut => {
-                let seconds = self.timeout.as_secs();
-                self.problem(verb, format!("it did not answer within {seconds} seconds, and was killed"))
+                format!("it did not answer within {} seconds, and was killed", self.timeout.as_secs())
             }
-            _ => self.problem(verb, error.to_string()),
+            _ => error.to_string(),
         })?;
         if !status.success() {
-            return Err(self.problem(verb, format!("it failed ({status}){}", quoted(&stderr))));
+            return Err(format!("it failed ({status}){}", quoted(&stderr)));
         }
-        parse_hex_output(&output).ok_or_else(|| {
-            let digits = 2 * BYTES;
-            self.problem(verb, format!("it did not print {digits} hexadecimal digits{}", quoted(&stderr)))
-        })
+        Ok((output, stderr))
     }
 
     async fn run_program(&self, verb: &str, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
@@ -109,14 +135,6 @@ impl ProgramSigner {
             () = ended => {}
         }
         Ok((child.wait().await?, output, errors))
-    }
-
-    fn problem(&self, verb: &str, why: String) -> Problem {
-        Problem::bad_input(
-            format!("cannot use the signer `{}`", self.command),
-            why,
-            format!("try it yourself: {} {verb}", self.command),
-        )
     }
 }
 

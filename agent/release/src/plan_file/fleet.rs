@@ -127,6 +127,17 @@ impl Fleet {
     }
 }
 
+/// The default for settings: a bad one shows in seconds, and going back moves no program.
+pub fn default_settings_plan(fleet: &Fleet) -> Plan {
+    let (usual, limits) = (default_plan(fleet, true), &fleet.limits);
+    let mut plan = match fleet.machines() {
+        ..=SMALL_FLEET => Plan { trial_s: 3, bake_s: 0, beacon_ms: 500, revert_spread_s: 0, ..usual },
+        _ => Plan { trial_s: 30, bake_s: 30, revert_spread_s: 5, ..usual },
+    };
+    (plan.trial_s, plan.bake_s) = (plan.trial_s.max(limits.trial_s), plan.bake_s.max(limits.bake_s));
+    plan
+}
+
 /// The plan of a release that has none, within the policy's limits. `measured` adds the usual rules.
 pub fn default_plan(fleet: &Fleet, measured: bool) -> Plan {
     let (machines, limits) = (fleet.machines(), &fleet.limits);

@@ -64,6 +64,23 @@ pub(super) fn of_pins(status: &Status, policy: &Policy) -> Option<String> {
     })
 }
 
+/// Names the flags whose kills end, as their pins would.
+pub(super) fn of_kills(status: &Status, policy: &Policy) -> Option<String> {
+    let role = &policy.roles.operator;
+    let counted = |keys: &[_]| keys.iter().filter(|key| role.keys.contains(key)).count();
+    let lost = status
+        .kills
+        .iter()
+        .filter(|one| !one.kill.is_lifted && counted(&one.keys) < usize::from(role.threshold));
+    let flags: Vec<String> = lost.map(|one| one.kill.flag.clone()).collect();
+    (!flags.is_empty()).then(|| {
+        format!(
+            "too few operator signatures count now for the kill of {}, so those flags are live again: repeat `swell flag kill`",
+            truncated_list(&flags, NAMED_MAX)
+        )
+    })
+}
+
 /// Lists running rollouts that the new policy stops or holds.
 pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
     let note = |rollout: &RolloutStatus| {

@@ -169,6 +169,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Cl
     });
     advice.extend(notes::of_census(&own, &bundle));
     advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
+    advice.extend(status.iter().filter_map(|status| notes::of_kills(status, bundle.newest_policy())));
     advice.extend(status.iter().filter_map(|status| notes::of_pins(status, bundle.newest_policy())));
     if args.new.contains(&RoleName::Root.into()) && args.places.root_keys.is_none() {
         advice.push(

@@ -1,8 +1,8 @@
 //! Chooses entries by component and time.
 
 use clap::Args;
-use groundswell_agent::audit::Entry;
 use groundswell_agent::audit::dora::Figures;
+use groundswell_agent::audit::{Entry, Kind};
 use groundswell_agent::telemetry::describe::gates::utc;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::values::Time;
@@ -16,6 +16,9 @@ pub(super) struct Filter {
     /// Only this component
     #[arg(long, value_name = "NAME", global = true)]
     component: Option<String>,
+    /// Only entries of this kind, such as release, command, flag or secret
+    #[arg(long, value_name = "KIND", value_parser = parse_kind)]
+    kind: Option<Kind>,
     /// From the start of this year, month, day or moment in UTC, or from so long ago, as in 30d
     #[arg(long, value_name = "TIME", global = true, value_parser = parse_period)]
     since: Option<Period>,
@@ -27,6 +30,12 @@ pub(super) struct Filter {
 /// Its first and last second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Period(u64, u64);
+
+fn parse_kind(text: &str) -> Result<Kind, String> {
+    let kind =
+        serde_json::from_value(text.trim().to_lowercase().into()).ok().filter(|kind| *kind != Kind::Other);
+    kind.ok_or_else(|| "`swell history --json` shows each entry's kind".to_owned())
+}
 
 fn parse_period(text: &str) -> Result<Period, String> {
     let text = text.trim().trim_end_matches(" UTC").trim_end_matches(" ago");
@@ -65,7 +74,7 @@ impl Filter {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.component.is_none() && self.since.is_none() && self.until.is_none()
+        self.kind.is_none() && self.component.is_none() && self.since.is_none() && self.until.is_none()
     }
 
     fn overlaps(&self, component: Option<&str>, Period(first, last): Period) -> bool {
@@ -78,7 +87,8 @@ impl Filter {
 
     pub(super) fn takes(&self, entry: &Entry) -> bool {
         let at = entry.unix_ms / 1000;
-        self.overlaps(entry.component.as_ref().map(ComponentName::as_str), Period(at, at))
+        self.kind.is_none_or(|kind| kind == entry.kind)
+            && self.overlaps(entry.component.as_ref().map(ComponentName::as_str), Period(at, at))
     }
 
     pub(super) fn takes_month(&self, figures: &Figures) -> bool {

@@ -2,10 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use groundswell_agent::control::command::fleet_documents;
 use groundswell_protocol::bounds::PINS_MAX;
 use groundswell_protocol::facts::Statement;
-use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::trust::policy::RoleName;
@@ -33,10 +31,8 @@ pub(super) struct PinSigner {
 
 impl PinSigner {
     pub(super) fn new(operator: &OperatorArgs, daemon: &Daemon, status: &Status) -> Result<Self, CliError> {
-        let keys = operator.keys()?;
-        let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
-        let own = operator.local_bundle(&public, status.fleet)?.map(|own| own.bundle);
-        Ok(Self { keys, bundle: daemon.request(async |client| fleet_documents(client, own.as_ref()).await)? })
+        let (keys, bundle) = operator.with_documents(daemon, status.fleet)?;
+        Ok(Self { keys, bundle })
     }
 
     /// Submits the pin that `decide` makes of the agent's present status, and decides again if another pin takes its

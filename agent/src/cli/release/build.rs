@@ -3,7 +3,6 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
@@ -12,196 +11,35 @@ use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement, Select};
-use groundswell_protocol::trust::names::{ComponentName, is_label, is_note};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use serde::Serialize;
 
-use crate::cli::agents::{OutdatedAgents, describe_members, parse_agent};
+use crate::cli::agents::{OutdatedAgents, describe_members};
 use crate::cli::clock;
 use crate::cli::daemon::{Daemon, named_agent};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::identity::parse_node;
 use crate::cli::progress::ProgressDisplay;
+use crate::cli::release::build_args::{BuildArgs, Required};
 use crate::cli::release::component_checks::{check_component, check_needed, check_required, check_written};
+use crate::cli::release::sealed;
 use crate::cli::release::surroundings::Surroundings;
 use crate::cli::release::{
     check_agent_knows_all_releases, known_releases, newest_documents, render_warnings,
 };
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
-use groundswell_agent::explain::formatting::{KINDS, bytes, count, seconds};
+use groundswell_agent::explain::formatting::{bytes, count, seconds};
 use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
 };
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::{Definition, DefinitionSource, Need, is_foreign};
+use groundswell_release::definition::{Definition, DefinitionSource, is_foreign};
 use groundswell_release::fleet::FleetDirectory;
-use groundswell_release::nearest::nearest;
 use groundswell_release::plan_file::{self, PlanFile};
 use groundswell_release::review::members_of;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_release::{lanes, limits};
-
-/// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
-#[derive(Args, Debug)]
-#[command(after_help = "EXAMPLES:
-  swell release build --component web --release-version 1.0.0 --tree ./build
-  swell release build --component web --release-version 1.1.0 --tree ./build \\
-      --from web-1.0.0.release
-  swell release plan > plan.toml
-  swell release build --component web --release-version 1.1.1 --tree ./build \\
-      --from web-1.1.0.release --plan plan.toml --note 'fixes the login page'
-  swell release build --component web --release-version 2.0.0 --tree ./build \\
-      --needs-agent 0.2.0 --requires 'schema >= 12' --socket data/agent.sock
-  swell release build --component web --release-version 2.0.1 --tree ./build \\
-      --lane critical --kind security-patch --plan plan.toml")]
-pub(in crate::cli) struct BuildArgs {
-    /// The component to update
-    #[arg(long, value_parser = parse_component)]
-    component: ComponentName,
-    /// The release's version label
-    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
-    release_version: String,
-    /// The directory with the new version's files
-    #[arg(long, value_name = "DIR")]
-    tree: PathBuf,
-    /// How the component runs [default: component.toml in the tree, if it is there]
-    #[arg(long, value_name = "FILE")]
-    definition: Option<PathBuf>,
-    /// Treat the tree's component.toml as a file like any other
-    #[arg(long, conflicts_with = "definition")]
-    no_definition: bool,
-    /// The fleet directory; it needs no keys
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-    /// An earlier version to make a delta from: a release, a bundle, or a directory of its files
-    #[arg(long, value_name = "DIR")]
-    from: Vec<PathBuf>,
-    /// The rollout plan [default: one that fits the fleet's size and the policy's limits]
-    #[arg(long, value_name = "FILE")]
-    plan: Option<PathBuf>,
-    /// service, application, ai-model, config, kernel or security-patch [default: the definition's, else service]
-    #[arg(long, value_parser = parse_kind)]
-    kind: Option<ComponentKind>,
-    /// The release's sequence number [default: one more than the highest known from --from and --socket]
-    #[arg(long, value_name = "N")]
-    sequence: Option<u64>,
-    /// A short description of the release
-    #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
-    note: String,
-    /// Only for nodes in this zone; may be repeated
-    #[arg(long, value_name = "ZONE")]
-    zone: Vec<String>,
-    /// Only for nodes in this ring; may be repeated
-    #[arg(long, value_name = "RING")]
-    ring: Vec<String>,
-    /// Only for nodes of this class; may be repeated
-    #[arg(long, value_name = "CLASS")]
-    class: Vec<String>,
-    /// Another component that must be done on the fleet first: 'schema >= 12' for a version, schema=7 for a sequence
-    #[arg(long, value_name = "RELEASE", value_parser = parse_requirement)]
-    requires: Vec<Required>,
-    /// critical, high, normal or low. Critical takes the emergency preset's pace, and needs the emergency role's
-    /// signature [default: the plan's]
-    #[arg(long, value_parser = parse_lane)]
-    lane: Option<Lane>,
-    /// Days until jurors stop opening the release [default: 30, or more if its plan needs them]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3_650))]
-    expires_days: Option<u32>,
-    /// Where to put it [default: COMPONENT-VERSION.release]
-    #[arg(long, value_name = "DIR")]
-    out: Option<PathBuf>,
-    /// Only for agents of at least this version: members with older ones take no part, and keep what they run
-    #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
-    needs_agent: Option<AgentVersion>,
-    /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
-    delta_seconds: u32,
-    /// With --needs-agent: exclude this member, in addition to the outdated ones found with --socket
-    #[arg(long, value_name = "NODE", value_parser = parse_node, requires = "needs_agent")]
-    leave_out: Vec<NodeId>,
-    /// An agent to ask for the newest census, the highest sequence and the members' agents [default: $SWELL_SOCKET, else
-    /// none is asked]
-    #[arg(long, value_name = "PATH")]
-    socket: Option<PathBuf>,
-    /// Build even if the name of the component, or of a required one, looks like a typo
-    #[arg(long)]
-    force: bool,
-}
-
-fn parse_component(text: &str) -> Result<ComponentName, String> {
-    ComponentName::new(text).map_err(|error| error.to_string())
-}
-
-fn parse_version(text: &str) -> Result<String, String> {
-    if is_label(text) {
-        Ok(text.to_owned())
-    } else {
-        Err("a version is 1 to 64 bytes without spaces and control characters".to_owned())
-    }
-}
-
-fn parse_note(text: &str) -> Result<String, String> {
-    if is_note(text) {
-        Ok(text.to_owned())
-    } else {
-        Err("a note is at most 256 bytes on one line".to_owned())
-    }
-}
-
-fn parse_kind(text: &str) -> Result<ComponentKind, String> {
-    let names = KINDS.map(|(name, _)| name);
-    KINDS.into_iter().find(|(name, _)| *name == text).map(|(_, kind)| kind).ok_or_else(|| {
-        let hint = nearest(text, &names).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-        format!("the kinds are {}{hint}", names.join(", "))
-    })
-}
-
-fn parse_lane(text: &str) -> Result<Lane, String> {
-    let names = Lane::ALL.map(Lane::as_str);
-    Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
-        let near =
-            if text.eq_ignore_ascii_case("emergency") { Some("critical") } else { nearest(text, &names) };
-        let hint = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-        format!("the lanes are {}{hint}", names.join(", "))
-    })
-}
-
-/// What `--requires` names.
-#[derive(Clone, Debug, PartialEq)]
-enum Required {
-    Sequence(Requirement),
-    Version(Need),
-}
-
-impl Required {
-    fn component(&self) -> &ComponentName {
-        match self {
-            Self::Sequence(required) => &required.component,
-            Self::Version(need) => &need.component,
-        }
-    }
-}
-
-fn parse_requirement(text: &str) -> Result<Required, String> {
-    const FORMS: &str = "write 'database >= 1.4' for a version, in quotes, or database=7 for a sequence";
-    match text.split_once('=').filter(|_| !text.contains(['>', '<', '≥'])) {
-        Some((component, sequence)) => Ok(Required::Sequence(Requirement {
-            component: parse_component(component.trim())?,
-            min_sequence: sequence
-                .trim()
-                .parse()
-                .map_err(|_| format!("{sequence:?} is not a sequence number: {FORMS}"))?,
-        })),
-        None => text
-            .parse()
-            .ok()
-            .filter(|need: &Need| need.min_version.is_some())
-            .map(Required::Version)
-            .ok_or_else(|| FORMS.to_owned()),
-    }
-}
 
 /// Describes the minimum agent version and the members that it excludes.
 pub(super) fn describe_min_agent(
@@ -247,7 +85,18 @@ struct DeltaReport {
     why_none: Option<String>,
 }
 
+pub(in crate::cli) struct Built {
+    pub(in crate::cli) release: BuiltRelease,
+    pub(in crate::cli) warnings: Vec<String>,
+    agents: Option<OutdatedAgents>,
+}
+
 pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let Built { release, warnings, agents } = build_release(args, screen)?;
+    Ok(build_output(release.release.path(), &release, agents.as_ref(), &warnings, screen))
+}
+
+pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<Built, CliError> {
     let written = args.plan.as_deref().map(super::plan::read_file).transpose()?;
     let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let (mut node, mut warnings) = (None, Vec::new());
@@ -276,7 +125,8 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let required = node.as_ref().map(|node| min_agent_for_requirements(node, &requires)).unwrap_or_default();
     let mut asked = written.as_ref().map(|file| file.plan.clone()).unwrap_or_default();
     asked.lane = args.lane.unwrap_or(asked.lane);
-    let extended = (definition.is_some() || needs_extensions(&asked)).then_some(AgentVersion::EXTENSIBLE);
+    let extended = (definition.is_some() || args.encrypt || needs_extensions(&asked))
+        .then_some(AgentVersion::EXTENSIBLE);
     let needs_agent =
         min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
     check_members(&fleet, &args.leave_out)?;
@@ -295,17 +145,19 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
     let mut left_out = args.leave_out.clone();
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
     let select = Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() };
-    let (plan, expires) =
-        choose_plan(args, written, definition.is_some(), (&fleet, &select, &left_out), &mut warnings)?;
+    let (plan, expires) = choose_plan(args, written, defined, (&fleet, &select, &left_out), &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
-    warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
+    if !defined.is_some_and(Definition::is_settings) {
+        warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
+    }
+    let sealed = sealed::prepare(args, definition.as_ref(), (&fleet, &select), &out, screen, &mut warnings)?;
     let request = BuildRequest {
         fleet: &fleet,
         component: args.component.clone(),
         kind: args.kind.or_else(|| definition.as_ref()?.definition.kind).unwrap_or(ComponentKind::Service),
         definition: definition.as_ref(),
         version: args.release_version.clone(),
-        tree: &args.tree,
+        tree: sealed.as_ref().map_or(&args.tree, |sealed| sealed.path()),
         from: &args.from,
         sequence: args.sequence,
         known_sequence,
@@ -332,7 +184,7 @@ pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, Cli
         let written = built.release.write_manifest_before(&before.signed);
         warnings.extend(written.err().map(|problem| format!("signers may not see what changed: {problem}")));
     }
-    Ok(build_output(&out, &built, agents.as_ref(), &warnings, screen))
+    Ok(Built { release: built, warnings, agents })
 }
 
 /// Returns warnings.
@@ -358,7 +210,7 @@ fn check_against_agent(
 fn choose_plan(
     args: &BuildArgs,
     written: Option<PlanFile>,
-    has_definition: bool,
+    definition: Option<&Definition>,
     (fleet, select, left_out): (&FleetBundle, &Select, &[NodeId]),
     warnings: &mut Vec<String>,
 ) -> Result<(Plan, u64), CliError> {
@@ -373,8 +225,11 @@ fn choose_plan(
     }
     let members = plan_file::Fleet::of(census, select, &left_out, policy.limits.as_ref());
     // The usual rules alone are no reason to leave out old agents.
-    let is_measured = has_definition || args.lane.is_some_and(|lane| !lane.is_normal());
-    let default = || plan_file::default_plan(&members, is_measured);
+    let is_measured = definition.is_some() || args.lane.is_some_and(|lane| !lane.is_normal());
+    let default = || match definition.is_some_and(Definition::is_settings) {
+        true => plan_file::default_settings_plan(&members),
+        false => plan_file::default_plan(&members, is_measured),
+    };
     let mut plan = written.as_ref().map_or_else(default, |file| file.plan.clone());
     if let Some(lane) = args.lane {
         limits::check_lane(policy, lane, "cannot build the release")?;
@@ -476,7 +331,7 @@ fn min_agent(asked: Option<AgentVersion>, fleet: &FleetBundle) -> AgentVersion {
     asked.unwrap_or_default().max(fleet.newest_policy().needs_agent).max(census)
 }
 
-fn report_progress(progress: &ProgressDisplay, at: BuildProgress) {
+pub(super) fn report_progress(progress: &ProgressDisplay, at: BuildProgress) {
     if let BuildStep::Diff { left, .. } = at.step {
         progress.set_deadline(left);
     }
@@ -487,6 +342,7 @@ fn label(at: BuildProgress) -> String {
     match at.step {
         BuildStep::Scan => "reading the new files".to_owned(),
         BuildStep::ScanFrom => format!("reading earlier version {}", at.number),
+        BuildStep::Encrypt => "encrypting".to_owned(),
         BuildStep::Chunk => "writing chunks".to_owned(),
         BuildStep::Diff { quick: false, .. } => format!("making delta {}", at.number),
         BuildStep::Diff { quick: true, .. } => format!("making a quicker delta {} instead", at.number),
@@ -548,6 +404,7 @@ fn build_output(
         let _ =
             writeln!(text, "lane    {}: trial {}, bake {}", lane.as_str(), seconds(trial_s), seconds(bake_s));
     }
+    text += &sealed::describe(&built.release);
     text += &render_warnings(warnings, screen);
     if built.private > 0 {
         let what = count(built.private as u64, "path");
@@ -566,21 +423,6 @@ fn build_output(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_requirement_names_a_version_or_a_sequence() {
-        let component = ComponentName::new("schema").unwrap();
-        for text in ["schema >= 12", "schema>=12", " schema ≥ 12 "] {
-            assert_eq!(parse_requirement(text), Ok(Required::Version(Need::at_least(&component, "12"))));
-        }
-        assert_eq!(
-            parse_requirement("schema = 7"),
-            Ok(Required::Sequence(Requirement { component, min_sequence: 7 }))
-        );
-        for text in ["schema", "schema=1.4", "schema < 12", "schema <= 12", ">= 12"] {
-            assert!(parse_requirement(text).expect_err(text).contains("in quotes"), "{text}");
-        }
-    }
 
     #[test]
     fn the_fallback_has_its_own_label() {

@@ -1,12 +1,14 @@
 //! `swell release`: builds, reviews, signs and publishes releases.
 
 pub(super) mod build;
+pub(super) mod build_args;
 pub(super) mod bundle;
 mod component_checks;
 pub(super) mod obstacles;
 mod plan;
-mod publish;
+pub(super) mod publish;
 pub(super) mod review;
+mod sealed;
 mod show;
 mod sign;
 pub(super) mod surroundings;
@@ -30,7 +32,7 @@ use groundswell_release::bundle::FleetBundle;
 /// Builds, shows, signs and publishes releases
 #[derive(Subcommand, Debug)]
 pub(super) enum ReleaseVerb {
-    Build(Box<build::BuildArgs>),
+    Build(Box<build_args::BuildArgs>),
     Bundle(bundle::BundleArgs),
     Show(show::ShowArgs),
     Sign(sign::SignArgs),
@@ -50,14 +52,14 @@ pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, Cl
 }
 
 /// The newer of the fleet directory's documents and the agent's.
-fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle, CliError> {
+pub(super) fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle, CliError> {
     own.newer_of(&daemon.bundle()?).map_err(|why| {
         let todo = "name the fleet directory and the socket of one fleet";
         CliError::new(Code::Refused, "the fleet directory and the agent disagree", why, todo)
     })
 }
 
-fn render_warnings(warnings: &[String], screen: Screen) -> String {
+pub(super) fn render_warnings(warnings: &[String], screen: Screen) -> String {
     warnings.iter().map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect()
 }
 

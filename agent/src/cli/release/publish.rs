@@ -120,7 +120,7 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, C
 }
 
 /// Returns warnings.
-fn check_release(
+pub(in crate::cli) fn check_release(
     release: &ReleaseDirectory,
     status: &AgentStatus,
     fleet: &FleetBundle,
@@ -133,6 +133,7 @@ fn check_release(
     if let Statement::Census(census) = &release.pinned_census()?.statement {
         limits::check(fleet.newest_policy(), manifest, census, UNPUBLISHED)?;
     }
+    super::sealed::check_recipients(release, fleet, UNPUBLISHED)?;
     let unknown = check_component(&status.node, &manifest.component, UNPUBLISHED, force)?;
     let warnings = unknown.into_iter().chain(check_written(status, &manifest.component));
     Ok(warnings.chain(obstacles::warnings(&status.node, manifest)).collect())

@@ -86,6 +86,7 @@ impl Inspection {
             // The builder chose the earlier release that comes along, so prefer one found here unless it is older.
             review.changes =
                 review.changes.into_iter().chain(found.clone()).max_by_key(|changes| changes.sequence);
+            review.warnings.extend(super::sealed::review_warning(release));
             reviews.push(review);
         }
         if let Some(last) = reviews.last_mut() {

@@ -27,7 +27,7 @@ use super::screen::{CommandOutput, Screen, table};
 use crate::cli::names::NamesArgs;
 use groundswell_agent::component::api::{ComponentState, ComponentView};
 use groundswell_agent::control::api::{AgentStatus, FetchMethod, SwarmView, WrittenView};
-use groundswell_agent::explain::formatting::{bar, bytes, count, thousandths, when};
+use groundswell_agent::explain::formatting::{bar, bytes, count, thousandths, truncated_list, when};
 use groundswell_agent::explain::gates::wrong_clocks;
 use groundswell_agent::explain::{Wording, describe_error, missing_lines};
 use groundswell_agent::telemetry::describe::describe_waiting;
@@ -122,6 +122,13 @@ fn render(
     }
     text.push_str(&rollouts::render(status, wording, most, screen));
     text.push_str(&pins::render(status, wording, most, screen));
+    let killed = status.kills.iter().filter(|one| !one.kill.is_lifted).map(|one| one.kill.flag.clone());
+    if let killed @ [_, ..] = &killed.collect::<Vec<_>>()[..] {
+        text += &format!(
+            "killed  {}\n",
+            screen.warn(&format!("{}: see `swell flag list`", truncated_list(killed, most)))
+        );
+    }
     text.push('\n');
     text.push_str(&members::render(status, &agent.swarm, &wording.names, history, shows_all, screen));
     text

@@ -161,7 +161,7 @@ fn event_style(event: &Event, palette: Palette) -> (&'static str, Style) {
         | Event::Trouble { .. } => ("!", palette.bad()),
         Event::Opened { .. } => ("▸", palette.accent()),
         Event::Rollout { .. } | Event::Switched { .. } => ("●", palette.accent()),
-        Event::Commanded { .. } | Event::Pinned { .. } => ("›", palette.accent()),
+        Event::Commanded { .. } | Event::Pinned { .. } | Event::Killed { .. } => ("›", palette.accent()),
         _ => ("·", palette.dim()),
     }
 }

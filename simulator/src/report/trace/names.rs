@@ -45,6 +45,7 @@ impl Names {
     pub(super) fn statement(&self, statement: &Statement) -> String {
         match statement {
             Statement::Pin(pin) => format!("pin {}", pin.register),
+            Statement::Kill(kill) => format!("kill {}", kill.register),
             Statement::Policy(policy) => format!("policy {}", policy.version),
             Statement::Census(census) => format!("census {}", census.version),
             Statement::Manifest(manifest) => clipped(&format!("manifest of {}", manifest.version)),
@@ -80,7 +81,8 @@ impl Names {
     /// Describes an event; `None` if it does not belong in a causal chain.
     pub(super) fn event(&self, event: &Event) -> Option<String> {
         let text = match event {
-            Event::Pinned { .. }
+            Event::Killed { .. }
+            | Event::Pinned { .. }
             | Event::Clock { .. }
             | Event::Checked { .. }
             | Event::Maintenance { .. } => return None,

@@ -47,7 +47,7 @@ fn fact_hash(body: &[u8]) -> u64 {
 fn weight(statement: &Statement) -> u8 {
     match statement {
         Statement::Ballot(ballot) if matches!(ballot.say, BallotValue::Stop(_)) => 5,
-        Statement::Command(_) | Statement::Pin(_) => 5,
+        Statement::Command(_) | Statement::Pin(_) | Statement::Kill(_) => 5,
         Statement::Vote(vote) if matches!(vote.state, VoteState::Failed(_)) => 4,
         Statement::Propose(_) | Statement::Ballot(_) => 3,
         Statement::Vote(_) => 2,

@@ -1,4 +1,4 @@
-//! The client's calls for past releases and snapshots.
+//! The client's calls for past releases, settings and snapshots.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use hyper::Method;
 
 use super::{Client, ClientError, read_body, request};
 use crate::control::api::ERROR_MAX;
-use crate::control::stored::{SnapshotVerdict, SnapshotView};
+use crate::control::stored::{SettingsView, SnapshotVerdict, SnapshotView};
+use crate::flags::FlagList;
 
 /// A snapshot may be as large as a disk.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -18,6 +19,15 @@ impl Client {
     /// The archived releases of a component, not verified. `NotFound` if the agent is too old to keep any.
     pub async fn releases(&self, component: &ComponentName) -> Result<Vec<ArchivedRelease>, ClientError> {
         self.json(request(Method::GET, &format!("/v1/releases/{component}"), Body::empty())).await
+    }
+
+    /// The version that is active on the agent's machine.
+    pub async fn settings(&self, component: &ComponentName) -> Result<SettingsView, ClientError> {
+        self.json(request(Method::GET, &format!("/v1/settings/{component}"), Body::empty())).await
+    }
+
+    pub async fn flags(&self) -> Result<FlagList, ClientError> {
+        self.json(request(Method::GET, "/v1/flags", Body::empty())).await
     }
 
     /// The oldest first.

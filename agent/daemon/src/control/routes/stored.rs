@@ -82,7 +82,7 @@ async fn remove<B: Backend>(
     .await
 }
 
-async fn on_disk<T: Send + 'static>(
+pub(super) async fn on_disk<T: Send + 'static>(
     backend: &impl Backend,
     component: &str,
     work: impl FnOnce(&Storage, &ComponentName) -> Result<T, ApiError> + Send + 'static,

@@ -22,6 +22,14 @@ pub(super) fn prepare(program: &Program, private: &PrivateFolder, notify: &Path)
         ["--pull=never", "--network=host", "--log-driver=none"].map(String::from).into();
     options.extend([folders(program), privileges(program), limits(program.resources)].concat());
     let mut environment = program.environment.clone();
+    for (name, value) in secrets::fill_in(&program.secret_variables, &program.secrets)? {
+        if !fits_a_line(&format!("{name}={value}")) {
+            return Err(io::Error::other(format!(
+                "a container takes the secret in {name} only as a file: it is long, or has line ends"
+            )));
+        }
+        environment.insert(name, value);
+    }
     if !program.secrets.is_empty() {
         // The runner's copies are readable only by root, and under systemd invisible to the engine.
         let copies = private.copy_secrets(&program.secrets, Reader::Container)?;
@@ -39,12 +47,14 @@ pub(super) fn prepare(program: &Program, private: &PrivateFolder, notify: &Path)
     Ok(options)
 }
 
+fn fits_a_line(variable: &str) -> bool {
+    variable.len() <= LINE_MAX && !variable.contains(['\n', '\r'])
+}
+
 /// Every user can read a command line, so it gets only the values that the file's format cannot hold.
 fn variables(environment: &BTreeMap<String, String>, file: &Path) -> io::Result<Vec<String>> {
-    let (lines, others): (Vec<String>, Vec<String>) = environment
-        .iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .partition(|line| line.len() <= LINE_MAX && !line.contains(['\n', '\r']));
+    let (lines, others): (Vec<String>, Vec<String>) =
+        environment.iter().map(|(name, value)| format!("{name}={value}")).partition(|line| fits_a_line(line));
     std::fs::write(file, lines.join("\n") + "\n")?;
     let others = others.iter().map(|variable| format!("--env={variable}"));
     Ok(others.chain([format!("--env-file={}", file.display())]).collect())

@@ -36,6 +36,7 @@ pub(super) struct Confinement {
     environment: BTreeMap<String, String>,
     sandbox: Sandbox,
     pub(super) secrets: BTreeMap<String, PathBuf>,
+    secret_variables: BTreeMap<String, String>,
     notifies: bool,
     watchdog: Option<Duration>,
     memory_max: Option<u64>,
@@ -104,6 +105,7 @@ impl Confinement {
             environment: program.environment.clone(),
             sandbox: program.sandbox.clone(),
             secrets: program.secrets.clone(),
+            secret_variables: program.secret_variables.clone(),
             notifies: program.notify_within.is_some(),
             watchdog: program.watchdog,
             memory_max: program.resources.memory_max,
@@ -122,6 +124,12 @@ impl Confinement {
     pub(super) fn inherited() -> io::Result<Self> {
         let Some(text) = std::env::var_os(CONFINEMENT_VARIABLE) else { return Ok(Self::default()) };
         Ok(serde_json::from_slice(text.as_encoded_bytes())?)
+    }
+
+    /// Call while this process may still read the secrets.
+    pub(super) fn fill_in_secrets(&mut self) -> io::Result<()> {
+        self.environment.extend(secrets::fill_in(&self.secret_variables, &self.secrets)?);
+        Ok(())
     }
 
     /// Confines this process, which must have one thread, irreversibly.

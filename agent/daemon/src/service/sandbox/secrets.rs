@@ -6,9 +6,11 @@ use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use groundswell_release::placeholders::{Part, parts};
 use rustix::process::{Pid, geteuid, getpid};
 use tempfile::TempDir;
 
+use crate::secrets::memory::is_in_memory;
 use crate::service::proc;
 
 pub(crate) const VARIABLE: &str = "CREDENTIALS_DIRECTORY";
@@ -74,6 +76,31 @@ impl PrivateFolder {
     }
 }
 
+/// `secrets` are the files of those that `variables` name.
+pub(crate) fn fill_in(
+    variables: &BTreeMap<String, String>,
+    secrets: &BTreeMap<String, PathBuf>,
+) -> io::Result<BTreeMap<String, String>> {
+    let fill = |part| match part {
+        Part::Secret(name) => {
+            let text =
+                io::read_to_string(open(name, secrets.get(name).map_or(Path::new(""), PathBuf::as_path))?);
+            let text = text.ok().filter(|text| !text.contains('\0'));
+            text.ok_or_else(|| {
+                io::Error::other(format!("the secret {name} is no text, so it cannot be a variable"))
+            })
+        }
+        Part::Text(text) => Ok(text.to_owned()),
+        Part::Value(name) | Part::Machine(name) => {
+            Err(io::Error::other(format!("only files of settings can use {name}")))
+        }
+    };
+    variables
+        .iter()
+        .map(|(name, text)| Ok((name.clone(), parts(text).into_iter().map(fill).collect::<io::Result<_>>()?)))
+        .collect()
+}
+
 pub(super) fn open(name: &str, path: &Path) -> io::Result<File> {
     let opened = fs::metadata(path).and_then(|found| {
         if Path::new(name).file_name() != Some(name.as_ref()) {
@@ -107,7 +134,9 @@ pub(crate) fn remove_abandoned() {
 }
 
 fn parents() -> [PathBuf; 3] {
-    ["/run".into(), "/dev/shm".into(), std::env::temp_dir()]
+    let mut all = ["/run".into(), "/dev/shm".into(), std::env::temp_dir()];
+    all.sort_by_key(|parent: &PathBuf| !is_in_memory(parent));
+    all
 }
 
 /// Includes the pid namespace, since containers may share a parent folder without seeing each other's processes.

@@ -12,6 +12,7 @@ use super::slices::WEIGHT_MAX;
 use super::syntax::{UnitText, environment_file, path_text, quote};
 use super::units::{private_folder, write_error, write_file};
 use crate::service::runner::Program;
+use crate::service::sandbox::secrets;
 use crate::service::{Account, ServiceError, base_environment};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -25,7 +26,10 @@ pub(super) fn prepare(
 ) -> Result<UnitText, ServiceError> {
     // Any user could read `Environment=`.
     let variables = private_folder(unit).join("environment");
-    write_file(&variables, &environment_file(&environment(program))?)?;
+    let mut all = environment(program);
+    let filled = secrets::fill_in(&program.secret_variables, &program.secrets);
+    all.extend(filled.map_err(|error| ServiceError::Machine { what: error.to_string() })?);
+    write_file(&variables, &environment_file(&all)?)?;
     let mut text = UnitText::new(description);
     text.set("After", "network.target").section("Service");
     text.set("Slice", names.slice()).set("SyslogIdentifier", names.syslog_identifier());

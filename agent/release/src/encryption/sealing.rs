@@ -8,15 +8,27 @@ use hpke::kem::X25519HkdfSha256 as X25519;
 use hpke::{Deserializable, OpModeR, OpModeS, Serializable};
 
 const INFO: &[u8] = b"groundswell sealed secret 1";
+const BOUND_INFO: &[u8] = b"groundswell data key 1\0";
+/// Bytes of a sealed secret.
+pub(super) const SEALED_BYTES: usize = 80;
 
 /// `None` if `to` is not a usable key.
 pub fn seal(secret: &[u8; 32], to: &PublicKey) -> Option<Vec<u8>> {
+    seal_with(secret, to, INFO)
+}
+
+/// It opens only for the same `purpose`.
+pub(super) fn seal_for(secret: &[u8; 32], to: &PublicKey, purpose: &[u8]) -> Option<Vec<u8>> {
+    seal_with(secret, to, &[BOUND_INFO, purpose].concat())
+}
+
+fn seal_with(secret: &[u8; 32], to: &PublicKey, info: &[u8]) -> Option<Vec<u8>> {
     let to =
         Deserializable::from_bytes(VerifyingKey::from_bytes(&to.0).ok()?.to_montgomery().as_bytes()).ok()?;
     let (share, sealed) = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519>(
         &OpModeS::Base,
         &to,
-        INFO,
+        info,
         secret,
         &[],
     )
@@ -26,6 +38,14 @@ pub fn seal(secret: &[u8; 32], to: &PublicKey) -> Option<Vec<u8>> {
 
 /// `None` if it was sealed for another key, or altered.
 pub fn unseal(sealed: &[u8], key: &KeyPair) -> Option<[u8; 32]> {
+    unseal_with(sealed, key, INFO)
+}
+
+pub(super) fn unseal_for(sealed: &[u8], key: &KeyPair, purpose: &[u8]) -> Option<[u8; 32]> {
+    unseal_with(sealed, key, &[BOUND_INFO, purpose].concat())
+}
+
+fn unseal_with(sealed: &[u8], key: &KeyPair, info: &[u8]) -> Option<[u8; 32]> {
     let (share, sealed) = sealed.split_at_checked(32)?;
     let key = Deserializable::from_bytes(&SigningKey::from_bytes(&key.seed()).to_scalar_bytes()).ok()?;
     let share = Deserializable::from_bytes(share).ok()?;
@@ -33,7 +53,7 @@ pub fn unseal(sealed: &[u8], key: &KeyPair) -> Option<[u8; 32]> {
         &OpModeR::Base,
         &key,
         &share,
-        INFO,
+        info,
         sealed,
         &[],
     )

@@ -1,11 +1,14 @@
 //! A fleet of real agents with the component `web`.
 
+#![allow(dead_code, reason = "two test programs each use a part of it")]
+
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use groundswell_lab::demo::fleet::Fleet;
+use groundswell_lab::demo::machine::Machine;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use tempfile::TempDir;
@@ -47,21 +50,25 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
+pub(crate) fn configure(machine: &Machine, (top, end): (String, String)) {
+    let config = machine.directory().join("agent.toml");
+    let text = read(&config).replace("component = []", "").replace("[log]", "[log]\nformat = 'json'");
+    let text = format!("{top}\n{text}\n[[component]]\nname = 'web'\nrunner = 'agent'\n{end}");
+    std::fs::write(config, text).expect("written");
+}
+
 impl Story {
     /// `top` goes before the first heading of each agent.toml, and `end` after that of the component.
     pub(crate) async fn begin(machines: usize, top: &str, end: &str) -> Self {
+        Self::begin_with(machines, |_| (top.to_owned(), end.to_owned())).await
+    }
+
+    /// `lines` gives `top` and `end` for each machine.
+    pub(crate) async fn begin_with(machines: usize, lines: impl Fn(&Machine) -> (String, String)) -> Self {
         let directory = tempfile::Builder::new().prefix("gsw-").tempdir().expect("a directory");
         let mut fleet =
             Fleet::create(directory.path(), Path::new(SWELL), machines, |_: &_| Vec::new()).expect("a fleet");
-        for machine in fleet.machines() {
-            let config = machine.directory().join("agent.toml");
-            let text = read(&config).replace("component = []", "").replace("[log]", "[log]\nformat = 'json'");
-            std::fs::write(
-                config,
-                format!("{top}\n{text}\n[[component]]\nname = 'web'\nrunner = 'agent'\n{end}"),
-            )
-            .expect("written");
-        }
+        fleet.machines().iter().for_each(|machine| configure(machine, lines(machine)));
         fleet.start_all().expect("agents");
         fleet.wait_until_ready(DEADLINE, |_| {}).await.expect("agents that are ready");
         Self { fleet, directory }

@@ -1,0 +1,131 @@
+//! Settings have no process, so they are probed and measured by the services that read them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_protocol::facts::health::{Health, HealthReport};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+
+use crate::component::status::WorkerStatus;
+use crate::component::version::{Version, expand};
+use crate::component::worker::Worker;
+use crate::health::{ProbeTarget, note};
+use crate::measure::Subject;
+use crate::service::ServiceState;
+
+/// How long a confirmed version is watched after going back to it, which decides who is blamed.
+const WATCH_AFTER_REVERT: Duration = Duration::from_secs(60);
+/// After going back, a service that kept running needs time before it can speak for the old settings.
+const RECOVERY_TIME: Duration = Duration::from_secs(8);
+const PROBE_PERIOD_MS: u32 = 250;
+
+impl Worker {
+    /// Later trouble of a reader is that reader's own.
+    fn should_watch(&self) -> bool {
+        let Some(version) = self.running.as_ref().filter(|version| version.definition.is_settings()) else {
+            return false;
+        };
+        self.went_back_within(WATCH_AFTER_REVERT)
+            || self.record.version(version.tree).is_some_and(|version| !version.confirmed)
+    }
+
+    fn went_back_within(&self, time: Duration) -> bool {
+        self.record.switch.is_some_and(|switch| switch.is_revert)
+            && self.settings.delivered_at.is_some_and(|at| at.elapsed() < time)
+    }
+
+    pub(in crate::component) fn is_reader_recovering(&self) -> bool {
+        self.went_back_within(RECOVERY_TIME)
+    }
+
+    /// Call before the probes start.
+    pub(in crate::component) fn begin_watching(&mut self) {
+        let restarts =
+            || self.readers().into_iter().map(|(name, reader)| (name, reader.service().restarts)).collect();
+        self.settings.watched = self.should_watch().then(restarts);
+    }
+
+    pub(in crate::component) fn has_watched_enough(&self) -> bool {
+        self.settings.watched.is_some() && !self.should_watch()
+    }
+
+    fn judge(&self, version: &Version) -> Option<(ComponentName, WorkerStatus)> {
+        let named = version.definition.judged_by.as_ref();
+        let mut readers = version.definition.is_settings().then(|| self.readers())?.into_iter();
+        readers.find(|(name, _)| named.is_none_or(|named| named == name))
+    }
+
+    /// Turns the plan's probes to the reader. Without any, the reader's own are used while it is watched.
+    pub(in crate::component) fn aim_at_reader(
+        &self,
+        version: &Version,
+        probes: &mut Vec<Probe>,
+        target: &mut ProbeTarget,
+    ) {
+        let Some(reader) = self.judge(version).map(|(_, reader)| reader) else {
+            if version.definition.is_settings() {
+                // Nothing here reads it, so there is no process or port to mean.
+                probes.retain(|probe| {
+                    !matches!(
+                        probe.action,
+                        ProbeAction::Process
+                            | ProbeAction::Http { port: 0, .. }
+                            | ProbeAction::Tcp { port: 0 }
+                    )
+                });
+            }
+            return;
+        };
+        target.service.clone_from(&reader.service_status);
+        let Some(subject) = &reader.subject else { return };
+        target.addresses = subject.ports.iter().map(|port| port.address).collect();
+        if let Some(own) =
+            subject.definition.own_probe().filter(|_| probes.is_empty() && self.settings.watched.is_some())
+        {
+            let quick = Probe {
+                initial_delay_ms: 0,
+                period_ms: PROBE_PERIOD_MS,
+                failure_threshold: 3,
+                ..own.clone()
+            };
+            (target.program, *probes) = (subject.program.clone(), vec![quick]);
+            if let ProbeAction::Exec { command } = &mut probes[0].action {
+                command.iter_mut().for_each(|word| *word = expand(word, &subject.program.environment));
+            }
+        } else if probes.is_empty() {
+            target.service = None;
+        }
+    }
+
+    pub(in crate::component) fn judge_by_readers(&self, report: &mut HealthReport) {
+        let Some(restarts) = &self.settings.watched else { return };
+        let trouble = self.readers().into_iter().find_map(|(name, reader)| {
+            let service = reader.service();
+            let has_ended = restarts.get(&name).is_some_and(|before| service.restarts > *before);
+            if has_ended || service.state != ServiceState::Running && service.last_exit.is_some() {
+                return Some(format!("{name} ended ({})", service.last_exit.unwrap_or_default()));
+            }
+            reader.failing.map(|why| format!("{name}: {why}"))
+        });
+        if let Some(why) = trouble {
+            (report.health, report.note) = (Health::Unhealthy, note(&why));
+        }
+        if report.health == Health::Unhealthy && self.is_reader_recovering() {
+            report.health = Health::Unknown;
+        }
+    }
+
+    /// What is measured in place of `own`, while that is on trial or a plan has rules of its own.
+    pub(in crate::component) fn readers_subject(&self, version: &Version, own: &Subject) -> Option<Subject> {
+        let demand = self.context.demand.borrow().clone();
+        let is_wanted = demand.is_on_trial || self.settings.watched.is_some() || !demand.required.is_empty();
+        let (name, reader) = self.judge(version).filter(|_| is_wanted)?;
+        let mut subject = Arc::unwrap_or_clone(reader.subject.clone()?);
+        let restarts = self.settings.watched.as_ref().and_then(|all| all.get(&name).copied());
+        subject.reader = Some((name, restarts.unwrap_or_else(|| reader.service().restarts)));
+        subject.definition.scaling = None;
+        let generation = own.generation | (subject.generation + 1) << 32;
+        Some(Subject { generation, tree: own.tree, version: own.version.clone(), ..subject })
+    }
+}

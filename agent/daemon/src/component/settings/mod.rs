@@ -1,0 +1,94 @@
+//! Components of the kind `config`, and the services that read them.
+//!
+//! | module | job |
+//! |---|---|
+//! | `rendering` | makes this machine's files and secrets of a version: an [`Offer`] |
+//! | `delivering` | puts them in place, and has each reader take them |
+//! | `taking` | a reader's side: check, then signal, command or restart |
+//! | `judging` | judges the settings by their readers' health |
+
+#![cfg(target_os = "linux")]
+
+mod delivering;
+mod judging;
+mod rendering;
+mod taking;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_settings::flags::FlagSet;
+use groundswell_settings::secrets::About;
+
+/// Leads to the files that programs read. Every component has it.
+pub(crate) fn files_link(data: &Path, component: &str) -> PathBuf {
+    data.join("components").join(component).join("current")
+}
+
+/// Leads to a file for each secret.
+pub(crate) fn secrets_link(data: &Path, component: &str) -> PathBuf {
+    files_link(data, component).with_file_name("secrets")
+}
+
+/// A version of settings as this machine has it.
+pub(crate) struct Offer {
+    component: ComponentName,
+    version: String,
+    /// The name of its folders.
+    id: String,
+    files: PathBuf,
+    /// Of all files but that of the flags, which need no reload.
+    files_digest: Digest,
+    secrets_folder: Option<PathBuf>,
+    secrets: BTreeMap<String, OfferedSecret>,
+    /// A file that holds a secret.
+    private_file: Option<String>,
+    flags: Option<Arc<FlagSet>>,
+}
+
+struct OfferedSecret {
+    digest: Digest,
+    about: About,
+    is_in_files: bool,
+}
+
+/// Digests of secrets stay out of logs.
+impl std::fmt::Debug for Offer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.component, self.version)
+    }
+}
+
+/// What settings ask of a reader.
+#[derive(Clone)]
+pub(crate) struct Handover {
+    offer: Arc<Offer>,
+    step: Step,
+}
+
+#[derive(Clone)]
+enum Step {
+    /// Nothing is in place yet.
+    Check,
+    Take {
+        /// What a reader has that an earlier agent started.
+        before: Option<Arc<Offer>>,
+        is_revert: bool,
+    },
+}
+
+/// A worker's part in this.
+#[derive(Default)]
+pub(super) struct SettingsState {
+    /// What its readers were last told of.
+    delivered: Option<Arc<Offer>>,
+    /// What its own processes have.
+    taken: BTreeMap<ComponentName, Arc<Offer>>,
+    delivered_at: Option<Instant>,
+    /// While its readers' health is its own: their restarts when that began.
+    watched: Option<BTreeMap<ComponentName, u32>>,
+}

@@ -1,0 +1,213 @@
+//! Answers OpenFeature's remote evaluation protocol (OFREP), on a thread of its own so that rollouts delay no answer.
+//!
+//! `POST /ofrep/v1/evaluate/flags[/KEY]` asks all components, and of two with one key the first by name answers.
+//! `/COMPONENT` before that path asks only one.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use groundswell_protocol::digest::Digest;
+use groundswell_settings::flags::{Failure, Flag};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATCH};
+use hyper::server::conn::http1;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use percent_encoding::percent_decode_str;
+use rustix::process::{Resource, getrlimit};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::{Flags, State};
+use crate::clock::unix_ms;
+
+const PATH: &str = "/ofrep/v1/evaluate/flags";
+const BODY_MAX: usize = 256 * 1024;
+/// Longer than the pools of HTTP clients keep a connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const CONNECTIONS_MAX: u64 = 8_192;
+const BACKLOG: i32 = 4_096;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+pub(crate) fn bind(address: std::net::SocketAddr) -> io::Result<std::net::TcpListener> {
+    let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.set_nonblocking(true)?;
+    socket.bind(&address.into())?;
+    // Many workers of a service start at once.
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
+/// Connections queue until `ready` ends, so that none is told of a flag's absence during a start.
+pub(crate) fn start(
+    listener: std::net::TcpListener,
+    flags: Arc<Flags>,
+    ready: impl Future<Output = ()> + Send + 'static,
+    stop: CancellationToken,
+) -> io::Result<()> {
+    let serve = async move {
+        ready.await;
+        accept(tokio::net::TcpListener::from_std(listener)?, flags).await
+    };
+    let thread = std::thread::Builder::new().name("flags".to_owned()).spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        if let Err(error) =
+            runtime.and_then(|runtime| runtime.block_on(stop.run_until_cancelled(serve)).transpose())
+        {
+            tracing::error!("Flags are not answered: {error}.");
+        }
+    });
+    thread.map(drop)
+}
+
+async fn accept(listener: tokio::net::TcpListener, flags: Arc<Flags>) -> io::Result<()> {
+    // The other half of the descriptors is for rollouts.
+    let most =
+        getrlimit(Resource::Nofile).current.map_or(CONNECTIONS_MAX, |all| (all / 2).min(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(usize::try_from(most).unwrap_or(1)));
+    loop {
+        let permit = Arc::clone(&permits).acquire_owned().await.map_err(io::Error::other)?;
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let (flags, _) = (Arc::clone(&flags), stream.set_nodelay(true));
+        tokio::spawn(async move {
+            let service = hyper::service::service_fn(|request| async {
+                Ok::<_, Infallible>(answer(&flags, request).await)
+            });
+            let mut builder = http1::Builder::new();
+            builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(64 * 1024);
+            // The client's own trouble.
+            let _ = builder.serve_connection(TokioIo::new(stream), service).await;
+            drop(permit);
+        });
+    }
+}
+
+#[derive(Serialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum Evaluation<'a> {
+    Success {
+        key: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        value: Option<&'a Value>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        variant: Option<&'a str>,
+        reason: &'static str,
+        metadata: std::borrow::Cow<'a, Map<String, Value>>,
+    },
+    Failure {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<&'a str>,
+        error_code: &'static str,
+        error_details: String,
+    },
+}
+
+fn evaluate<'a>(state: &State, key: &'a str, flag: &'a Flag, context: &mut Value) -> Evaluation<'a> {
+    let mut metadata = std::borrow::Cow::Borrowed(&flag.metadata);
+    let answer = match state.kills.get(key) {
+        Some(kill) => {
+            metadata.to_mut().insert("killed".to_owned(), true.into());
+            Ok(flag.killed(kill))
+        }
+        None => flag.evaluate(key, context, unix_ms() / 1000),
+    };
+    match answer {
+        Ok(answer) => {
+            let (variant, value) = answer.variant.unzip();
+            Evaluation::Success { key, value, variant, reason: answer.reason, metadata }
+        }
+        Err(Failure { code, details }) => {
+            Evaluation::Failure { key: Some(key), error_code: code, error_details: details }
+        }
+    }
+}
+
+fn respond(status: StatusCode, body: Vec<u8>) -> Response<Full<Bytes>> {
+    let mut response = Response::new(body.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("BUG: an answer is plain data")
+}
+
+async fn read_context(body: Incoming) -> Result<Value, String> {
+    let read = tokio::time::timeout(IDLE_TIMEOUT, Limited::new(body, BODY_MAX).collect()).await;
+    let bytes =
+        read.ok().and_then(Result::ok).ok_or("the request is cut off, or has more than 256 KiB")?.to_bytes();
+    let request = if bytes.trim_ascii().is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&bytes) };
+    match request.map_err(|error| error.to_string())?.remove("context") {
+        None | Some(Value::Null) => Ok(json!({})),
+        Some(context) if context.is_object() => Ok(context),
+        Some(_) => Err("\"context\" must be an object".to_owned()),
+    }
+}
+
+async fn answer(flags: &Flags, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    let (head, body) = request.into_parts();
+    let fail = |status, key, error_code, error_details| {
+        respond(status, encode(&Evaluation::Failure { key, error_code, error_details }))
+    };
+    let Some((only, key)) = head.uri.path().split_once(PATH).filter(|_| head.method == Method::POST) else {
+        let status =
+            if head.method == Method::POST { StatusCode::NOT_FOUND } else { StatusCode::METHOD_NOT_ALLOWED };
+        return fail(status, None, "GENERAL", format!("ask with POST {PATH}/KEY and {{\"context\": {{}}}}"));
+    };
+    let (only, key) =
+        (only.trim_matches('/'), percent_decode_str(key.trim_start_matches('/')).decode_utf8_lossy());
+    let key = Some(key.as_ref()).filter(|key| !key.is_empty());
+    let mut context = match read_context(body).await {
+        Ok(context) => context,
+        Err(why) => return fail(StatusCode::BAD_REQUEST, key, "INVALID_CONTEXT", why),
+    };
+    let state = flags.state();
+    let chosen = state.sets.iter().filter(|(name, _)| only.is_empty() || name.as_str() == only);
+    let mut sets = chosen.map(|(_, (_, set))| set);
+    let Some(key) = key else {
+        let (mut all, mut metadata) = (std::collections::BTreeMap::new(), Map::new());
+        for set in sets.rev() {
+            all.extend(&set.flags);
+            metadata.extend(set.metadata.clone());
+        }
+        let flags: Vec<_> =
+            all.into_iter().map(|(key, flag)| evaluate(&state, key, flag, &mut context)).collect();
+        return respond_to_bulk(
+            encode(&json!({ "flags": flags, "metadata": metadata })),
+            head.headers.get(IF_NONE_MATCH),
+        );
+    };
+    match sets.find_map(|set| set.flags.get(key)).map(|flag| evaluate(&state, key, flag, &mut context)) {
+        Some(success @ Evaluation::Success { .. }) => respond(StatusCode::OK, encode(&success)),
+        Some(failure) => respond(StatusCode::BAD_REQUEST, encode(&failure)),
+        None => fail(
+            StatusCode::NOT_FOUND,
+            Some(key),
+            "FLAG_NOT_FOUND",
+            format!("this machine has no flag {key}"),
+        ),
+    }
+}
+
+/// The tag is of the answer, so it changes with the context, the time and a kill too.
+fn respond_to_bulk(body: Vec<u8>, known: Option<&HeaderValue>) -> Response<Full<Bytes>> {
+    let tag = HeaderValue::try_from(format!("\"{}\"", Digest::of(&body))).expect("BUG: hexadecimal digits");
+    let mut response = if known == Some(&tag) {
+        respond(StatusCode::NOT_MODIFIED, Vec::new())
+    } else {
+        respond(StatusCode::OK, body)
+    };
+    response.headers_mut().insert(ETAG, tag);
+    response
+}

@@ -1,0 +1,8 @@
+//! Secrets on this machine: the [`keyring`] opens them, [`memory`] is where they lie, and [`mask`] keeps them out of
+//! all text that the agent passes on.
+
+#![cfg(target_os = "linux")]
+
+pub(crate) mod keyring;
+pub(crate) mod mask;
+pub(crate) mod memory;

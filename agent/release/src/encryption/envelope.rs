@@ -1,0 +1,149 @@
+//! A data key, sealed for each machine of an audience.
+//!
+//! | bytes | what |
+//! |---|---|
+//! | 8 | `swellk1\n` |
+//! | 4, and so many | the header, as JSON |
+//! | 4, and 112 each | the recipients, sorted: a node's id, and the key sealed for it |
+//! | the rest | what the key encrypts, if it is small |
+//!
+//! Every sealed key is bound to the header. So a recipient that can open its own knows the audience to be true, and may
+//! seal the key again for a member that joined later.
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
+use groundswell_protocol::trust::census::{Census, Member};
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::policy::FleetId;
+use serde::{Deserialize, Serialize};
+
+use super::DataKey;
+use super::sealing::{SEALED_BYTES, seal_for, unseal_for};
+use super::source::WrappedKey;
+
+const MAGIC: &[u8; 8] = b"swellk1\n";
+const RECIPIENT_BYTES: usize = 32 + SEALED_BYTES;
+
+/// The members that may read something.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Audience {
+    /// A member must match each.
+    pub selects: Vec<Select>,
+    pub only: Option<NodeId>,
+}
+
+impl Audience {
+    pub fn members<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = NodeId> + 'a {
+        census.members.iter().filter(|member| self.matches(census, member)).map(|member| member.node)
+    }
+
+    pub fn includes(&self, census: &Census, node: &NodeId) -> bool {
+        census.member(node).is_some_and(|member| self.matches(census, member))
+    }
+
+    fn matches(&self, census: &Census, member: &Member) -> bool {
+        self.only.is_none_or(|only| only == member.node)
+            && self.selects.iter().all(|select| select.includes(census, member))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Header {
+    pub fleet: FleetId,
+    /// The version of the census that it was sealed for.
+    pub census: u32,
+    pub audience: Audience,
+    /// Tells keys apart, and reveals nothing of them.
+    pub key_id: Digest,
+    /// The key for operators, so that a later release can use it again.
+    pub kept: Option<WrappedKey>,
+    /// For whoever made it.
+    pub about: serde_json::Value,
+}
+
+/// A header as it was written, which is what sealed keys are bound to.
+#[derive(Clone, Debug)]
+pub struct Binding {
+    pub header: Header,
+    pub text: String,
+}
+
+impl Binding {
+    pub fn parse(text: &str) -> Option<Self> {
+        Some(Self { header: serde_json::from_str(text).ok()?, text: text.to_owned() })
+    }
+
+    pub fn id(&self) -> Digest {
+        Digest::of(self.text.as_bytes())
+    }
+
+    pub fn seal(&self, key: &DataKey, to: &NodeId) -> Option<Vec<u8>> {
+        seal_for(&key.0, to, &self.id().0)
+    }
+
+    pub fn open(&self, sealed: &[u8], identity: &KeyPair) -> Option<DataKey> {
+        unseal_for(sealed, identity, &self.id().0).map(DataKey).filter(|key| key.id() == self.header.key_id)
+    }
+}
+
+impl DataKey {
+    pub fn id(&self) -> Digest {
+        Digest(blake3::derive_key("groundswell 2026 data key id", &self.0))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Envelope<'a> {
+    pub binding: Binding,
+    recipients: &'a [[u8; RECIPIENT_BYTES]],
+    pub content: &'a [u8],
+}
+
+impl<'a> Envelope<'a> {
+    /// `sealed` is called for each recipient.
+    pub fn make(
+        header: Header,
+        key: &DataKey,
+        census: &Census,
+        content: &[u8],
+        sealed: &dyn Fn(),
+    ) -> Vec<u8> {
+        let text = serde_json::to_string(&header).expect("BUG: a header is plain data");
+        let binding = Binding { header, text };
+        let mut recipients = Vec::new();
+        for node in binding.header.audience.members(census) {
+            // A node whose id is no usable key cannot sign either.
+            recipients
+                .extend(binding.seal(key, &node).into_iter().flat_map(|key| node.0.into_iter().chain(key)));
+            sealed();
+        }
+        let count = |number: usize| u32::try_from(number).expect("BUG: a census is bounded").to_le_bytes();
+        let (text, listed) = (binding.text.as_bytes(), recipients.len() / RECIPIENT_BYTES);
+        [MAGIC, &count(text.len())[..], text, &count(listed), &recipients, content].concat()
+    }
+
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let counted = |bytes: &'a [u8], each: usize| {
+            let (count, rest) = bytes.split_first_chunk()?;
+            rest.split_at_checked((u32::from_le_bytes(*count) as usize).checked_mul(each)?)
+        };
+        let (text, rest) = counted(bytes.strip_prefix(MAGIC)?, 1)?;
+        let (recipients, content) = counted(rest, RECIPIENT_BYTES)?;
+        let binding = Binding::parse(str::from_utf8(text).ok()?)?;
+        Some(Self { binding, recipients: recipients.as_chunks().0, content })
+    }
+
+    pub fn recipients(&self) -> impl Iterator<Item = NodeId> {
+        self.recipients.iter().filter_map(|one| one.first_chunk().copied().map(PublicKey))
+    }
+
+    /// The key as it is sealed for `node`.
+    pub fn sealed_for(&self, node: &NodeId) -> Option<&'a [u8]> {
+        let index = self.recipients.binary_search_by(|one| one[..32].cmp(&node.0)).ok()?;
+        Some(&self.recipients[index][32..])
+    }
+
+    pub fn open(&self, identity: &KeyPair) -> Option<DataKey> {
+        self.binding.open(self.sealed_for(&identity.public())?, identity)
+    }
+}

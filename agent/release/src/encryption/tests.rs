@@ -1,0 +1,95 @@
+//! Envelopes, key sources and encrypted trees.
+
+use std::fs::{self, File};
+use std::rc::Rc;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::KeyPair;
+use groundswell_protocol::trust::census::{Census, Enrolment};
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::policy::FleetId;
+
+use super::DataKey;
+use super::envelope::{Audience, Binding, Envelope, Header};
+use super::release::{DATA_FILE, Decrypter, Encryption, KEYS_FILE, encrypt};
+use super::source::{FileSource, KeySource, ProgramSource};
+use crate::keys::{self, Passphrases};
+
+fn machine(number: u8) -> KeyPair {
+    KeyPair::from_seed(&[number; 32])
+}
+
+/// Machines 1 and 2 are of the class `db`.
+fn census() -> Census {
+    let enrol = |number| Enrolment {
+        node: machine(number).public(),
+        zone: "a".to_owned(),
+        ring: "a".to_owned(),
+        class: if number < 3 { "db" } else { "web" }.to_owned(),
+        elector: true,
+    };
+    Census::new(1, 1, Digest([0; 32]), &[1, 2, 3].map(enrol))
+}
+
+fn header(key: &DataKey) -> Header {
+    let selects = vec![Select { classes: vec!["db".to_owned()], ..Select::default() }];
+    let (fleet, audience) = (FleetId(Digest([0; 32])), Audience { selects, only: None });
+    Header { fleet, census: 1, audience, key_id: key.id(), kept: None, about: serde_json::Value::Null }
+}
+
+#[test]
+fn only_the_audience_opens_an_envelope_and_only_with_its_own_header() {
+    let key = DataKey::generate().unwrap();
+    let bytes = Envelope::make(header(&key), &key, &census(), b"content", &|| {});
+    let envelope = Envelope::parse(&bytes).unwrap();
+    let opens = |number| envelope.open(&machine(number)) == Some(key.clone());
+    assert_eq!([1, 2, 3, 4].map(opens), [true, true, false, false]);
+    assert_eq!(envelope.content, b"content");
+
+    let widened = Binding::parse(&envelope.binding.text.replace("\"db\"", "\"web\"")).unwrap();
+    assert!(widened.open(envelope.sealed_for(&machine(1).public()).unwrap(), &machine(1)).is_none());
+    assert!((0..bytes.len() - 7).all(|length| Envelope::parse(&bytes[..length]).is_none()));
+}
+
+#[test]
+fn a_source_reads_only_what_it_wrapped() {
+    let (folder, key) = (tempfile::tempdir().unwrap(), DataKey::generate().unwrap());
+    let file = |number: u8| {
+        let path = folder.path().join(number.to_string());
+        keys::write(&path, &machine(number)).unwrap();
+        FileSource::open(&path, &Rc::new(Passphrases::new(Vec::new(), None))).unwrap()
+    };
+    let wrapped = FileSource::of_public(machine(1).public()).wrap(&key).unwrap();
+    assert!(file(1).unwrap(&wrapped).unwrap() == key);
+    assert!(file(2).unwrap(&wrapped).err().unwrap().todo.contains("rotated away"));
+
+    let reverses = ProgramSource::new("sh -c rev");
+    assert!(reverses.unwrap(&reverses.wrap(&key).unwrap()).unwrap() == key);
+    assert!(ProgramSource::new("sh -c cat").wrap(&key).unwrap_err().why.contains("without encrypting"));
+}
+
+#[test]
+fn an_encrypted_tree_hides_names_and_content_and_keeps_equal_chunks_equal() {
+    let (tree, key) = (tempfile::tempdir().unwrap(), DataKey::generate().unwrap());
+    let encrypted = |last: &str| {
+        for (name, text) in [("a-private-name", "private words"), ("b", "private words"), ("c", last)] {
+            fs::write(tree.path().join(name), text).unwrap();
+        }
+        let out = tempfile::tempdir().unwrap();
+        let how = Encryption { key: &key, header: header(&key), census: &census(), definition: None };
+        encrypt(tree.path(), how, out.path(), &|_| {}).unwrap();
+        out
+    };
+    let (one, two) = (encrypted("1"), encrypted("2"));
+    let [keys, mut data] = [KEYS_FILE, DATA_FILE].map(|name| fs::read(two.path().join(name)).unwrap());
+    assert!(![&keys, &data].iter().any(|bytes| bytes.windows(7).any(|part| part == b"private")));
+    assert_eq!(data[..29], fs::read(one.path().join(DATA_FILE)).unwrap()[..29]);
+
+    let (envelope, path) = (Envelope::parse(&keys).unwrap(), two.path().join(DATA_FILE));
+    let reader = Decrypter::open(&envelope, key.clone(), File::open(&path).unwrap()).unwrap();
+    assert_eq!(reader.chunk(&Digest::of(b"2")).unwrap().unwrap(), b"2");
+    assert_eq!(reader.bytes, 27);
+    data[0] ^= 1;
+    fs::write(&path, data).unwrap();
+    assert!(reader.chunk(&Digest::of(b"private words")).is_err());
+}

@@ -1,0 +1,188 @@
+//! Finds what is wrong with a folder of settings, for every machine that it is for, before anything is signed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_protocol::trust::census::{Census, Labels};
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_release::definition::Definition;
+use jsonschema::Validator;
+use serde::Serialize;
+
+use crate::folder::Folder;
+use crate::formats::Format;
+use crate::overlay::{Machine, Overlay};
+use crate::render::{Rendered, parse, render};
+use crate::{Mistake, flags, schema, secrets, suggest};
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Findings {
+    pub mistakes: Vec<Mistake>,
+    /// Valid, and probably not meant.
+    pub doubts: Vec<Mistake>,
+    pub warnings: Vec<Mistake>,
+    /// How many different sets of files the machines get.
+    pub variants: usize,
+}
+
+/// One machine for each set of overlays. Without a census, one for each overlay alone.
+pub fn machines(folder: &Folder, fleet: Option<(&Census, &Select)>) -> Vec<Machine> {
+    let all: Vec<Machine> = match fleet {
+        Some((census, select)) => {
+            let chosen = census.members.iter().filter(|member| select.includes(census, member));
+            let machine = |one: groundswell_protocol::trust::census::Enrolment| Machine {
+                node: Some(one.node),
+                labels: Labels { zone: one.zone, ring: one.ring, class: one.class },
+            };
+            chosen.filter_map(|member| census.enrolment(member)).map(machine).collect()
+        }
+        None => folder.overlays.keys().chain([&Overlay::Base]).map(machine_of).collect(),
+    };
+    let mut seen = BTreeSet::new();
+    all.into_iter().filter(|machine| seen.insert(overlays_of(folder, machine))).collect()
+}
+
+fn machine_of(overlay: &Overlay) -> Machine {
+    let mut machine = Machine::default();
+    match overlay.clone() {
+        Overlay::Base => {}
+        Overlay::Environment(name) => machine.labels.ring = name,
+        Overlay::Zone(name) => machine.labels.zone = name,
+        Overlay::Class(name) => machine.labels.class = name,
+        Overlay::Machine(id) => machine.node = id.parse().ok(),
+    }
+    machine
+}
+
+fn overlays_of(folder: &Folder, machine: &Machine) -> Vec<Overlay> {
+    let applies = |overlay: &Overlay| *overlay != Overlay::Base && folder.overlays.contains_key(overlay);
+    machine.overlays().into_iter().filter(applies).collect()
+}
+
+pub fn check(folder: &Folder, definition: &Definition, fleet: Option<(&Census, &Select)>) -> Findings {
+    let mut findings = Findings::default();
+    let schemas = check_files(folder, &mut findings);
+    fleet.iter().for_each(|(census, _)| check_overlays(folder, census, &mut findings));
+    if !findings.mistakes.is_empty() {
+        return findings;
+    }
+    let machines = machines(folder, fleet);
+    findings.variants = machines.len();
+    // For each finding, whether it is a doubt, and the overlays of the machines that have it.
+    let mut found: BTreeMap<(Mistake, bool), Vec<Vec<Overlay>>> = BTreeMap::new();
+    for machine in &machines {
+        let (mistakes, doubts) = match render(folder, machine, None) {
+            Ok(files) => check_rendered(folder, machine, &files, definition, &schemas),
+            Err(mistakes) => (mistakes, Vec::new()),
+        };
+        let all =
+            mistakes.into_iter().map(|one| (one, false)).chain(doubts.into_iter().map(|one| (one, true)));
+        all.for_each(|one| found.entry(one).or_default().push(overlays_of(folder, machine)));
+    }
+    for ((mut mistake, is_doubt), places) in found {
+        // Without a census, machines that have no overlay may not exist.
+        let is_assumed =
+            fleet.is_none() && places.len() < machines.len() && mistake.why.contains("which is not set");
+        if places.len() < machines.len() {
+            let names: Vec<String> = places[0].iter().map(ToString::to_string).collect();
+            let first =
+                if names.is_empty() { "machines without an overlay".to_owned() } else { names.join(", ") };
+            mistake.why += &format!(" (for {first}{})", if places.len() > 1 { ", and others" } else { "" });
+        }
+        match (is_assumed, is_doubt) {
+            (true, _) => findings.warnings.push(mistake),
+            (_, true) => findings.doubts.push(mistake),
+            _ => findings.mistakes.push(mistake),
+        }
+    }
+    findings
+}
+
+/// Each file by itself, even if no machine gets it today. Returns the schemas by their origins.
+fn check_files<'a>(folder: &'a Folder, findings: &mut Findings) -> BTreeMap<&'a str, Validator> {
+    let described =
+        folder.files().filter(|(_, name, _)| Format::of(name).is_some() && !schema::is_schema(name));
+    let wanted: BTreeSet<String> = described.flat_map(|(_, name, _)| schema::names_for(name)).collect();
+    let mut schemas = BTreeMap::new();
+    for (_, name, file) in folder.files() {
+        let checked = match Format::of(name) {
+            _ if secrets::name_of(name).is_some() => secrets::about(file).map(drop),
+            _ if name.starts_with("secrets/") => Err(Mistake::new(
+                &file.origin,
+                "it is not encrypted: add it with `swell secret set`, and remove this file",
+            )),
+            _ if schema::is_schema(name) && !wanted.contains(name) => {
+                let near = suggest(name, wanted.iter().map(String::as_str));
+                Err(Mistake::new(
+                    &file.origin,
+                    format!("no TOML, YAML, JSON, INI or .env file of this name is beside it{near}"),
+                ))
+            }
+            _ if schema::is_schema(name) => {
+                schema::compile(file).map(|one| drop(schemas.insert(file.origin.as_str(), one)))
+            }
+            Some(format) => parse(format, file).map(drop),
+            None => Ok(()),
+        };
+        findings.mistakes.extend(checked.err());
+        if file.bytes.windows(16).any(|part| part == b"PRIVATE KEY-----") || name == "secrets.key" {
+            let why = "it holds a private key, which every member could read: add it with `swell secret set`";
+            findings.doubts.push(Mistake::new(&file.origin, why));
+        }
+    }
+    schemas
+}
+
+fn check_overlays(folder: &Folder, census: &Census, findings: &mut Findings) {
+    for overlay in folder.overlays.keys() {
+        let Some((kind, name)) = overlay.label() else { continue };
+        let labels = match overlay {
+            Overlay::Environment(_) => &census.rings[..],
+            Overlay::Zone(_) => &census.zones,
+            Overlay::Class(_) => &census.classes,
+            _ if name.parse().is_ok_and(|node| census.member(&node).is_some()) => continue,
+            _ => &[],
+        };
+        if labels.iter().all(|label| label != name) {
+            let near = suggest(name, labels.iter().map(String::as_str));
+            let list = if near.is_empty() { &mut findings.warnings } else { &mut findings.doubts };
+            list.push(Mistake::new(&overlay.path(""), format!("the fleet has no {kind} {name}{near}")));
+        }
+    }
+}
+
+/// Returns mistakes and doubts.
+fn check_rendered(
+    folder: &Folder,
+    machine: &Machine,
+    files: &Rendered,
+    definition: &Definition,
+    schemas: &BTreeMap<&str, Validator>,
+) -> (Vec<Mistake>, Vec<Mistake>) {
+    let (layers, mut mistakes, mut doubts) = (folder.layers(machine), Vec::new(), Vec::new());
+    for (name, file) in files {
+        let schema =
+            schema::names_for(name).iter().find_map(|name| layers.get(name.as_str())?.last().copied());
+        let schema = schema.and_then(|file| schemas.get(file.origin.as_str()));
+        if let (Some(schema), Some(value), Some(format)) = (schema, &file.value, Format::of(name)) {
+            mistakes.extend(
+                schema::violations(schema, value, format).into_iter().map(|why| Mistake::new(name, why)),
+            );
+        }
+    }
+    if let Some(name) = flags::file_name(definition, |name| files.contains_key(name)) {
+        match files.get(&name).and_then(|file| Some((file.value.as_ref()?, file.secrets.is_empty()))) {
+            Some((value, true)) => {
+                let found = flags::check(value);
+                mistakes.extend(found.mistakes.into_iter().map(|why| Mistake::new(&name, why)));
+                doubts.extend(found.doubts.into_iter().map(|why| Mistake::new(&name, why)));
+            }
+            Some(_) => mistakes.push(Mistake::new(
+                &name,
+                "any program on a machine can ask for flags: keep secrets out of them",
+            )),
+            None => mistakes
+                .push(Mistake::new(&name, "`flags` names it, and it is no JSON or YAML file in this folder")),
+        }
+    }
+    (mistakes, doubts)
+}

@@ -1,0 +1,152 @@
+//! Feature flags, in the form that flagd reads and with its answers.
+
+mod check;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::trust::kill::Kill;
+use groundswell_release::definition::Definition;
+use serde_json::{Map, Value, json};
+
+pub use check::{FlagFindings, check};
+use rules::Rule;
+
+pub const USUAL_FILES: [&str; 3] = ["flags.flagd.json", "flags.flagd.yaml", "flags.flagd.yml"];
+
+/// The file of flags among those that `exist`.
+pub fn file_name(definition: &Definition, exists: impl Fn(&str) -> bool) -> Option<String> {
+    let named =
+        definition.flags.as_ref().map(|path| path.to_string_lossy().trim_start_matches("./").to_owned());
+    named.or_else(|| USUAL_FILES.into_iter().find(|name| exists(name)).map(str::to_owned))
+}
+
+pub struct Flag {
+    pub is_enabled: bool,
+    pub variants: Map<String, Value>,
+    /// `None`: the caller's own default.
+    pub default_variant: Option<String>,
+    /// With that of its set.
+    pub metadata: Map<String, Value>,
+    /// A rule that cannot be used fails only its own flag.
+    targeting: Option<Result<Rule, String>>,
+}
+
+#[derive(Default)]
+pub struct FlagSet {
+    pub flags: BTreeMap<String, Flag>,
+    pub metadata: Map<String, Value>,
+}
+
+/// `reason` is one of OpenFeature's. Without a variant the caller uses its own default.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Answer<'a> {
+    pub variant: Option<(&'a str, &'a Value)>,
+    pub reason: &'static str,
+}
+
+/// `code` is one of OpenFeature's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub code: &'static str,
+    pub details: String,
+}
+
+/// Each flag's key and definition. flagd takes a table, or a list whose items have a `key`.
+fn definitions(document: &Value) -> Result<Vec<(&str, &Value)>, String> {
+    match document.get("flags") {
+        Some(Value::Object(table)) => Ok(table.iter().map(|(key, flag)| (key.as_str(), flag)).collect()),
+        Some(Value::Array(list)) => {
+            let keyed = list.iter().map(|flag| Some((flag.get("key")?.as_str()?, flag)));
+            keyed.collect::<Option<_>>().ok_or_else(|| "each flag in a list needs a \"key\"".to_owned())
+        }
+        _ => Err("it needs a table \"flags\"".to_owned()),
+    }
+}
+
+fn table(value: &Value, key: &str) -> Map<String, Value> {
+    value.get(key).and_then(Value::as_object).cloned().unwrap_or_default()
+}
+
+fn targeting(flag: &Value) -> Option<&Value> {
+    flag.get("targeting")
+        .filter(|rule| !rule.is_null() && rule.as_object().is_none_or(|table| !table.is_empty()))
+}
+
+impl FlagSet {
+    /// Takes all that flagd takes. [`check()`] is stricter.
+    pub fn parse(document: &Value) -> Result<Self, String> {
+        let mut set = Self { flags: BTreeMap::new(), metadata: table(document, "metadata") };
+        for (key, flag) in definitions(document)? {
+            let variants = table(flag, "variants");
+            let default_variant =
+                flag["defaultVariant"].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
+            if let Some(name) = default_variant.as_ref().filter(|name| !variants.contains_key(*name)) {
+                let near = crate::suggest(name, variants.keys().map(String::as_str));
+                return Err(format!("flag {key}: its defaultVariant {name} is none of its variants{near}"));
+            }
+            let mut metadata = set.metadata.clone();
+            metadata.extend(table(flag, "metadata").into_iter().filter(|(_, value)| !value.is_null()));
+            let targeting = targeting(flag).map(|rule| Rule::compile(&rules::resolve(rule, document)?));
+            let is_enabled = flag["state"] != "DISABLED";
+            set.flags
+                .insert(key.to_owned(), Flag { is_enabled, variants, default_variant, metadata, targeting });
+        }
+        Ok(set)
+    }
+}
+
+impl Flag {
+    pub fn has_targeting(&self) -> bool {
+        self.targeting.is_some()
+    }
+
+    fn variant(&self, name: &str) -> Option<(&str, &Value)> {
+        self.variants.get_key_value(name).map(|(name, value)| (name.as_str(), value))
+    }
+
+    /// What it answers under a kill. The variant may have gone since.
+    pub fn killed(&self, kill: &Kill) -> Answer<'_> {
+        let off = || {
+            self.variants
+                .iter()
+                .find(|(_, value)| **value == false)
+                .map(|(name, value)| (name.as_str(), value))
+        };
+        let variant = kill.variant.as_ref().and_then(|name| self.variant(name)).or_else(off);
+        // Some SDKs drop the value of an answer that is `DISABLED`.
+        Answer { variant, reason: if variant.is_some() { "STATIC" } else { "DISABLED" } }
+    }
+
+    /// Adds `$flagd` to `context`, which is an object.
+    pub fn evaluate(&self, key: &str, context: &mut Value, unix_s: u64) -> Result<Answer<'_>, Failure> {
+        let default = self.default_variant.as_ref().and_then(|name| self.variant(name));
+        let rule = match &self.targeting {
+            _ if !self.is_enabled => return Ok(Answer { variant: None, reason: "DISABLED" }),
+            None => {
+                return Ok(Answer {
+                    variant: default,
+                    reason: if default.is_some() { "STATIC" } else { "DEFAULT" },
+                });
+            }
+            Some(rule) => rule.as_ref().map_err(Clone::clone),
+        };
+        if let Some(context) = context.as_object_mut() {
+            context.insert("$flagd".to_owned(), json!({ "flagKey": key, "timestamp": unix_s }));
+        }
+        let failed =
+            |why| Failure { code: "PARSE_ERROR", details: format!("the rule of flag {key} failed: {why}") };
+        let Some(name) = rule.and_then(|rule| rule.variant(context)).map_err(failed)? else {
+            return Ok(Answer { variant: default, reason: "DEFAULT" });
+        };
+        match self.variant(&name) {
+            Some(variant) => Ok(Answer { variant: Some(variant), reason: "TARGETING_MATCH" }),
+            None => Err(Failure {
+                code: "GENERAL",
+                details: format!("the rule of flag {key} gives {name:.64}, which is none of its variants"),
+            }),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! A folder of settings, in memory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use groundswell_protocol::identity::NodeId;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::disk::read_bounded;
+use groundswell_release::problem::Problem;
+use groundswell_release::tree_files::{DEFINITION_FILE, is_executable};
+
+use crate::overlay::{Machine, Overlay};
+use crate::secrets;
+
+/// Notes which release the folder was last published as.
+pub const PUBLISHED_FILE: &str = ".published";
+pub const FILE_BYTES_MAX: usize = 4 << 20;
+const FILES_MAX: usize = 20_000;
+/// Without the keys of sealed secrets, which grow with the fleet.
+const BYTES_MAX: usize = 64 << 20;
+const DEPTH_MAX: usize = 32;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct File {
+    /// Where it was read, from the top of the folder.
+    pub origin: String,
+    pub bytes: Vec<u8>,
+    pub is_executable: bool,
+}
+
+/// Without `component.toml`, which comes with the manifest.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Folder {
+    pub overlays: BTreeMap<Overlay, BTreeMap<String, File>>,
+}
+
+/// What version control, editors and file managers leave, and keys that were made here.
+fn is_left_out(name: &str) -> bool {
+    let is_editors =
+        name.ends_with('~') || name.starts_with(".#") || name.starts_with('.') && name.ends_with(".swp");
+    is_editors
+        || name.starts_with(".git")
+        || name.starts_with("._")
+        || [".hg", ".svn", ".idea", ".vscode", ".DS_Store", "Thumbs.db", PUBLISHED_FILE].contains(&name)
+}
+
+fn unusable(path: &Path, why: impl Into<String>, todo: &str) -> Problem {
+    Problem::bad_input(format!("cannot use {}", path.display()), why, todo)
+}
+
+impl Folder {
+    /// Follows symbolic links.
+    pub fn read(top: &Path) -> Result<Self, Problem> {
+        let (mut folder, mut unread, mut files, mut total) = (Self::default(), vec![String::new()], 0, 0);
+        while let Some(within) = unread.pop() {
+            let path = top.join(&within);
+            for entry in fs::read_dir(&path).map_err(|error| Problem::reading(&path, &error))? {
+                let entry = entry.map_err(|error| Problem::reading(&path, &error))?;
+                let path = entry.path();
+                let name = entry.file_name().into_string();
+                let name = name.map_err(|_| unusable(&path, "its name is not UTF-8", "rename it"))?;
+                let origin = format!("{within}{name}");
+                if is_left_out(&name) || origin == DEFINITION_FILE || ReleaseDirectory::is_at(&path) {
+                    continue;
+                }
+                let found = fs::metadata(&path).map_err(|error| Problem::reading(&path, &error))?;
+                files += 1;
+                if found.is_dir() {
+                    check_folder(&path, &origin)?;
+                    unread.push(origin + "/");
+                } else {
+                    let is_secret =
+                        Overlay::split(&origin).is_ok_and(|(_, name)| secrets::name_of(name).is_some());
+                    let bytes = read_bounded(
+                        &path,
+                        if is_secret { secrets::FILE_BYTES_MAX } else { FILE_BYTES_MAX },
+                    )?;
+                    total += bytes.len().min(secrets::VALUE_BYTES_MAX * 4);
+                    let file =
+                        File { origin, bytes, is_executable: is_executable(found.permissions().mode()) };
+                    folder.insert(file).map_err(|why| unusable(&path, why, "move it"))?;
+                }
+                if files > FILES_MAX || total > BYTES_MAX {
+                    let why = format!("settings have at most {FILES_MAX} files and {} MiB", BYTES_MAX >> 20);
+                    return Err(unusable(
+                        top,
+                        why,
+                        "release large files as a component of the kind application",
+                    ));
+                }
+            }
+        }
+        Ok(folder)
+    }
+
+    pub fn insert(&mut self, file: File) -> Result<(), String> {
+        let (overlay, name) = Overlay::split(&file.origin)?;
+        let name = name.to_owned();
+        match self.overlays.entry(overlay).or_default().insert(name, file) {
+            Some(other) => Err(format!("{} is for the same machines", other.origin)),
+            None => Ok(()),
+        }
+    }
+
+    /// Each with its overlay and its name inside that.
+    pub fn files(&self) -> impl Iterator<Item = (&Overlay, &str, &File)> {
+        let inside = self.overlays.iter();
+        inside
+            .flat_map(|(overlay, files)| files.iter().map(move |(name, file)| (overlay, name.as_str(), file)))
+    }
+
+    /// For each name, the files that apply to the machine, in their order.
+    pub fn layers(&self, machine: &Machine) -> BTreeMap<&str, Vec<&File>> {
+        let mut all: BTreeMap<&str, Vec<&File>> = BTreeMap::new();
+        for (name, file) in
+            machine.overlays().iter().filter_map(|overlay| self.overlays.get(overlay)).flatten()
+        {
+            all.entry(name).or_default().push(file);
+        }
+        all
+    }
+
+    /// Gives the overlays of machines their whole ids. Those that `find` does not know stay as they are.
+    pub fn name_machines(&mut self, find: impl Fn(&str) -> Option<NodeId>) {
+        for (overlay, files) in std::mem::take(&mut self.overlays) {
+            let node = if let Overlay::Machine(name) = &overlay { find(name) } else { None };
+            let overlay = node.map_or(overlay, |node| Overlay::Machine(node.to_string()));
+            self.overlays.entry(overlay).or_default().extend(files);
+        }
+    }
+
+    /// `top` must be an empty folder.
+    pub fn write(&self, top: &Path) -> Result<(), Problem> {
+        for (overlay, name, file) in self.files() {
+            let path = top.join(overlay.path(name));
+            let mode = fs::Permissions::from_mode(if file.is_executable { 0o755 } else { 0o644 });
+            let written =
+                path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, &file.bytes));
+            written
+                .and_then(|()| fs::set_permissions(&path, mode))
+                .map_err(|error| Problem::writing(&path, &error))?;
+            // Whatever the umask, or the release would have private folders.
+            for folder in path.ancestors().skip(1).take_while(|folder| *folder != top) {
+                fs::set_permissions(folder, fs::Permissions::from_mode(0o755))
+                    .map_err(|error| Problem::writing(folder, &error))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_folder(path: &Path, origin: &str) -> Result<(), Problem> {
+    if origin.matches('/').count() > DEPTH_MAX {
+        return Err(unusable(
+            path,
+            "its folders are nested too deeply",
+            "look for a link that leads in a circle",
+        ));
+    }
+    if path.join("fleet.bundle").exists() && path.join("keys").is_dir() {
+        let why = "it is a fleet directory, whose keys would go to every machine";
+        return Err(unusable(path, why, "keep the settings in a folder beside it"));
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! Settings: the files of a component of the kind `config`, its secrets, and its feature flags.
+//!
+//! 1. A [`folder::Folder`] holds the files and their [`overlay`]s. [`set`] changes one value in it.
+//! 2. [`check::check`] renders it for each kind of machine in the fleet, and applies schemas and the rules of flags.
+//! 3. [`secrets::seal`] turns its secrets from the operators' form into one that only their machines can read.
+//! 4. On a machine, [`render::render`] makes the files that services read, and [`flags::FlagSet`] answers for flags.
+//!
+//! The crate is offline and blocking, and prints nothing.
+
+pub mod check;
+pub mod diff;
+pub mod flags;
+pub mod folder;
+pub mod formats;
+pub mod keys;
+pub mod overlay;
+pub mod render;
+mod schema;
+pub mod secrets;
+pub mod set;
+#[cfg(test)]
+mod tests;
+
+use serde::Serialize;
+
+/// What is wrong in one file. It never quotes a secret.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Mistake {
+    pub file: String,
+    pub why: String,
+}
+
+impl Mistake {
+    pub fn new(file: &str, why: impl Into<String>) -> Self {
+        Self { file: file.to_owned(), why: why.into() }
+    }
+}
+
+impl std::fmt::Display for Mistake {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.file, self.why)
+    }
+}
+
+/// Such as `; did you mean x?`, or nothing.
+fn suggest<'a>(written: &str, names: impl IntoIterator<Item = &'a str>) -> String {
+    let names: Vec<&str> = names.into_iter().collect();
+    let near = groundswell_release::nearest::nearest(written, &names);
+    near.map(|near| format!("; did you mean {near}?")).unwrap_or_default()
+}

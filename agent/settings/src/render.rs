@@ -1,0 +1,203 @@
+//! Makes one machine's files: merges the overlays, and fills in values, labels and secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_release::placeholders::{Part, parts};
+use serde_json::Value;
+
+use crate::folder::{FILE_BYTES_MAX, File, Folder};
+use crate::formats::{Format, Otherwise, decode, text_of};
+use crate::overlay::{Machine, Overlay};
+use crate::{Mistake, keys, schema, secrets, suggest};
+
+/// What `${value:KEY}` reads.
+pub const VALUE_FILES: [&str; 4] = ["values.toml", "values.yaml", "values.yml", "values.json"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RenderedFile {
+    pub bytes: Vec<u8>,
+    pub is_executable: bool,
+    /// If its format is known.
+    pub value: Option<Value>,
+    /// Those that it holds.
+    pub secrets: BTreeSet<String>,
+}
+
+pub type Rendered = BTreeMap<String, RenderedFile>;
+
+struct Filler<'a> {
+    machine: &'a Machine,
+    values: Value,
+    known: BTreeSet<&'a str>,
+    secrets: Option<&'a BTreeMap<String, Vec<u8>>>,
+    used: BTreeSet<String>,
+    added_bytes: usize,
+}
+
+/// Without `secrets` their placeholders stay. Schemas and secrets are not among the files.
+pub fn render(
+    folder: &Folder,
+    machine: &Machine,
+    secrets: Option<&BTreeMap<String, Vec<u8>>>,
+) -> Result<Rendered, Vec<Mistake>> {
+    let layers = folder.layers(machine);
+    let values = VALUE_FILES.iter().find_map(|name| Some(merged(Format::of(name)?, layers.get(name)?)));
+    let values =
+        values.transpose().map_err(|mistake| vec![mistake])?.map(|merged| merged.value).unwrap_or_default();
+    let known = layers.keys().filter_map(|name| secrets::name_of(name)).collect();
+    let mut filler = Filler { machine, values, known, secrets, used: BTreeSet::new(), added_bytes: 0 };
+    let (mut rendered, mut mistakes) = (Rendered::new(), Vec::new());
+    for (name, files) in
+        layers.iter().filter(|(name, _)| secrets::name_of(name).is_none() && !schema::is_schema(name))
+    {
+        match filler.render_file(name, files) {
+            Ok(file) => drop(rendered.insert((*name).to_owned(), file)),
+            Err(mistake) => mistakes.push(mistake),
+        }
+    }
+    if mistakes.is_empty() { Ok(rendered) } else { Err(mistakes) }
+}
+
+/// A file's values under these overlays, before anything is filled in. Null if none has it.
+pub fn merged_value(folder: &Folder, overlays: &[Overlay], name: &str) -> Result<Value, Mistake> {
+    let files: Vec<&File> =
+        overlays.iter().filter_map(|overlay| folder.overlays.get(overlay)?.get(name)).collect();
+    let format = Format::of(name).filter(|_| !files.is_empty());
+    format.map_or(Ok(Value::Null), |format| merged(format, &files).map(|merged| merged.value))
+}
+
+struct Merged {
+    /// Of the first file.
+    text: String,
+    first: Value,
+    value: Value,
+}
+
+pub(crate) fn parse(format: Format, file: &File) -> Result<(String, Value), Mistake> {
+    let read = decode(&file.bytes).and_then(|text| format.parse(&text).map(|value| (text, value)));
+    read.map_err(|why| Mistake::new(&file.origin, why))
+}
+
+/// `files` has at least one.
+fn merged(format: Format, files: &[&File]) -> Result<Merged, Mistake> {
+    let (text, first) = parse(format, files[0])?;
+    let mut value = first.clone();
+    for file in &files[1..] {
+        let (_, over) = parse(format, file)?;
+        if over.as_object().is_none_or(|table| !table.is_empty()) {
+            keys::merge(&mut value, over);
+        }
+    }
+    Ok(Merged { text, first, value })
+}
+
+impl Filler<'_> {
+    fn render_file(&mut self, name: &str, files: &[&File]) -> Result<RenderedFile, Mistake> {
+        let last = files[files.len() - 1];
+        (self.used, self.added_bytes) = (BTreeSet::new(), 0);
+        let mistake = |why| Mistake::new(if files.len() == 1 { &last.origin } else { name }, why);
+        let (bytes, value) = match (Format::of(name), decode(&last.bytes)) {
+            (Some(format), _) => {
+                let Merged { text, first, mut value } = merged(format, files)?;
+                self.fill_value(&mut value).map_err(mistake)?;
+                let text = format.rewrite(&text, &first, &value, Otherwise::WriteAnew).map_err(mistake)?;
+                (text.into_bytes(), Some(value))
+            }
+            (None, Ok(text)) if !text.contains('\0') && parts(&text) != [Part::Text(&text)] => {
+                (self.fill(&text, true).map_err(mistake)?.into_bytes(), None)
+            }
+            (None, Err(why)) if has_placeholder(&String::from_utf8_lossy(&last.bytes)) => {
+                return Err(mistake(why));
+            }
+            (None, _) => (last.bytes.clone(), None),
+        };
+        Ok(RenderedFile {
+            bytes,
+            is_executable: last.is_executable,
+            value,
+            secrets: std::mem::take(&mut self.used),
+        })
+    }
+
+    fn fill_value(&mut self, value: &mut Value) -> Result<(), String> {
+        match value {
+            Value::Array(items) => items.iter_mut().try_for_each(|item| self.fill_value(item))?,
+            Value::Object(table) => table.values_mut().try_for_each(|item| self.fill_value(item))?,
+            Value::String(text) => {
+                *value = match parts(text)[..] {
+                    // Alone, it keeps its type.
+                    [Part::Value(key)] if !self.value(key)?.is_string() => {
+                        let found = self.value(key)?.clone();
+                        self.count(found.to_string().len())?;
+                        found
+                    }
+                    _ => self.fill(text, true)?.into(),
+                };
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn value(&self, key: &str) -> Result<&Value, String> {
+        keys::get(&self.values, key).ok_or_else(|| {
+            let all = keys::flatten(&self.values);
+            format!("values.toml has no {key}{}", suggest(key, all.iter().map(|(key, _)| key.as_str())))
+        })
+    }
+
+    fn count(&mut self, bytes: usize) -> Result<(), String> {
+        self.added_bytes += bytes;
+        (self.added_bytes <= FILE_BYTES_MAX)
+            .then_some(())
+            .ok_or_else(|| "its placeholders add more than 4 MiB".to_owned())
+    }
+
+    fn fill(&mut self, text: &str, may_use_values: bool) -> Result<String, String> {
+        let mut filled = String::new();
+        for part in parts(text) {
+            let added = match part {
+                Part::Text(text) => {
+                    filled += text;
+                    continue;
+                }
+                Part::Value(key) if may_use_values => self.fill(&text_of(self.value(key)?), false)?,
+                Part::Value(key) => return Err(format!("a value cannot use another, such as {key}")),
+                Part::Machine(label) => self.label(label)?,
+                Part::Secret(name) => self.secret(name)?,
+            };
+            self.count(added.len())?;
+            filled += &added;
+        }
+        Ok(filled)
+    }
+
+    fn label(&self, label: &str) -> Result<String, String> {
+        let Machine { node, labels } = self.machine;
+        Ok(match label {
+            "environment" | "ring" => labels.ring.clone(),
+            "zone" => labels.zone.clone(),
+            "class" => labels.class.clone(),
+            "id" => node.map_or_else(|| "0".repeat(64), |node| node.to_string()),
+            _ => return Err(format!("a machine has an environment, zone, class and id, but no {label}")),
+        })
+    }
+
+    fn secret(&mut self, name: &str) -> Result<String, String> {
+        if !self.known.contains(name) {
+            let near = suggest(name, self.known.iter().copied());
+            return Err(format!(
+                "it uses the secret {name}, which is not set: run `swell secret set {name}`{near}"
+            ));
+        }
+        self.used.insert(name.to_owned());
+        let Some(secrets) = self.secrets else { return Ok(format!("${{secret:{name}}}")) };
+        let bytes = secrets.get(name).ok_or_else(|| format!("the secret {name} is not for this machine"))?;
+        String::from_utf8(bytes.clone())
+            .map_err(|_| format!("the secret {name} is no text, so it can only be a file of its own"))
+    }
+}
+
+fn has_placeholder(text: &str) -> bool {
+    parts(text).iter().any(|part| !matches!(part, Part::Text(_)))
+}

@@ -1,0 +1,161 @@
+//! Secrets: `secrets/NAME.secret` in a folder of settings, or in one of its overlays, whose machines are its audience.
+//!
+//! In the operators' folder the file is a [`Stored`] secret, as JSON. In a release it is an [`Envelope`] under a new
+//! key, so that a machine which has left the fleet learns nothing from the keys that it had.
+
+use data_encoding::{BASE64, HEXLOWER};
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::policy::FleetId;
+use groundswell_release::encryption::DataKey;
+use groundswell_release::encryption::envelope::{Envelope, Header};
+use groundswell_release::encryption::source::{KeySource, WrappedKey};
+use groundswell_release::problem::Problem;
+use serde::{Deserialize, Serialize};
+
+use crate::Mistake;
+use crate::folder::{File, Folder};
+use crate::formats::decode;
+
+/// As for systemd's credentials.
+pub const VALUE_BYTES_MAX: usize = 1 << 20;
+/// The largest value, sealed for the largest fleet.
+pub(crate) const FILE_BYTES_MAX: usize = 16 << 20;
+/// Each key encrypts one value.
+const PIECE: &[u8] = b"secret";
+const GENERATED_BYTES: usize = 24;
+
+/// What anybody may know of a secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct About {
+    /// Random, and new with each value.
+    pub id: String,
+    pub set_unix_s: u64,
+    pub rotate_every_s: Option<u64>,
+    /// A rotation can make the next value by itself.
+    pub is_generated: bool,
+}
+
+impl About {
+    pub fn due_unix_s(&self) -> Option<u64> {
+        self.rotate_every_s.map(|every| self.set_unix_s.saturating_add(every))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    #[serde(flatten)]
+    pub about: About,
+    pub key: WrappedKey,
+    /// In base64.
+    encrypted: String,
+}
+
+pub fn path_of(name: &str) -> String {
+    format!("secrets/{name}.secret")
+}
+
+/// `path` is from the top of the folder or of an overlay.
+pub fn name_of(path: &str) -> Option<&str> {
+    path.strip_prefix("secrets/")?
+        .strip_suffix(".secret")
+        .filter(|name| groundswell_release::definition::is_secret_name(name))
+}
+
+/// In hexadecimal digits, which no format or shell gives a meaning.
+pub fn generate() -> Result<String, Problem> {
+    let mut bytes = [0; GENERATED_BYTES];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| Problem::local("cannot get random bytes", error.to_string(), "try again"))?;
+    Ok(HEXLOWER.encode(&bytes))
+}
+
+/// Of a secret in either form.
+pub fn about(file: &File) -> Result<About, Mistake> {
+    match Envelope::parse(&file.bytes) {
+        Some(envelope) => serde_json::from_value(envelope.binding.header.about).map_err(|_| damaged(file)),
+        None => Stored::read(file).map(|stored| stored.about),
+    }
+}
+
+fn damaged(file: &File) -> Mistake {
+    Mistake::new(
+        &file.origin,
+        "it is damaged, or has the marks of a merge: take one version whole, or set the secret again",
+    )
+}
+
+impl Stored {
+    pub fn new(value: Vec<u8>, about: About, source: &dyn KeySource) -> Result<Self, Problem> {
+        let key = DataKey::generate()?;
+        Ok(Self { about, key: source.wrap(&key)?, encrypted: BASE64.encode(&key.encrypt(PIECE, value)) })
+    }
+
+    pub fn read(file: &File) -> Result<Self, Mistake> {
+        decode(&file.bytes)
+            .ok()
+            .and_then(|text| serde_json::from_str(&text).ok())
+            .ok_or_else(|| damaged(file))
+    }
+
+    pub fn to_bytes(&self) -> Vec<u8> {
+        (serde_json::to_string_pretty(self).expect("BUG: a secret is plain data") + "\n").into_bytes()
+    }
+
+    /// `origin` is for messages.
+    pub fn value(&self, origin: &str, source: &dyn KeySource) -> Result<Vec<u8>, Problem> {
+        let what = format!("cannot decrypt {origin}");
+        let key = source.unwrap(&self.key).map_err(|problem| Problem { what: what.clone(), ..problem })?;
+        let value = BASE64.decode(self.encrypted.as_bytes()).ok().and_then(|bytes| key.decrypt(PIECE, bytes));
+        value.ok_or_else(|| {
+            Problem::bad_input(what, "it is damaged, or the key is another", "set the secret again")
+        })
+    }
+}
+
+/// The release that secrets are sealed for.
+pub struct Sealing<'a> {
+    pub fleet: FleetId,
+    pub census: &'a Census,
+    pub select: &'a Select,
+    pub source: &'a dyn KeySource,
+    /// Called for each machine of each secret.
+    pub sealed: &'a dyn Fn(),
+}
+
+/// Puts every secret into a release's form, and drops those of overlays that no machine has.
+pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<(), Problem> {
+    for (overlay, files) in &mut folder.overlays {
+        let audience =
+            overlay.audience(how.select).filter(|audience| audience.members(how.census).next().is_some());
+        let Some(audience) = audience else {
+            files.retain(|name, _| name_of(name).is_none());
+            continue;
+        };
+        for (_, file) in files.iter_mut().filter(|(name, _)| name_of(name).is_some()) {
+            let stored = Stored::read(file).map_err(|mistake| {
+                Problem::bad_input(
+                    format!("cannot read {}", mistake.file),
+                    mistake.why,
+                    "see `swell secret set --help`",
+                )
+            })?;
+            let (value, key) = (stored.value(&file.origin, how.source)?, DataKey::generate()?);
+            let header = Header {
+                fleet: how.fleet,
+                census: how.census.version,
+                audience: audience.clone(),
+                key_id: key.id(),
+                kept: None,
+                about: serde_json::to_value(&stored.about).expect("BUG: plain data"),
+            };
+            file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);
+        }
+    }
+    Ok(())
+}
+
+/// The value of a sealed secret.
+pub fn open(envelope: &Envelope<'_>, key: &DataKey) -> Option<Vec<u8>> {
+    key.decrypt(PIECE, envelope.content.to_vec())
+}

@@ -1,0 +1,136 @@
+//! Changes one value in a folder of settings.
+
+use serde_json::Value;
+
+use crate::folder::{File, Folder};
+use crate::formats::{Format, Otherwise, text_of};
+use crate::overlay::Overlay;
+use crate::render::{VALUE_FILES, parse};
+use crate::{keys, schema, suggest};
+
+/// A file's new content.
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub file: File,
+    /// `None` if this file did not have the key.
+    pub before: Option<Value>,
+    pub after: Value,
+}
+
+/// The folder's files that have keys, each with the values of all its overlays.
+fn values(folder: &Folder) -> Result<Vec<(&str, Value)>, String> {
+    let mut all: std::collections::BTreeMap<&str, Value> = Default::default();
+    for (_, name, file) in folder.files().filter(|(_, name, _)| !schema::is_schema(name)) {
+        let Some(format) = Format::of(name) else { continue };
+        let (_, mut value) = parse(format, file).map_err(|mistake| mistake.to_string())?;
+        // The base comes first, and its types count.
+        all.remove(name).into_iter().for_each(|earlier| keys::merge(&mut value, earlier));
+        all.insert(name, value);
+    }
+    Ok(all.into_iter().collect())
+}
+
+/// The one file that has `key`.
+pub fn file_with(folder: &Folder, key: &str, is_new: bool) -> Result<String, String> {
+    let all = values(folder)?;
+    let having = all.iter().filter(|(_, value)| is_new && all.len() == 1 || keys::get(value, key).is_some());
+    match having.map(|(name, _)| *name).collect::<Vec<_>>()[..] {
+        [name] => Ok(name.to_owned()),
+        [] if is_new && all.is_empty() => Ok(VALUE_FILES[0].to_owned()),
+        [] if is_new => Err("name the file for the new key with --file".to_owned()),
+        [] => Err(unknown_key(key, all.iter().map(|(_, value)| value))),
+        ref several => Err(format!("{} all have {key}: name one with --file", several.join(", "))),
+    }
+}
+
+fn unknown_key<'a>(key: &str, values: impl Iterator<Item = &'a Value>) -> String {
+    let known: Vec<String> = values.flat_map(keys::flatten).map(|(key, _)| key).collect();
+    let longer = known.iter().find(|known| known.ends_with(&format!(".{key}")));
+    let near = longer.map_or_else(
+        || suggest(key, known.iter().map(String::as_str)),
+        |key| format!("; did you mean {key}?"),
+    );
+    format!("there is no key {key}, and only --new adds one{near}")
+}
+
+/// Reads `text` as a value of the type that the key has. That of a new key is read as JSON, or else is text.
+pub fn read_value(folder: &Folder, file: &str, key: &str, text: &str, is_new: bool) -> Result<Value, String> {
+    let all = values(folder)?;
+    let of_file = all.iter().find(|(name, _)| *name == file).map(|(_, value)| value);
+    let old = of_file.and_then(|value| keys::get(value, key));
+    let json = serde_json::from_str::<Value>(text).ok();
+    let wrong = |kind: &str| Err(format!("{key} is {kind}, and {text:?} is not; --new changes its type"));
+    match (old.filter(|_| !is_new), json) {
+        (None, _) if !is_new => Err(unknown_key(key, of_file.into_iter())),
+        (Some(Value::String(_)), _) => Ok(text.into()),
+        _ if text.starts_with("${") || Format::of(file).is_some_and(Format::is_untyped) => Ok(text.into()),
+        (Some(Value::Bool(_)), _) => match text.to_lowercase().as_str() {
+            "true" | "yes" | "on" => Ok(true.into()),
+            "false" | "no" | "off" => Ok(false.into()),
+            _ => wrong("true or false"),
+        },
+        (Some(Value::Number(_)), json) => json.filter(Value::is_number).map_or_else(|| wrong("a number"), Ok),
+        (Some(Value::Array(_)), json) => {
+            json.filter(Value::is_array).map_or_else(|| wrong("a list, like '[1, \"a\"]'"), Ok)
+        }
+        (Some(Value::Object(_)), json) => {
+            json.filter(Value::is_object).map_or_else(|| wrong("a table, like '{\"a\": 1}'"), Ok)
+        }
+        (_, json) => Ok(json.unwrap_or_else(|| text.into())),
+    }
+}
+
+/// The overlay's file with the key set. An overlay that lacks the file gets one.
+pub fn set(
+    folder: &Folder,
+    overlay: &Overlay,
+    name: &str,
+    key: &str,
+    value: Value,
+) -> Result<Change, String> {
+    let format = Format::of(name).ok_or_else(|| {
+        format!("{name} is no TOML, YAML, JSON, INI or .env file: write ${{value:{key}}} in it, and set that in values.toml")
+    })?;
+    let known = values(folder)?
+        .into_iter()
+        .find(|(file, _)| *file == name)
+        .map(|(_, value)| value)
+        .unwrap_or_default();
+    let path = keys::split(&known, key, format.depth_max());
+    if path.contains(&"") {
+        return Err(format!("{key:?} is no key: write it like db.port"));
+    }
+    let is_in_list =
+        (1..path.len()).any(|depth| keys::get(&known, &path[..depth].join(".")).is_some_and(Value::is_array));
+    if is_in_list && *overlay != Overlay::Base {
+        return Err("an overlay replaces a list as a whole: set the list".to_owned());
+    }
+    set_path(folder, overlay, name, &path, value)
+}
+
+pub fn set_path(
+    folder: &Folder,
+    overlay: &Overlay,
+    name: &str,
+    path: &[&str],
+    value: Value,
+) -> Result<Change, String> {
+    let format = Format::of(name).ok_or("the file has no known format")?;
+    let empty = File { origin: overlay.path(name), bytes: Vec::new(), is_executable: false };
+    let file = folder.overlays.get(overlay).and_then(|files| files.get(name)).unwrap_or(&empty);
+    let (text, old) = parse(format, file).map_err(|mistake| mistake.to_string())?;
+    let before = path.iter().try_fold(&old, |value, key| keys::child(value, key)).cloned();
+    let after = if format.is_untyped() { text_of(&value).into() } else { value };
+    let (mut text, mut old) = (text, old);
+    // A table is emptied first, since a rewrite removes no key.
+    let steps =
+        before.iter().filter(|before| before.is_object() && after.is_object()).map(|_| Value::from(""));
+    for value in steps.chain([after.clone()]) {
+        let mut new = old.clone();
+        keys::put(&mut new, path, value)?;
+        (text, old) = (format.rewrite(&text, &old, &new, Otherwise::Fail)?, new);
+    }
+    let has_crlf = file.bytes.contains(&b'\r') && file.bytes.contains(&b'\n');
+    let bytes = if has_crlf { text.replace('\n', "\r\n") } else { text }.into_bytes();
+    Ok(Change { file: File { bytes, ..file.clone() }, before, after })
+}

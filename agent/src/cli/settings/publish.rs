@@ -1,0 +1,458 @@
+//! Saves a change to a folder of settings, and builds, signs and publishes the folder in one step.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use groundswell_protocol::facts::{Fact, RolloutId, Statement, VoteState};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::rollout::gate::Hold;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::disk::{parent, read_bounded, write_atomic, write_json};
+use groundswell_release::problem::Problem;
+use groundswell_release::publish::publish_set;
+use groundswell_release::release_set::ReleaseSet;
+use groundswell_release::restores::next_sequence;
+use groundswell_release::sign::sign;
+use groundswell_release::signers::choose_signers;
+use groundswell_settings::folder::File;
+use groundswell_settings::formats::decode;
+use groundswell_settings::overlay::Overlay;
+use serde::{Deserialize, Serialize};
+
+use super::folder::{Settings, refuse_findings};
+use crate::cli::daemon::{Daemon, SocketArgs};
+use crate::cli::failure::{CliError, Code};
+use crate::cli::progress::spinner;
+use crate::cli::prompt::print_note;
+use crate::cli::release::build::build_release;
+use crate::cli::release::build_args::{BuildArgs, parse_lane, parse_note, parse_version};
+use crate::cli::release::publish::check_release;
+use crate::cli::release::{known_releases, newest_documents, render_warnings};
+use crate::cli::screen::{CommandOutput, Screen};
+use crate::cli::secrets_key::SecretsKeyArgs;
+use crate::cli::signers::SignerArgs;
+
+const UNPUBLISHED: &str = "the settings were not published";
+/// Time for a release that somebody gave to another agent at the same moment to arrive here.
+const WATCH: Duration = Duration::from_millis(1_500);
+const WATCH_EVERY: Duration = Duration::from_millis(100);
+const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
+const RECORD_MAX: usize = 4_096;
+
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "Publishing")]
+pub(super) struct PublishArgs {
+    /// Wait for the rollout's end, and exit with 1 if it is stopped
+    #[arg(long)]
+    wait: bool,
+    /// The rollout plan [default: short waves, within the policy's limits]
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+    /// critical, high, normal or low [default: the plan's]
+    #[arg(long, value_parser = parse_lane)]
+    lane: Option<Lane>,
+    /// A short description of the release [default: what the command changed]
+    #[arg(long, value_name = "TEXT", value_parser = parse_note)]
+    note: Option<String>,
+    /// The release's version label [default: its sequence number]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    release_version: Option<String>,
+    /// Publish even if the fleet has a release that this folder is not based on
+    #[arg(long)]
+    replace: bool,
+    /// Go on even if something looks unintended, such as a rule that matches nobody
+    #[arg(long)]
+    force: bool,
+    /// Key files that sign the release [default: those of the release role in the fleet directory]
+    #[arg(long, value_name = "FILE")]
+    key: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(super) signers: SignerArgs,
+    #[command(flatten)]
+    pub(super) secrets_key: SecretsKeyArgs,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+/// For commands that change the folder.
+#[derive(Args, Clone, Debug)]
+pub(super) struct SaveArgs {
+    /// Also build, sign and publish the folder
+    #[arg(long)]
+    publish: bool,
+    #[command(flatten)]
+    pub(super) how: PublishArgs,
+}
+
+/// The folder's note of the release that it was last published as.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Published {
+    pub(super) component: ComponentName,
+    version: String,
+    order: ReleaseOrder,
+    rollout: RolloutId,
+}
+
+impl Published {
+    pub(super) fn read(path: &Path) -> Result<Option<Self>, Problem> {
+        if !path.exists() {
+            return Ok(None);
+        }
+        let parsed =
+            decode(&read_bounded(path, RECORD_MAX)?).ok().and_then(|text| serde_json::from_str(&text).ok());
+        parsed.map(Some).ok_or_else(|| {
+            let what = format!("cannot read {}", path.display());
+            Problem::bad_input(
+                what,
+                "it is damaged, or has the marks of a merge",
+                "keep the side with the higher sequence",
+            )
+        })
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct PublishReport {
+    #[serde(flatten)]
+    release: Published,
+    /// Where it waits for more signatures, in which case it is not published.
+    unsigned: Option<PathBuf>,
+    /// With `--wait`.
+    ending: Option<Ending>,
+    stopped_why: Option<String>,
+    warnings: Vec<String>,
+}
+
+/// New content for some files.
+pub(super) struct Edit {
+    pub(super) files: Vec<(Overlay, String, File)>,
+    /// A line for each change. It never holds a secret.
+    pub(super) lines: Vec<String>,
+    /// Nothing is lost if it is taken back, should the fleet not take it.
+    pub(super) may_undo: bool,
+}
+
+fn write(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
+    std::fs::create_dir_all(parent(path)).map_err(|error| Problem::writing(path, &error))?;
+    let mode = path.metadata().map_or(0o644, |found| found.permissions().mode() & 0o777);
+    // A link stays a link.
+    write_atomic(&path.canonicalize().unwrap_or_else(|_| path.to_owned()), bytes, mode)
+}
+
+impl SaveArgs {
+    /// Refuses a change that adds a mistake. Others may be on their way to being corrected.
+    pub(super) fn save(
+        &self,
+        mut settings: Settings,
+        edit: &Edit,
+        screen: Screen,
+    ) -> Result<CommandOutput, CliError> {
+        let before = settings.check();
+        let mut old = Vec::new();
+        for (overlay, name, file) in &edit.files {
+            let replaced = settings
+                .folder
+                .overlays
+                .entry(overlay.clone())
+                .or_default()
+                .insert(name.clone(), file.clone());
+            old.push((settings.path.join(&file.origin), replaced));
+        }
+        let (mut found, publishes) = (settings.check(), self.publish || self.how.wait);
+        if !publishes {
+            found
+                .mistakes
+                .retain(|one| !before.mistakes.contains(one) && !one.why.contains("which is not set"));
+            found.doubts.retain(|one| !before.doubts.contains(one));
+        }
+        let warnings = refuse_findings(&found, "nothing was changed", self.how.force)?;
+        edit.files.iter().try_for_each(|(.., file)| write(&settings.path.join(&file.origin), &file.bytes))?;
+        let mut text: String = edit.lines.iter().map(|line| format!("{line}\n")).collect();
+        let published =
+            publishes.then(|| self.how.publish(&settings, &edit.lines.join("; "), screen)).transpose();
+        let has_failed = published
+            .as_ref()
+            .map_or(true, |report| report.as_ref().is_some_and(|one| one.stopped_why.is_some()));
+        if has_failed && edit.may_undo {
+            for (path, file) in old {
+                file.map_or_else(
+                    || std::fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error)),
+                    |file| write(&path, &file.bytes),
+                )?;
+            }
+        }
+        let fate = if edit.may_undo { "the folder is as it was" } else { "the folder keeps the new value" };
+        let published =
+            published.map_err(|error| CliError { todo: format!("{}; {fate}", error.todo), ..error })?;
+        match &published {
+            Some(report) => text += &report.render(screen),
+            None => {
+                text += &format!(
+                    "{}{}\n",
+                    render_warnings(&warnings, screen),
+                    screen.faint("next: swell config publish")
+                );
+            }
+        }
+        text.extend(has_failed.then(|| format!("{fate}\n")));
+        let json = serde_json::json!({ "changes": edit.lines, "warnings": warnings, "published": published });
+        Ok(CommandOutput::new(text, &json).with_success(!has_failed))
+    }
+}
+
+impl PublishReport {
+    pub(super) fn output(&self, screen: Screen) -> CommandOutput {
+        CommandOutput::new(self.render(screen), self).with_success(self.stopped_why.is_none())
+    }
+
+    fn render(&self, screen: Screen) -> String {
+        let Published { component, version, rollout, .. } = &self.release;
+        let explain = format!("swell rollout explain {}", rollout.0.short());
+        let (state, next) = match (&self.unsigned, &self.stopped_why, self.ending) {
+            (Some(path), ..) => (
+                "needs more signatures".to_owned(),
+                Some(format!("swell release sign {} --key FILE", path.display())),
+            ),
+            (_, Some(why), _) => (screen.bad(&format!("was stopped: {why}")), Some(explain)),
+            (.., Some(Ending::Done)) => (screen.good("is done"), None),
+            (.., Some(_)) => ("was overtaken by a later release".to_owned(), None),
+            _ => ("published".to_owned(), Some(explain)),
+        };
+        let next = next.map(|next| screen.faint(&format!("next: {next}")) + "\n").unwrap_or_default();
+        format!(
+            "{}{} {state}\n{next}",
+            render_warnings(&self.warnings, screen),
+            screen.strong(&format!("{component} {version}"))
+        )
+    }
+}
+
+/// The component's newest release that was not stopped.
+fn newest_release(node: &Status, component: &ComponentName) -> Option<(ReleaseOrder, RolloutId)> {
+    let is_stopped = |id: &RolloutId| {
+        node.rollouts.iter().any(|one| one.rollout == *id && one.stopped_why.is_some())
+            || node.ended.iter().any(|one| one.rollout == *id && one.ending == Ending::Stopped)
+    };
+    known_releases(node, component).filter(|(_, id)| !is_stopped(id)).max()
+}
+
+/// Otherwise the folder would silently undo somebody's change.
+fn check_base(base: Option<&Published>, node: &Status, component: &ComponentName) -> Result<(), CliError> {
+    let Some((order, rollout)) = newest_release(node, component) else { return Ok(()) };
+    if base.is_some_and(|base| base.rollout == rollout || base.order > order) {
+        return Ok(());
+    }
+    let known = node.rollouts.iter().find(|one| one.rollout == rollout);
+    let name = known.map_or_else(|| format!("sequence {}", order.sequence), |one| one.version.clone());
+    let own = base.map_or_else(
+        || "was never published".to_owned(),
+        |base| format!("was last published as {}", base.version),
+    );
+    Err(CliError::new(
+        Code::Refused,
+        UNPUBLISHED,
+        format!("the fleet has {component} {name}, and this folder {own}: it would undo what others changed"),
+        "get their change, with its `.published`; or look at `swell config diff`, and add --replace",
+    ))
+}
+
+impl PublishArgs {
+    pub(super) fn publish(
+        &self,
+        settings: &Settings,
+        change: &str,
+        screen: Screen,
+    ) -> Result<PublishReport, CliError> {
+        let (component, mut daemon) = (settings.component()?, self.socket.daemon()?);
+        let (fleet, node) =
+            (newest_documents(settings.directory.read_bundle()?, &daemon)?, daemon.status()?.node);
+        let base = if self.replace { None } else { Published::read(&settings.published_path())? };
+        let base = base.filter(|base| base.component == component);
+        if !self.replace {
+            check_base(base.as_ref(), &node, &component)?;
+        }
+        let known =
+            known_releases(&node, &component).map(|(order, _)| order).chain(base.map(|base| base.order));
+        let sequence = next_sequence(known.map(|order| order.sequence).max().unwrap_or(0), &fleet);
+        let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+        let mut args = self.build_args(settings, component.clone(), sequence, change, scratch.path())?;
+        keep_audience(&mut args, &daemon, &node);
+        let built = build_release(&args, screen)?;
+        let (mut release, mut warnings) = (built.release.release, built.warnings);
+        let is_signed = self.sign(&mut release, &fleet, settings)?;
+        let (version, order, rollout) = (args.release_version, release.manifest().order, release.rollout());
+        let (set, published) =
+            (ReleaseSet::open(release.path())?, Published { component, version, order, rollout });
+        let (mut unsigned, mut last) = (None, None);
+        if is_signed {
+            warnings.extend(check_release(&release, &daemon.status()?, &fleet, self.force)?);
+            publish_set(&set, &mut daemon, None, &|_, _| {})?;
+            reject_twin(&daemon, &published)?;
+        } else {
+            let name = format!("{}-{}.release", published.component, published.version.replace('/', "_"));
+            set.copy_to(unsigned.insert(PathBuf::from(name)))?;
+        }
+        if let Err(problem) = write_json(&settings.published_path(), &published, 0o644) {
+            warnings
+                .push(format!("the next publication will need --replace: {}: {}", problem.what, problem.why));
+        }
+        if is_signed && self.wait {
+            last = wait_for_end(&daemon, &published, screen)
+                .map_err(|error| warnings.push(format!("it goes on unwatched: {}", error.why)))
+                .ok();
+        }
+        warnings.dedup();
+        let (ending, stopped_why) = last
+            .map(|last| (last.ending, last.stopped_why.as_ref().map(|why| stop_reason(why, &last))))
+            .unwrap_or_default();
+        Ok(PublishReport { release: published, unsigned, ending, stopped_why, warnings })
+    }
+
+    fn build_args(
+        &self,
+        settings: &Settings,
+        component: ComponentName,
+        sequence: Option<u64>,
+        change: &str,
+        scratch: &Path,
+    ) -> Result<BuildArgs, CliError> {
+        let change: String = change.chars().filter(|letter| !letter.is_control()).collect();
+        Ok(BuildArgs {
+            component,
+            release_version: self
+                .release_version
+                .clone()
+                .unwrap_or_else(|| sequence.unwrap_or(0).to_string()),
+            tree: settings.path.clone(),
+            definition: None,
+            no_definition: false,
+            dir: settings.directory.path().to_owned(),
+            from: Vec::new(),
+            plan: self.plan.clone(),
+            kind: None,
+            sequence,
+            note: self.note.clone().unwrap_or_else(|| change[..change.floor_char_boundary(200)].to_owned()),
+            zone: Vec::new(),
+            ring: Vec::new(),
+            class: Vec::new(),
+            requires: Vec::new(),
+            lane: self.lane,
+            expires_days: None,
+            out: Some(scratch.join("release")),
+            needs_agent: None,
+            delta_seconds: 0,
+            leave_out: Vec::new(),
+            socket: self.socket.path()?,
+            force: self.force,
+            encrypt: false,
+            secrets_key: self.secrets_key.clone(),
+            passphrases: self.signers.passphrases().clone(),
+        })
+    }
+
+    /// Returns whether the signatures are enough.
+    fn sign(
+        &self,
+        release: &mut ReleaseDirectory,
+        fleet: &FleetBundle,
+        settings: &Settings,
+    ) -> Result<bool, Problem> {
+        let mut keys = self.signers.read_or_all(&self.key, &settings.directory)?;
+        if self.key.is_empty() && !self.signers.has_program() {
+            let chosen =
+                choose_signers(fleet.newest_policy(), RoleName::Release, &keys, "cannot sign the settings")?;
+            let chosen: Vec<_> = chosen.iter().map(|key| key.public()).collect();
+            keys.retain(|key| chosen.contains(&key.public()));
+        }
+        Ok(sign(release, fleet, &keys)?.signatures.is_enough())
+    }
+}
+
+/// The release before may have been for some machines only, or encrypted.
+fn keep_audience(args: &mut BuildArgs, daemon: &Daemon, node: &Status) {
+    let Some((_, rollout)) = newest_release(node, &args.component) else { return };
+    let facts = daemon.request(async |client| client.release(rollout).await).unwrap_or_default();
+    for fact in facts {
+        if let Ok((_, Statement::Manifest(manifest))) = Fact::read_body(&fact.body, Some(node.fleet)) {
+            let Select { zones, rings, classes } = manifest.select.clone();
+            (args.zone, args.ring, args.class) = (zones, rings, classes);
+        }
+    }
+    args.encrypt = daemon
+        .request(async |client| client.settings(&args.component).await)
+        .is_ok_and(|view| view.encrypted);
+}
+
+/// With what the first failing machine said.
+fn stop_reason(why: &str, rollout: &RolloutStatus) -> String {
+    let failed = rollout.votes.iter().find(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
+    failed.map_or_else(|| why.to_owned(), |vote| format!("{why} ({}: {})", vote.node.short(), vote.note))
+}
+
+fn reject_twin(daemon: &Daemon, own: &Published) -> Result<(), CliError> {
+    let began = Instant::now();
+    while began.elapsed() < WATCH {
+        // It is published, whatever becomes of this agent.
+        let Ok(status) = daemon.status() else { break };
+        if known_releases(&status.node, &own.component)
+            .any(|(order, id)| order == own.order && id != own.rollout)
+        {
+            let why = format!(
+                "somebody else published {} at the same moment, so both releases stop",
+                own.component
+            );
+            return Err(CliError::new(
+                Code::Refused,
+                UNPUBLISHED,
+                why,
+                "the fleet keeps what it had: agree on the change, and publish again",
+            ));
+        }
+        std::thread::sleep(WATCH_EVERY);
+    }
+    Ok(())
+}
+
+fn wait_for_end(daemon: &Daemon, own: &Published, screen: Screen) -> Result<RolloutStatus, CliError> {
+    let progress = spinner("waiting for the rollout", screen);
+    let (began, mut said) = (Instant::now(), false);
+    let ended = loop {
+        let found = daemon
+            .status()
+            .map(|status| status.node.rollouts.into_iter().find(|one| one.rollout == own.rollout));
+        match found {
+            Ok(Some(rollout)) if rollout.ending.is_none() && rollout.stopped_why.is_none() => {
+                let is_held =
+                    !matches!(rollout.hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader);
+                if is_held && began.elapsed() > HELD_NOTE_AFTER && !std::mem::replace(&mut said, true) {
+                    let id = own.rollout.0.short();
+                    print_note(&format!(
+                        "it is held: `swell rollout explain {id}` says why, and Ctrl-C only ends this wait"
+                    ));
+                }
+                progress.iter().for_each(|bar| bar.set_message(format!("open on {} machines", rollout.open)));
+            }
+            Ok(Some(rollout)) => break Ok(rollout),
+            Ok(None) => {
+                break Err(CliError::new(
+                    Code::NotFound,
+                    "cannot wait",
+                    "the agent has retired it",
+                    "see `swell rollout list`",
+                ));
+            }
+            Err(error) => break Err(error),
+        }
+        std::thread::sleep(WATCH_EVERY * 3);
+    };
+    progress.iter().for_each(indicatif::ProgressBar::finish_and_clear);
+    ended
+}

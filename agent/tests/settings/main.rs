@@ -1,0 +1,10 @@
+//! Settings, secrets, encrypted releases and feature flags, on fleets of real agents and with real servers.
+
+mod commands;
+mod encrypted;
+#[path = "../support/story.rs"]
+mod fixture;
+mod flags;
+mod nginx;
+mod secrets;
+mod steps;
