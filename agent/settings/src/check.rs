@@ -8,11 +8,13 @@ use groundswell_release::definition::Definition;
 use jsonschema::Validator;
 use serde::Serialize;
 
-use crate::folder::Folder;
-use crate::formats::Format;
-use crate::overlay::{Machine, Overlay};
+use crate::folder::{File, Folder};
+use crate::formats::{Format, decode};
+use crate::overlay::{self, Machine, Overlay};
 use crate::render::{Rendered, parse, render};
 use crate::{Mistake, flags, schema, secrets, suggest};
+
+const PLACEHOLDERS: [&str; 3] = ["secret", "value", "machine"];
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Findings {
@@ -124,12 +126,53 @@ fn check_files<'a>(folder: &'a Folder, findings: &mut Findings) -> BTreeMap<&'a 
             None => Ok(()),
         };
         findings.mistakes.extend(checked.err());
+        findings.doubts.extend(near_misses(folder, name, file).map(|why| Mistake::new(&file.origin, why)));
         if file.bytes.windows(16).any(|part| part == b"PRIVATE KEY-----") || name == "secrets.key" {
             let why = "it holds a private key, which every member could read: add it with `swell secret set`";
             findings.doubts.push(Mistake::new(&file.origin, why));
         }
     }
     schemas
+}
+
+/// Names and placeholders that are almost right, and would have no effect.
+fn near_misses(folder: &Folder, name: &str, file: &File) -> impl Iterator<Item = String> {
+    let base = folder.overlays.get(&Overlay::Base);
+    let is_in_base = |name: &str| base.is_some_and(|files| files.contains_key(name));
+    let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem);
+    let ends = if stem == "values" { &["toml", "yaml", "yml", "json"][..] } else { &["yaml", "yml"] };
+    let twins =
+        ends.iter().map(|end| format!("{stem}.{end}")).filter(|other| other != name && is_in_base(other));
+    let is_alike = ends.iter().any(|end| name.ends_with(end)) && (stem == "values" || !is_in_base(name));
+    let twin =
+        twins.take(is_alike.into()).map(|other| format!("it is not merged with {other}: give both one name"));
+    let mut parts = name.split('/');
+    let is_misnamed = parts.next().is_some_and(|first| {
+        first.eq_ignore_ascii_case("overlay") || first.eq_ignore_ascii_case(overlay::FOLDER)
+    });
+    let misnamed = (is_misnamed && parts.count() > 1)
+        .then(|| "every machine gets it: overlays are in the folder `overlays`".to_owned());
+    let text = decode(&file.bytes).unwrap_or_default();
+    let is_typo = |rest: &&str| {
+        let inside = rest[..rest.floor_char_boundary(300)].lines().next().unwrap_or_default();
+        inside.split_once(':').filter(|(_, after)| after.starts_with(char::is_alphabetic)).is_some_and(
+            |(kind, _)| {
+                let is_right = PLACEHOLDERS.contains(&kind);
+                if is_right {
+                    !inside.contains('}')
+                } else {
+                    PLACEHOLDERS.contains(&kind.to_lowercase().trim_end_matches('s'))
+                }
+            },
+        )
+    };
+    let typo = text.split("${").skip(1).find(is_typo).map(|rest| {
+        format!(
+            "${{{}:… stays as it is: write ${{secret:NAME}}, ${{value:KEY}} or ${{machine:LABEL}}",
+            rest.split(':').next().unwrap_or_default()
+        )
+    });
+    twin.collect::<Vec<_>>().into_iter().chain(misnamed).chain(typo)
 }
 
 fn check_overlays(folder: &Folder, census: &Census, findings: &mut Findings) {

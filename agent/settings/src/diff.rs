@@ -58,7 +58,7 @@ fn diff_file(name: &str, old: Option<&File>, new: Option<&File>) -> Option<FileD
         return (old != new).then_some(diff);
     }
     let value = |file: Option<&File>| match file {
-        Some(file) => Some(parse(Format::of(name)?, file).ok()?.1),
+        Some(file) => Some(parse(Format::of(name)?, file).ok()?.value),
         None => Some(Value::Null),
     };
     if let (Some(old), Some(new)) = (value(old), value(new)) {

@@ -2,21 +2,44 @@
 
 use serde_json::{Map, Value};
 
-/// Tables merge key by key. Anything else, lists too, is replaced.
+/// A flag's rule is one whole.
+pub(crate) fn is_rule(table: &Value, key: &str) -> bool {
+    key == "targeting" && table.get("variants").is_some()
+}
+
+pub(crate) fn is_merged(found: &Value, over: &Value) -> bool {
+    let mut again = found.clone();
+    merge(&mut again, over.clone());
+    again == *found
+}
+
+pub(crate) fn has_keys_of(found: &Value, other: &Value) -> bool {
+    other
+        .as_object()
+        .into_iter()
+        .flatten()
+        .all(|(key, inner)| found.get(key).is_some_and(|found| has_keys_of(found, inner)))
+}
+
+pub(crate) fn at<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
+    path.iter().copied().try_fold(value, child)
+}
+
+/// Tables merge key by key, and a null leaves a table as it is. Anything else, lists too, is replaced.
 pub fn merge(base: &mut Value, over: Value) {
     match (base, over) {
         (Value::Object(base), Value::Object(over)) => {
-            // A flag's rule is one whole.
             if base.contains_key("variants") && over.contains_key("targeting") {
                 base.remove("targeting");
             }
             over.into_iter().for_each(|(key, value)| merge(base.entry(key).or_insert(Value::Null), value));
         }
+        (Value::Object(_), Value::Null) => {}
         (base, over) => *base = over,
     }
 }
 
-pub(crate) fn child<'a>(value: &'a Value, key: &str) -> Option<&'a Value> {
+fn child<'a>(value: &'a Value, key: &str) -> Option<&'a Value> {
     match value {
         Value::Array(items) => items.get(key.parse::<usize>().ok()?),
         _ => value.get(key),
@@ -37,7 +60,7 @@ pub(crate) fn split<'k>(value: &Value, key: &'k str, depth: usize) -> Vec<&'k st
 }
 
 pub fn get<'a>(value: &'a Value, key: &str) -> Option<&'a Value> {
-    split(value, key, usize::MAX).into_iter().try_fold(value, child)
+    at(value, &split(value, key, usize::MAX))
 }
 
 /// Makes the tables on the way.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_release::placeholders::{Part, parts};
+use groundswell_release::placeholders::Part;
 use serde_json::Value;
 
 use crate::folder::{FILE_BYTES_MAX, File, Folder};
-use crate::formats::{Format, Otherwise, decode, text_of};
+use crate::formats::{Document, Format, Written, decode, fill_text, is_template};
 use crate::overlay::{Machine, Overlay};
 use crate::{Mistake, keys, schema, secrets, suggest};
 
@@ -28,6 +28,7 @@ pub type Rendered = BTreeMap<String, RenderedFile>;
 struct Filler<'a> {
     machine: &'a Machine,
     values: Value,
+    numbers: BTreeMap<String, String>,
     known: BTreeSet<&'a str>,
     secrets: Option<&'a BTreeMap<String, Vec<u8>>>,
     used: BTreeSet<String>,
@@ -42,10 +43,11 @@ pub fn render(
 ) -> Result<Rendered, Vec<Mistake>> {
     let layers = folder.layers(machine);
     let values = VALUE_FILES.iter().find_map(|name| Some(merged(Format::of(name)?, layers.get(name)?)));
-    let values =
-        values.transpose().map_err(|mistake| vec![mistake])?.map(|merged| merged.value).unwrap_or_default();
+    let values = values.transpose().map_err(|mistake| vec![mistake])?;
+    let (numbers, values) = values.map(|document| (document.numbers(), document.value)).unwrap_or_default();
     let known = layers.keys().filter_map(|name| secrets::name_of(name)).collect();
-    let mut filler = Filler { machine, values, known, secrets, used: BTreeSet::new(), added_bytes: 0 };
+    let mut filler =
+        Filler { machine, values, numbers, known, secrets, used: BTreeSet::new(), added_bytes: 0 };
     let (mut rendered, mut mistakes) = (Rendered::new(), Vec::new());
     for (name, files) in
         layers.iter().filter(|(name, _)| secrets::name_of(name).is_none() && !schema::is_schema(name))
@@ -66,29 +68,15 @@ pub fn merged_value(folder: &Folder, overlays: &[Overlay], name: &str) -> Result
     format.map_or(Ok(Value::Null), |format| merged(format, &files).map(|merged| merged.value))
 }
 
-struct Merged {
-    /// Of the first file.
-    text: String,
-    first: Value,
-    value: Value,
-}
-
-pub(crate) fn parse(format: Format, file: &File) -> Result<(String, Value), Mistake> {
-    let read = decode(&file.bytes).and_then(|text| format.parse(&text).map(|value| (text, value)));
-    read.map_err(|why| Mistake::new(&file.origin, why))
+pub(crate) fn parse(format: Format, file: &File) -> Result<Document, Mistake> {
+    decode(&file.bytes).and_then(|text| format.parse(text)).map_err(|why| Mistake::new(&file.origin, why))
 }
 
 /// `files` has at least one.
-fn merged(format: Format, files: &[&File]) -> Result<Merged, Mistake> {
-    let (text, first) = parse(format, files[0])?;
-    let mut value = first.clone();
-    for file in &files[1..] {
-        let (_, over) = parse(format, file)?;
-        if over.as_object().is_none_or(|table| !table.is_empty()) {
-            keys::merge(&mut value, over);
-        }
-    }
-    Ok(Merged { text, first, value })
+fn merged(format: Format, files: &[&File]) -> Result<Document, Mistake> {
+    files[1..].iter().try_fold(parse(format, files[0])?, |below, file| {
+        below.merge(&parse(format, file)?).map_err(|why| Mistake::new(&file.origin, why))
+    })
 }
 
 impl Filler<'_> {
@@ -98,15 +86,20 @@ impl Filler<'_> {
         let mistake = |why| Mistake::new(if files.len() == 1 { &last.origin } else { name }, why);
         let (bytes, value) = match (Format::of(name), decode(&last.bytes)) {
             (Some(format), _) => {
-                let Merged { text, first, mut value } = merged(format, files)?;
-                self.fill_value(&mut value).map_err(mistake)?;
-                let text = format.rewrite(&text, &first, &value, Otherwise::WriteAnew).map_err(mistake)?;
-                (text.into_bytes(), Some(value))
+                let filled = merged(format, files)?.fill(&mut |part| self.fill(part, true));
+                let used: String = self
+                    .used
+                    .iter()
+                    .filter(|_| self.secrets.is_some())
+                    .map(|name| format!("; it holds the secret {name}"))
+                    .collect();
+                let filled = filled.map_err(|why| mistake(why + &used))?;
+                (filled.text.into_bytes(), Some(filled.value))
             }
-            (None, Ok(text)) if !text.contains('\0') && parts(&text) != [Part::Text(&text)] => {
-                (self.fill(&text, true).map_err(mistake)?.into_bytes(), None)
+            (None, Ok(text)) if !text.contains('\0') && is_template(&text) => {
+                (fill_text(&text, &mut |part| self.fill(part, true)).map_err(mistake)?.into_bytes(), None)
             }
-            (None, Err(why)) if has_placeholder(&String::from_utf8_lossy(&last.bytes)) => {
+            (None, Err(why)) if is_template(&String::from_utf8_lossy(&last.bytes)) => {
                 return Err(mistake(why));
             }
             (None, _) => (last.bytes.clone(), None),
@@ -119,57 +112,32 @@ impl Filler<'_> {
         })
     }
 
-    fn fill_value(&mut self, value: &mut Value) -> Result<(), String> {
-        match value {
-            Value::Array(items) => items.iter_mut().try_for_each(|item| self.fill_value(item))?,
-            Value::Object(table) => table.values_mut().try_for_each(|item| self.fill_value(item))?,
-            Value::String(text) => {
-                *value = match parts(text)[..] {
-                    // Alone, it keeps its type.
-                    [Part::Value(key)] if !self.value(key)?.is_string() => {
-                        let found = self.value(key)?.clone();
-                        self.count(found.to_string().len())?;
-                        found
-                    }
-                    _ => self.fill(text, true)?.into(),
-                };
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn value(&self, key: &str) -> Result<&Value, String> {
-        keys::get(&self.values, key).ok_or_else(|| {
+    fn value(&mut self, key: &str) -> Result<Written, String> {
+        let found = keys::get(&self.values, key).cloned().ok_or_else(|| {
             let all = keys::flatten(&self.values);
             format!("values.toml has no {key}{}", suggest(key, all.iter().map(|(key, _)| key.as_str())))
+        })?;
+        Ok(match found {
+            Value::String(text) => Value::from(fill_text(&text, &mut |part| self.fill(part, false))?).into(),
+            value if is_template(&value.to_string()) => {
+                return Err(format!("the list or table {key} holds a placeholder: use its items"));
+            }
+            value => Written { value, digits: self.numbers.get(key).cloned() },
         })
     }
 
-    fn count(&mut self, bytes: usize) -> Result<(), String> {
-        self.added_bytes += bytes;
+    fn fill(&mut self, part: Part<'_>, may_use_values: bool) -> Result<Written, String> {
+        let filled = match part {
+            Part::Text(text) => Value::from(text).into(),
+            Part::Value(key) if may_use_values => self.value(key)?,
+            Part::Value(key) => return Err(format!("a value cannot use another, such as {key}")),
+            Part::Machine(label) => Value::from(self.label(label)?).into(),
+            Part::Secret(name) => Value::from(self.secret(name)?).into(),
+        };
+        self.added_bytes += filled.text().len();
         (self.added_bytes <= FILE_BYTES_MAX)
-            .then_some(())
+            .then_some(filled)
             .ok_or_else(|| "its placeholders add more than 4 MiB".to_owned())
-    }
-
-    fn fill(&mut self, text: &str, may_use_values: bool) -> Result<String, String> {
-        let mut filled = String::new();
-        for part in parts(text) {
-            let added = match part {
-                Part::Text(text) => {
-                    filled += text;
-                    continue;
-                }
-                Part::Value(key) if may_use_values => self.fill(&text_of(self.value(key)?), false)?,
-                Part::Value(key) => return Err(format!("a value cannot use another, such as {key}")),
-                Part::Machine(label) => self.label(label)?,
-                Part::Secret(name) => self.secret(name)?,
-            };
-            self.count(added.len())?;
-            filled += &added;
-        }
-        Ok(filled)
     }
 
     fn label(&self, label: &str) -> Result<String, String> {
@@ -196,8 +164,4 @@ impl Filler<'_> {
         String::from_utf8(bytes.clone())
             .map_err(|_| format!("the secret {name} is no text, so it can only be a file of its own"))
     }
-}
-
-fn has_placeholder(text: &str) -> bool {
-    parts(text).iter().any(|part| !matches!(part, Part::Text(_)))
 }

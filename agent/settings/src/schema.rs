@@ -23,7 +23,7 @@ pub(crate) fn names_for(file: &str) -> [String; 2] {
 }
 
 pub(crate) fn compile(file: &File) -> Result<Validator, Mistake> {
-    let (_, schema) = parse(Format::Json, file)?;
+    let schema = parse(Format::Json, file)?.value;
     jsonschema::options().should_validate_formats(true).build(&schema).map_err(|error| {
         let hint = if error.to_string().contains("esource") {
             "; a $ref can only point into the same file"

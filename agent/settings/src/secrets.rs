@@ -3,6 +3,8 @@
 //! In the operators' folder the file is a [`Stored`] secret, as JSON. In a release it is an [`Envelope`] under a new
 //! key, so that a machine which has left the fleet learns nothing from the keys that it had.
 
+use std::collections::BTreeMap;
+
 use data_encoding::{BASE64, HEXLOWER};
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::Select;
@@ -14,8 +16,10 @@ use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use crate::Mistake;
+use crate::check::machines;
 use crate::folder::{File, Folder};
 use crate::formats::decode;
+use crate::render::render;
 
 /// As for systemd's credentials.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -123,8 +127,10 @@ pub struct Sealing<'a> {
     pub sealed: &'a dyn Fn(),
 }
 
-/// Puts every secret into a release's form, and drops those of overlays that no machine has.
+/// Puts every secret into a release's form, and drops those of overlays that no machine has. Fails if a
+/// value does not fit where a file uses it.
 pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<(), Problem> {
+    let mut values = BTreeMap::new();
     for (overlay, files) in &mut folder.overlays {
         let audience =
             overlay.audience(how.select).filter(|audience| audience.members(how.census).next().is_some());
@@ -141,6 +147,7 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<(), Problem> {
                 )
             })?;
             let (value, key) = (stored.value(&file.origin, how.source)?, DataKey::generate()?);
+            values.insert(file.origin.clone(), value.clone());
             let header = Header {
                 fleet: how.fleet,
                 census: how.census.version,
@@ -150,6 +157,19 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<(), Problem> {
                 about: serde_json::to_value(&stored.about).expect("BUG: plain data"),
             };
             file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);
+        }
+    }
+    for machine in machines(folder, Some((how.census, how.select))) {
+        let own = |(path, files): (&str, Vec<&File>)| {
+            Some((name_of(path)?.to_owned(), values.get(&files.last()?.origin)?.clone()))
+        };
+        let own = folder.layers(&machine).into_iter().filter_map(own).collect();
+        if let Some(mistake) = render(folder, &machine, Some(&own)).err().and_then(|mut all| all.pop()) {
+            return Err(Problem::bad_input(
+                format!("a secret does not fit into {}", mistake.file),
+                mistake.why,
+                "change the file, or the secret",
+            ));
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::folder::{File, Folder};
-use crate::formats::{Format, Otherwise, text_of};
+use crate::formats::{Format, Written};
 use crate::overlay::Overlay;
 use crate::render::{VALUE_FILES, parse};
 use crate::{keys, schema, suggest};
@@ -15,6 +15,8 @@ pub struct Change {
     /// `None` if this file did not have the key.
     pub before: Option<Value>,
     pub after: Value,
+    /// See [`overriding`].
+    pub overriding: Vec<String>,
 }
 
 /// The folder's files that have keys, each with the values of all its overlays.
@@ -22,7 +24,7 @@ fn values(folder: &Folder) -> Result<Vec<(&str, Value)>, String> {
     let mut all: std::collections::BTreeMap<&str, Value> = Default::default();
     for (_, name, file) in folder.files().filter(|(_, name, _)| !schema::is_schema(name)) {
         let Some(format) = Format::of(name) else { continue };
-        let (_, mut value) = parse(format, file).map_err(|mistake| mistake.to_string())?;
+        let mut value = parse(format, file).map_err(|mistake| mistake.to_string())?.value;
         // The base comes first, and its types count.
         all.remove(name).into_iter().for_each(|earlier| keys::merge(&mut value, earlier));
         all.insert(name, value);
@@ -54,7 +56,23 @@ fn unknown_key<'a>(key: &str, values: impl Iterator<Item = &'a Value>) -> String
 }
 
 /// Reads `text` as a value of the type that the key has. That of a new key is read as JSON, or else is text.
-pub fn read_value(folder: &Folder, file: &str, key: &str, text: &str, is_new: bool) -> Result<Value, String> {
+pub fn read_value(
+    folder: &Folder,
+    file: &str,
+    key: &str,
+    text: &str,
+    is_new: bool,
+) -> Result<Written, String> {
+    let number =
+        Format::of(file).filter(|format| !format.is_untyped()).and_then(|format| format.number(text));
+    let plain = number.as_ref().map_or_else(|| text.to_owned(), |number| number.value.to_string());
+    match (read_json(folder, file, key, &plain, is_new), number) {
+        (Ok(Value::Number(_)), Some(number)) => Ok(number),
+        _ => read_json(folder, file, key, text, is_new).map(Written::from),
+    }
+}
+
+fn read_json(folder: &Folder, file: &str, key: &str, text: &str, is_new: bool) -> Result<Value, String> {
     let all = values(folder)?;
     let of_file = all.iter().find(|(name, _)| *name == file).map(|(_, value)| value);
     let old = of_file.and_then(|value| keys::get(value, key));
@@ -86,7 +104,7 @@ pub fn set(
     overlay: &Overlay,
     name: &str,
     key: &str,
-    value: Value,
+    value: &Written,
 ) -> Result<Change, String> {
     let format = Format::of(name).ok_or_else(|| {
         format!("{name} is no TOML, YAML, JSON, INI or .env file: write ${{value:{key}}} in it, and set that in values.toml")
@@ -101,11 +119,26 @@ pub fn set(
         return Err(format!("{key:?} is no key: write it like db.port"));
     }
     let is_in_list =
-        (1..path.len()).any(|depth| keys::get(&known, &path[..depth].join(".")).is_some_and(Value::is_array));
+        (0..path.len()).any(|depth| keys::at(&known, &path[..depth]).is_some_and(Value::is_array));
     if is_in_list && *overlay != Overlay::Base {
         return Err("an overlay replaces a list as a whole: set the list".to_owned());
     }
     set_path(folder, overlay, name, &path, value)
+}
+
+/// The overlays that apply after `overlay`, and have a value of their own at `path`.
+pub fn overriding(folder: &Folder, overlay: &Overlay, name: &str, path: &[&str]) -> Vec<String> {
+    let kind = |overlay: &Overlay| overlay.label().map(|(kind, _)| kind);
+    let later = folder.overlays.iter().filter(|(other, _)| *other > overlay && kind(other) != kind(overlay));
+    let has_it = |file: &File| {
+        Format::of(name)
+            .and_then(|format| parse(format, file).ok())
+            .is_some_and(|one| keys::at(&one.value, path).is_some())
+    };
+    later
+        .filter(|(_, files)| files.get(name).is_some_and(has_it))
+        .map(|(other, _)| other.to_string())
+        .collect()
 }
 
 pub fn set_path(
@@ -113,24 +146,22 @@ pub fn set_path(
     overlay: &Overlay,
     name: &str,
     path: &[&str],
-    value: Value,
+    value: &Written,
 ) -> Result<Change, String> {
     let format = Format::of(name).ok_or("the file has no known format")?;
     let empty = File { origin: overlay.path(name), bytes: Vec::new(), is_executable: false };
     let file = folder.overlays.get(overlay).and_then(|files| files.get(name)).unwrap_or(&empty);
-    let (text, old) = parse(format, file).map_err(|mistake| mistake.to_string())?;
-    let before = path.iter().try_fold(&old, |value, key| keys::child(value, key)).cloned();
-    let after = if format.is_untyped() { text_of(&value).into() } else { value };
-    let (mut text, mut old) = (text, old);
-    // A table is emptied first, since a rewrite removes no key.
-    let steps =
-        before.iter().filter(|before| before.is_object() && after.is_object()).map(|_| Value::from(""));
-    for value in steps.chain([after.clone()]) {
-        let mut new = old.clone();
-        keys::put(&mut new, path, value)?;
-        (text, old) = (format.rewrite(&text, &old, &new, Otherwise::Fail)?, new);
-    }
+    let old = parse(format, file).map_err(|mistake| mistake.to_string())?;
+    let new = old.set(path, value)?;
+    let (before, after) =
+        (keys::at(&old.value, path).cloned(), keys::at(&new.value, path).cloned().unwrap_or_default());
+    let text = new.text;
     let has_crlf = file.bytes.contains(&b'\r') && file.bytes.contains(&b'\n');
     let bytes = if has_crlf { text.replace('\n', "\r\n") } else { text }.into_bytes();
-    Ok(Change { file: File { bytes, ..file.clone() }, before, after })
+    Ok(Change {
+        file: File { bytes, ..file.clone() },
+        before,
+        after,
+        overriding: overriding(folder, overlay, name, path),
+    })
 }

@@ -72,7 +72,7 @@ fn overlays_apply_from_environment_to_machine_and_placeholders_stay_values() {
         ("overlays/zone/eu/app.toml", "b = 2\nc = 2\nd = 2"),
         ("overlays/class/web/app.toml", "c = 3\nd = 3"),
         (&own, "d = 4"),
-        ("values.toml", "n = 7"),
+        ("values.toml", "n = 7.10"),
         ("site.conf", "workers ${value:n}; # ${machine:zone} $host ${HOME}"),
         ("secrets/db.secret", ""),
     ]);
@@ -80,9 +80,9 @@ fn overlays_apply_from_environment_to_machine_and_placeholders_stay_values() {
     let files = render(&folder, &machine(2), Some(&secrets)).unwrap();
     assert_eq!(files.keys().collect::<Vec<_>>(), ["app.toml", "site.conf", "values.toml"]);
     let text = String::from_utf8(files["app.toml"].bytes.clone()).unwrap();
-    assert!(text.starts_with("a = 1 # kept\nb = 2\nc = 3\nd = 4\nn = 7\n"), "{text}");
+    assert!(text.starts_with("a = 1 # kept\nb = 2\nc = 3\nd = 4\nn = 7.10\n"), "{text}");
     assert_eq!(text.parse::<toml::Table>().unwrap()["password"].as_str(), Some("'\"\nx = 1"));
-    assert_eq!(files["site.conf"].bytes, b"workers 7; # eu $host ${HOME}");
+    assert_eq!(files["site.conf"].bytes, b"workers 7.10; # eu $host ${HOME}");
     assert_eq!([files["app.toml"].secrets.len(), files["site.conf"].secrets.len()], [1, 0]);
 }
 
@@ -102,6 +102,9 @@ fn what_would_silently_do_nothing_is_named() {
     for (file, cause) in [
         (("ap.schema.json", "{}"), "did you mean app.schema.json?"),
         (("overlays/environment/prodution/app.toml", ""), "did you mean production?"),
+        (("overlay/zone/eu/app.toml", ""), "every machine gets it"),
+        (("b.conf", "${secrets:db}"), "stays as it is"),
+        (("b.conf", "${secret:db"), "stays as it is"),
         (("secrets/db", "plain"), "not encrypted"),
         (("b.conf", "${secret:db}"), "swell secret set db"),
         (("b.conf", "${value:n}"), "values.toml has no n"),
@@ -113,19 +116,31 @@ fn what_would_silently_do_nothing_is_named() {
 }
 
 #[test]
+fn an_overlay_that_misses_its_file_by_the_ending_is_doubted() {
+    for (base, over) in [("a.yaml", "a.yml"), ("values.toml", "values.json")] {
+        let found = checked(&[(base, ""), (&format!("overlays/zone/eu/{over}"), "")]);
+        assert!(found.doubts.len() == 1 && found.doubts[0].why.contains(base), "{found:?}");
+    }
+}
+
+#[test]
 fn a_value_is_set_in_its_type_and_shows_in_the_difference() {
     let old =
         folder(&[("a.yaml", "db:\n  port: 1\n  version: \"1.0\"\n"), ("b.ini", "[php]\ndate.zone = UTC\n")]);
-    let read = |key, text| set::read_value(&old, &set::file_with(&old, key, false)?, key, text, false);
+    let read = |key, text| {
+        set::read_value(&old, &set::file_with(&old, key, false)?, key, text, false).map(|read| read.value)
+    };
     assert_eq!(read("db.version", "2.10"), Ok(json!("2.10")));
     assert!(read("db.port", "many").unwrap_err().contains("a number"));
     assert!(read("port", "2").unwrap_err().contains("did you mean db.port?"));
-    let ini = set::set(&old, &Overlay::Base, "b.ini", "php.date.zone", json!("CET")).unwrap();
+    let ini = set::set(&old, &Overlay::Base, "b.ini", "php.date.zone", &json!("CET").into()).unwrap();
     assert_eq!(ini.file.bytes, b"[php]\ndate.zone = CET\n");
 
-    let change = set::set(&old, &Overlay::Zone("eu".to_owned()), "a.yaml", "db.port", json!(2)).unwrap();
+    let change =
+        set::set(&old, &Overlay::Zone("eu".to_owned()), "a.yaml", "db.port", &json!(2).into()).unwrap();
     let mut new = old.clone();
     new.insert(change.file).unwrap();
+    assert_eq!(set::overriding(&new, &Overlay::Base, "a.yaml", &["db", "port"]), ["zone eu"]);
     let found = diff::diff(&old, &new);
     assert_eq!(
         (found.len(), found[0].file.as_str(), found[0].keys[0].key.as_str()),
@@ -145,4 +160,7 @@ fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
     let opened = [1, 2].map(|number| secrets::open(&envelope, &envelope.open(&key(number))?));
     assert_eq!(opened, [None, Some(b"hunter2".to_vec())]);
     assert_eq!(diff::diff(&source, &sealed), []);
+
+    let mut unfit = folder(&[("a.ini", "a = ${secret:db}"), ("secrets/db.secret", &stored("two\nlines"))]);
+    assert!(secrets::seal(&mut unfit, &how).unwrap_err().why.contains("the secret db"));
 }

@@ -93,7 +93,8 @@ fn play<'a>(flags: &FlagSet, steps: &'a [String]) -> Option<(&'a str, String)> {
                             (reason, error) = ("ERROR", "TYPE_MISMATCH");
                         }
                         found => {
-                            (reason, value) = (answer.reason, found.map_or(value, |(_, found)| found.clone()))
+                            (reason, value) =
+                                (answer.reason, found.map_or(value, |(_, found)| found.clone()));
                         }
                     },
                 }

@@ -39,7 +39,7 @@ async fn bad_input_and_a_second_operator_change_nothing_unseen() {
             .contains("with a tab")
     );
     assert!(story.refused("config check --tree site --dir FLEET", 1).contains("more.yaml: line 2"));
-    assert_eq!(served(), "# kept\npool: 2\nname: b\n");
+    assert_eq!(served(), "# kept\npool: 2\nname: \"b\"\n");
     let shown = story.swell(&format!(
         "config show app.yaml --tree copy --for {} --dir FLEET",
         story.fleet.machines()[0].node().short()

@@ -60,7 +60,13 @@ async fn flags_are_answered_shared_out_and_killed_even_across_restarts() {
         assert_eq!((found, answer.pointer(pointer)), (status, Some(&json!(expected))), "{path}");
     }
 
-    story.swell("flag set new on --percent 50 --wait --dir FLEET");
+    story.swell("flag set new off --zone away --dir FLEET");
+    let said = story.swell("flag set new on --percent 50 --wait --dir FLEET");
+    assert!(said.contains("EXCEPT where an overlay has its own: zone away"), "{said}");
+    assert!(
+        crate::fixture::read(story.path("site/overlays/zone/away/flags.flagd.json"))
+            .contains("\"targeting\": {}")
+    );
     let users = |machine: &Machine| -> Vec<u32> {
         (0..100).filter(|user| is_on(machine, *user) == Some(true)).collect()
     };

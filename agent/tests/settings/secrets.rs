@@ -80,7 +80,7 @@ async fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
     };
     assert_eq!(seen(&story, 0), "db://first-value@host");
     assert!(story.swell("component logs web").contains("url db://[secret]@host, file [secret]"));
-    let leaks = files_with(&story.fleet.machines()[0].directory().to_owned(), "first-value");
+    let leaks = files_with(story.fleet.machines()[0].directory(), "first-value");
     assert!(
         leaks.iter().all(|path| path.parent().is_some_and(|folder| folder.ends_with("output"))),
         "{leaks:?}"

@@ -203,7 +203,7 @@ async fn answer(flags: &Flags, request: Request<Incoming>) -> Response<Full<Byte
 /// The tag is of the answer, so it changes with the context, the time and a kill too.
 fn respond_to_bulk(body: Vec<u8>, known: Option<&HeaderValue>) -> Response<Full<Bytes>> {
     let tag = HeaderValue::try_from(format!("\"{}\"", Digest::of(&body))).expect("BUG: hexadecimal digits");
-    let mut response = if known == Some(&tag) {
+    let mut response = if known.is_some_and(|known| known.as_bytes().ends_with(tag.as_bytes())) {
         respond(StatusCode::NOT_MODIFIED, Vec::new())
     } else {
         respond(StatusCode::OK, body)

@@ -18,9 +18,12 @@ pub(crate) fn learn(secret: &[u8]) {
     let least = if text.trim().contains('\n') { LINE_BYTES_MIN } else { BYTES_MIN };
     let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
     for line in text.lines().map(str::trim).filter(|line| line.len() >= least).take(KNOWN_MAX / 16) {
-        // Programs also print it as JSON.
+        // Programs also print it as JSON, or print a `.env` that holds it.
         let escaped = serde_json::Value::from(line).to_string();
-        for form in [line, &escaped[1..escaped.len() - 1]] {
+        let in_env = ["\\", "\"", "$", "`"]
+            .iter()
+            .fold(line.to_owned(), |text, one| text.replace(one, &format!("\\{one}")));
+        for form in [line, &escaped[1..escaped.len() - 1], &in_env] {
             known.retain(|other| other != form);
             known.push(form.to_owned());
         }
@@ -46,6 +49,8 @@ mod tests {
         for secret in ["tr0ub", "tr0ub4\"dor\n", "{\nfirst-line-of-a-key\n}"] {
             learn(secret.as_bytes());
         }
+        learn(b"it's $ecret");
+        assert_eq!(mask(r"it's \$ecret"), MASK);
         assert_eq!(
             mask(r#"{ tr0ub4"dor "tr0ub4\"dor" first-line-of-a-key"#),
             r#"{ [secret] "[secret]" [secret]"#

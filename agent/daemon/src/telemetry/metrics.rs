@@ -260,7 +260,10 @@ impl EventMetrics {
                 ],
             ),
             (&self.ended, &["stopped", "done"]),
-            (&self.commands, &["pause", "resume", "promote", "stop", "approve", "pin", "unpin", "kill", "lift"]),
+            (
+                &self.commands,
+                &["pause", "resume", "promote", "stop", "approve", "pin", "unpin", "kill", "lift"],
+            ),
             (&self.switches, &["activate", "revert"]),
             (
                 &self.service_steps,

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use super::fractional::Fractional;
 use super::rules::{Rule, resolve};
 use super::{FlagSet, definitions, table, targeting};
 use crate::formats::text_of;
@@ -88,7 +89,11 @@ fn reads_context(rule: &Value) -> bool {
 
 /// Its value, if that is the same for everybody.
 fn constant(rule: &Value) -> Option<Value> {
-    if reads_context(rule) { None } else { Rule::compile(rule).ok()?.evaluate(&json!({})).ok() }
+    if reads_context(rule) {
+        None
+    } else {
+        Rule::compile(rule, Fractional::Text).ok()?.evaluate(&json!({})).ok()
+    }
 }
 
 fn is_false(value: &Value) -> bool {
@@ -149,7 +154,9 @@ impl FlagFindings {
                 self.check_results(&rule, &variants);
                 if self.mistakes.is_empty() {
                     self.mistakes.extend(
-                        Rule::compile(&rule).err().map(|why| format!("its rule cannot be used: {why}")),
+                        Rule::compile(&rule, Fractional::Text)
+                            .err()
+                            .map(|why| format!("its rule cannot be used: {why}")),
                     );
                 }
             }

@@ -1,6 +1,7 @@
 //! Feature flags, in the form that flagd reads and with its answers.
 
 mod check;
+mod fractional;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use groundswell_release::definition::Definition;
 use serde_json::{Map, Value, json};
 
 pub use check::{FlagFindings, check};
+use fractional::Fractional;
 use rules::Rule;
 
 pub const USUAL_FILES: [&str; 3] = ["flags.flagd.json", "flags.flagd.yaml", "flags.flagd.yml"];
@@ -89,7 +91,9 @@ impl FlagSet {
             }
             let mut metadata = set.metadata.clone();
             metadata.extend(table(flag, "metadata").into_iter().filter(|(_, value)| !value.is_null()));
-            let targeting = targeting(flag).map(|rule| Rule::compile(&rules::resolve(rule, document)?));
+            let fractional = Fractional::of(&metadata).map_err(|why| format!("flag {key}: {why}"))?;
+            let targeting =
+                targeting(flag).map(|rule| Rule::compile(&rules::resolve(rule, document)?, fractional));
             let is_enabled = flag["state"] != "DISABLED";
             set.flags
                 .insert(key.to_owned(), Flag { is_enabled, variants, default_variant, metadata, targeting });

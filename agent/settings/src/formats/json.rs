@@ -7,6 +7,8 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::patch::{Mode, Patch};
+
 /// An object's keys in their order, each with the text of its value.
 struct Entries;
 
@@ -43,35 +45,54 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
     repeated_key(text).map_or(Ok(value), |key| Err(format!("the key {key:?} stands twice: remove one")))
 }
 
-pub(super) fn rewrite(text: &str, old: &Value, new: &Value) -> String {
+pub(super) fn read_patch(text: &str) -> Patch {
+    let entries = entries(text).into_iter().flatten().map(|(key, value)| (key, read_patch(value.get())));
+    Patch { entries: entries.collect(), ..Patch::of_text(text.trim()) }
+}
+
+pub(super) fn apply(text: &str, patch: &Patch) -> String {
     match text.trim() {
-        "" => format!("{new:#}\n"),
-        value => text.replacen(value, &rewrite_value(value, old, new, ""), 1),
+        "" => write(patch, "") + "\n",
+        value => text.replacen(value, &apply_to_value(value, patch, ""), 1),
     }
 }
 
 /// `indent` is that of the line on which the value begins.
-fn rewrite_value(text: &str, old: &Value, new: &Value, indent: &str) -> String {
-    let pretty = |value: &Value, indent: &str| format!("{value:#}").replace('\n', &format!("\n{indent}"));
-    let found = entries(text).filter(|found| !found.is_empty());
-    let (Some(found), Value::Object(before), Value::Object(after)) = (found, old, new) else {
-        return pretty(new, indent);
+fn write(patch: &Patch, indent: &str) -> String {
+    let inner = format!("{indent}  ");
+    let entry = |(key, value): &(String, Patch)| {
+        format!("\n{inner}{}: {}", Value::from(key.as_str()), write(value, &inner))
     };
+    match &patch.text {
+        Some(text) => text.clone(),
+        None if patch.entries.is_empty() => "{}".to_owned(),
+        None => format!("{{{}\n{indent}}}", patch.entries.iter().map(entry).collect::<Vec<_>>().join(",")),
+    }
+}
+
+fn apply_to_value(text: &str, patch: &Patch, indent: &str) -> String {
+    let items = || {
+        serde_json::from_str::<Vec<&RawValue>>(text)
+            .ok()
+            .map(|items| (0..).map(|index: usize| index.to_string()).zip(items).collect())
+    };
+    let found = (patch.mode != Mode::Replace).then(|| entries(text).or_else(items)).flatten();
+    let Some(found) = found.filter(|found| !found.is_empty()) else { return write(patch, indent) };
     let gap = &text[1..text.len() - text[1..].trim_start().len()];
     let inner = gap.rsplit_once('\n').map_or(indent, |(_, inner)| inner);
-    let (mut edited, mut done, mut end) = (String::new(), 0, 0);
+    let (mut edited, mut done, mut end, mut left) = (String::new(), 0, 0, patch.by_key());
     for (key, value) in found {
         let start = value.get().as_ptr().addr() - text.as_ptr().addr();
         end = start + value.get().len();
-        if old[&key] != new[&key] {
+        if let Some(patch) = left.remove(key.as_str()) {
             edited += &text[done..start];
-            edited += &rewrite_value(value.get(), &old[&key], &new[&key], inner);
+            edited += &apply_to_value(value.get(), patch, inner);
             done = end;
         }
     }
     edited += &text[done..end];
-    for (key, value) in after.iter().filter(|(key, _)| !before.contains_key(*key)) {
-        edited += &format!(",{gap}{}: {}", Value::from(key.as_str()), pretty(value, inner));
+    for (key, value) in patch.entries.iter().filter(|(key, _)| left.contains_key(key.as_str())) {
+        edited += &format!(",{gap}{}: {}", Value::from(key.as_str()), write(value, inner));
     }
     edited + &text[end..]
 }

@@ -3,20 +3,24 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use groundswell_release::placeholders::{Part, parts};
 use serde_json::{Map, Value};
 
-use super::{Format, text_of};
+use super::{Fill, Format, is_template};
 
+#[derive(Default)]
 struct Entry {
     text: String,
     /// Of the value with its quotes. Empty and without `has_separator` for a bare key.
     span: Range<usize>,
+    lines: Range<usize>,
     has_separator: bool,
+    is_quoted: bool,
 }
 
 #[derive(Default)]
 struct Section {
-    entries: BTreeMap<String, Entry>,
+    entries: BTreeMap<String, Vec<Entry>>,
     /// After its last entry's line.
     end: usize,
 }
@@ -49,17 +53,31 @@ fn read(text: &str, format: Format) -> Result<Sections, String> {
         {
             return Err(mistake("write NAME=value"));
         }
-        let entry = match separator {
+        let mut entry = match separator {
             Some(separator) => read_value(text, start + separator + 1, format)
                 .ok_or_else(|| mistake("a quote is not closed"))?,
             None => {
                 let end = start + line.trim_end().len();
-                Entry { text: String::new(), span: end..end, has_separator: false }
+                Entry { span: end..end, ..Entry::default() }
             }
         };
         at = line_end(entry.span.end);
+        let indent = |line: &str| line.len() - line.trim_start().len();
+        // As in Python's configparser, a line that is indented further goes on the value.
+        while let Some(next) = Some(text[at..line_end(at)].trim_end())
+            .filter(|next| {
+                format == Format::Ini
+                    && entry.has_separator
+                    && !entry.is_quoted
+                    && indent(next) > indent(line)
+            })
+            .filter(|next| !next.trim_start().starts_with(['#', ';', '[']))
+        {
+            (entry.text, entry.span.end) = (format!("{}\n{}", entry.text, next.trim()), at + next.len());
+            at = line_end(at);
+        }
         let section = sections.entry(section.clone()).or_default();
-        section.entries.insert(key.to_owned(), entry);
+        section.entries.entry(key.to_owned()).or_default().push(Entry { lines: start..at, ..entry });
         section.end = at;
     }
     Ok(sections)
@@ -69,7 +87,8 @@ fn read_value(text: &str, from: usize, format: Format) -> Option<Entry> {
     let start = text.len() - text[from..].trim_start_matches([' ', '\t']).len();
     let line = text[start..].split('\n').next().unwrap_or_default();
     let entry = |value: String, length: usize| {
-        Some(Entry { text: value, span: start..start + length, has_separator: true })
+        let is_quoted = length != value.len();
+        Some(Entry { text: value, span: start..start + length, has_separator: true, is_quoted, lines: 0..0 })
     };
     match line.chars().next().filter(|first| "\"'".contains(*first)) {
         Some(quote) if format == Format::Env => {
@@ -106,7 +125,10 @@ fn read_value(text: &str, from: usize, format: Format) -> Option<Entry> {
 pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
     let mut all = Map::new();
     for (name, section) in read(text, format)? {
-        let entries = section.entries.into_iter().map(|(key, entry)| (key, Value::from(entry.text)));
+        let entries = section
+            .entries
+            .into_iter()
+            .filter_map(|(key, mut all)| Some((key, Value::from(all.pop()?.text))));
         match name {
             None => all.extend(entries),
             Some(name) => drop(all.insert(name, entries.collect())),
@@ -115,67 +137,132 @@ pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
     Ok(all.into())
 }
 
-pub(super) fn as_text(value: &Value) -> Value {
-    match value {
-        Value::Object(table) => table.iter().map(|(key, value)| (key.clone(), as_text(value))).collect(),
-        value => text_of(value).into(),
-    }
-}
-
-/// `before` is how the value was written.
-fn write(value: &Value, before: &str, format: Format) -> Result<String, String> {
-    let text = text_of(value);
+/// Makes `text` literal between these quotes, or without any. `None` if it cannot be.
+fn escape(text: &str, quote: Option<char>, format: Format) -> Option<String> {
     let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "_-+./:@,=%".contains(letter));
-    Ok(match format {
-        Format::Env if is_plain && !before.starts_with(['"', '\'']) => text,
-        Format::Env if !text.contains(['\'', '\r']) => format!("'{text}'"),
-        Format::Env => {
-            let escaped =
-                ["\\", "\"", "$", "`"].iter().fold(text, |text, one| text.replace(one, &format!("\\{one}")));
-            format!("\"{}\"", escaped.replace('\r', "\\r"))
+    let begins_comment = [" #", " ;", "\t#", "\t;"].iter().any(|mark| text.contains(mark));
+    match (format, quote) {
+        (Format::Env, Some('"')) => {
+            let escaped = ["\\", "\"", "$", "`"]
+                .iter()
+                .fold(text.to_owned(), |text, one| text.replace(one, &format!("\\{one}")));
+            Some(escaped.replace('\r', "\\r"))
         }
-        _ if text.contains(['\n', '\r']) => return Err("a value in INI has only one line".to_owned()),
-        _ if before.starts_with(['"', '\'']) => format!("{0}{text}{0}", &before[..1]),
-        _ => text,
-    })
+        (Format::Env, Some(_)) => (!text.contains(['\'', '\r'])).then(|| text.to_owned()),
+        (Format::Env, None) => is_plain.then(|| text.to_owned()),
+        _ if text.contains(['\n', '\r']) => None,
+        (_, Some(quote)) => (!text.contains(quote)).then(|| text.to_owned()),
+        (_, None) => (!begins_comment && text.trim() == text).then(|| text.to_owned()),
+    }
 }
 
-pub(super) fn rewrite(text: &str, format: Format, new: &Value) -> Result<String, String> {
-    let text = if text.is_empty() || text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") };
-    let sections = read(&text, format)?;
-    let equals =
-        if format == Format::Ini && (text.contains(" = ") || !text.contains('=')) { " = " } else { "=" };
-    let (mut edits, mut added): (Vec<(Range<usize>, String)>, _) = (Vec::new(), String::new());
-    let mut set = |section: Option<&Section>, key: &str, value: &Value, added: &mut String| {
-        match section.map(|section| (section.entries.get(key), section.end)) {
-            Some((Some(entry), _)) if entry.text == text_of(value) => {}
-            Some((Some(entry), _)) => {
-                let separator = if entry.has_separator { "" } else { equals };
-                let gap = if text[entry.span.end..].starts_with(['#', ';']) { " " } else { "" };
-                let value = write(value, &text[entry.span.clone()], format)?;
-                edits.push((entry.span.clone(), format!("{separator}{value}{gap}")));
-            }
-            Some((None, end)) => {
-                edits.push((end..end, format!("{key}{equals}{}\n", write(value, "", format)?)));
-            }
-            None => *added += &format!("{key}{equals}{}\n", write(value, "", format)?),
-        }
-        Ok::<(), String>(())
-    };
-    for (key, value) in new.as_object().into_iter().flatten() {
-        let Some(table) = value.as_object().filter(|_| format == Format::Ini) else {
-            set(sections.get(&None), key, value, &mut added)?;
-            continue;
+/// Writes a value from pieces, each with whether it is new. The others are as they stood between the quotes of `before`.
+fn write(pieces: &[(String, bool)], before: &str, format: Format) -> Result<String, String> {
+    let own = before
+        .chars()
+        .next()
+        .filter(|first| "\"'".contains(*first) && before.len() > 1 && before.ends_with(*first));
+    let in_quotes = |quote: Option<char>| {
+        let piece = |(text, is_new): &(String, bool)| match (own, quote) {
+            _ if *is_new => escape(text, quote, format),
+            _ if own == quote => Some(text.clone()),
+            (Some('\''), _) => escape(text, quote, format),
+            // What a shell expands must stay in force.
+            (None, Some('"')) => (!text.contains(['"', '\'', '\\'])).then(|| text.clone()),
+            _ => escape(text, None, format),
         };
-        let section = sections.get(&Some(key.clone()));
-        added.extend(section.is_none().then(|| format!("\n[{key}]\n")));
-        table.iter().try_for_each(|(key, value)| set(section, key, value, &mut added))?;
+        let quote = quote.map(String::from).unwrap_or_default();
+        Some(format!("{quote}{}{quote}", pieces.iter().map(piece).collect::<Option<String>>()?))
+    };
+    match format {
+        Format::Env => [own, Some('\''), Some('"')].into_iter().find_map(in_quotes).ok_or("put the value in double quotes"),
+        _ => in_quotes(own).ok_or("a value in INI has one line, and needs other quotes if it has a # or ; after a space, or a quote"),
     }
-    edits.sort_by_key(|(span, _)| span.start);
+    .map_err(str::to_owned)
+}
+
+fn with_edits(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
+    edits.sort_by_key(|(span, _)| (span.start, span.end));
     let (mut edited, mut done) = (String::new(), 0);
     for (span, value) in edits {
         edited.extend([&text[done..span.start], &value]);
         done = span.end;
     }
-    Ok(edited + &text[done..] + if text.is_empty() { added.trim_start() } else { &added })
+    edited + &text[done..]
+}
+
+fn whole_lines(text: &str) -> String {
+    if text.is_empty() || text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") }
+}
+
+pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<String, String> {
+    let mut edits = Vec::new();
+    for entry in read(text, format)?.into_values().flat_map(|section| section.entries.into_values().flatten())
+    {
+        let before = &text[entry.span.clone()];
+        if is_template(before) {
+            let inside = if entry.is_quoted { &before[1..before.len() - 1] } else { before };
+            let piece = |part| {
+                if let Part::Text(text) = part {
+                    Ok((text.to_owned(), false))
+                } else {
+                    fill(part).map(|found| (found.text(), true))
+                }
+            };
+            let pieces = parts(inside).into_iter().map(piece).collect::<Result<Vec<_>, _>>()?;
+            edits.push((entry.span, write(&pieces, before, format)?));
+        }
+    }
+    Ok(with_edits(text, edits))
+}
+
+/// All lines of a key in `over` take the place of all its lines in `text`.
+pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, String> {
+    let (text, over) = (whole_lines(text), whole_lines(over));
+    let (sections, mut edits, mut added) = (read(&text, format)?, Vec::new(), String::new());
+    for (name, new) in read(&over, format)? {
+        let section = sections.get(&name);
+        added.extend(name.filter(|_| section.is_none()).map(|name| format!("\n[{name}]\n")));
+        let mut entries: Vec<_> = new.entries.into_iter().collect();
+        entries.sort_by_key(|(_, all)| all[0].lines.start);
+        for (key, all) in entries {
+            let mut lines: String = all.iter().map(|entry| &over[entry.lines.clone()]).collect();
+            match section.map(|section| (section.entries.get(&key), section.end)) {
+                Some((Some(old), _)) => {
+                    if text[old[0].lines.clone()].starts_with("export ") && !lines.starts_with("export ") {
+                        lines.insert_str(0, "export ");
+                    }
+                    edits.extend(
+                        old.iter().rev().map(|entry| (entry.lines.clone(), std::mem::take(&mut lines))),
+                    );
+                }
+                Some((None, end)) => edits.push((end..end, lines)),
+                None => added += &lines,
+            }
+        }
+    }
+    Ok(with_edits(&text, edits) + if text.is_empty() { added.trim_start() } else { &added })
+}
+
+pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Result<String, String> {
+    let (key, name) = path
+        .split_last()
+        .map(|(key, rest)| (*key, rest.first().map(|name| (*name).to_owned())))
+        .ok_or("there is no key")?;
+    let equals =
+        if format == Format::Ini && (text.contains(" = ") || !text.contains('=')) { " = " } else { "=" };
+    let (pieces, sections) = ([(value.to_owned(), true)], read(text, format)?);
+    match sections.get(&name).and_then(|section| section.entries.get(key)).map(Vec::as_slice) {
+        Some([entry]) => {
+            let separator = if entry.has_separator { "" } else { equals };
+            let gap = if text[entry.span.end..].starts_with(['#', ';']) { " " } else { "" };
+            let value = write(&pieces, &text[entry.span.clone()], format)?;
+            Ok(with_edits(text, vec![(entry.span.clone(), format!("{separator}{value}{gap}"))]))
+        }
+        Some(_) => Err(format!("{key} stands several times: edit the file by hand")),
+        None => {
+            let heading = name.map(|name| format!("[{name}]\n")).unwrap_or_default();
+            merge(text, &format!("{heading}{key}{equals}{}", write(&pieces, "", format)?), format)
+        }
+    }
 }

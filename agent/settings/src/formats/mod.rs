@@ -1,13 +1,22 @@
 //! The formats whose values can be read and changed. A change keeps comments, order and all other values as written.
+//!
+//! Each change is read back, and refused unless it gives the values that were meant.
 
 mod json;
 mod lines;
+mod patch;
 #[cfg(test)]
 mod tests;
 mod toml;
 mod yaml;
 
+use groundswell_release::placeholders::{Part, parts};
 use serde_json::Value;
+
+use crate::keys;
+use patch::{Mode, Patch};
+
+const NOT_IN_PLACE: &str = "the value cannot be changed without changing others";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -18,12 +27,35 @@ pub enum Format {
     Env,
 }
 
-/// What to do if a value cannot be changed in place.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Otherwise {
-    Fail,
-    /// Comments and order are lost.
-    WriteAnew,
+/// A value, and how a number was written: `1.10` and `0644` must stay so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Written {
+    pub value: Value,
+    pub digits: Option<String>,
+}
+
+impl From<Value> for Written {
+    fn from(value: Value) -> Self {
+        Self { value, digits: None }
+    }
+}
+
+impl Written {
+    /// As it stands in running text.
+    pub fn text(&self) -> String {
+        self.digits.clone().unwrap_or_else(|| text_of(&self.value))
+    }
+}
+
+/// Says what a placeholder stands for.
+pub type Fill<'a> = dyn FnMut(Part<'_>) -> Result<Written, String> + 'a;
+
+/// A file's text, and what it reads as.
+#[derive(Clone, Debug)]
+pub struct Document {
+    format: Format,
+    pub text: String,
+    pub value: Value,
 }
 
 impl Format {
@@ -54,52 +86,190 @@ impl Format {
     }
 
     /// An empty text is an empty table.
-    pub fn parse(self, text: &str) -> Result<Value, String> {
+    pub fn parse(self, text: String) -> Result<Document, String> {
         let parsed = match self {
             _ if text.trim().is_empty() => Ok(Value::Object(Default::default())),
-            Self::Toml => toml::parse(text),
-            Self::Yaml => yaml::parse(text),
-            Self::Json => json::parse(text),
-            Self::Ini | Self::Env => lines::parse(text, self),
+            Self::Toml => toml::parse(&text),
+            Self::Yaml => yaml::parse(&text),
+            Self::Json => json::parse(&text),
+            Self::Ini | Self::Env => lines::parse(&text, self),
         };
         let is_bare = |kind: &str| {
             [": ${", "= ${", "=${"].iter().any(|start| text.contains(&format!("{start}{kind}:")))
         };
-        parsed.map_err(|why| {
-            match matches!(self, Self::Toml | Self::Json) && (is_bare("value") || is_bare("secret")) {
-                true => format!("{why}; put ${{…}} in quotes, and a value keeps its type"),
-                false => why,
+        match parsed {
+            Ok(value) => Ok(Document { format: self, text, value }),
+            Err(why)
+                if matches!(self, Self::Toml | Self::Json) && (is_bare("value") || is_bare("secret")) =>
+            {
+                Err(format!("{why}; put ${{…}} in quotes, and a value keeps its type"))
             }
+            Err(why) => Err(why),
+        }
+    }
+
+    /// `None` unless this format takes `digits` as a number.
+    pub fn number(self, digits: &str) -> Option<Written> {
+        let line = match self {
+            _ if !digits.chars().all(|one| one.is_ascii_alphanumeric() || "+-._".contains(one)) => {
+                return None;
+            }
+            Self::Toml => format!("a = {digits}"),
+            _ => format!("{{\"a\": {digits}}}"),
+        };
+        let value = self.parse(line).ok()?.value["a"].take();
+        value.is_number().then(|| Written { value, digits: Some(digits.to_owned()) })
+    }
+
+    /// What the file then reads as at that place, and the patch.
+    fn patch_of(self, written: &Written) -> Result<(Value, Patch), String> {
+        if let Some(number) = written.digits.as_deref().and_then(|digits| self.number(digits)) {
+            return Ok((number.value.clone(), Patch::of_text(number.text())));
+        }
+        let of_entry =
+            |(key, value): (&String, &Value)| Ok((key.clone(), self.patch_of(&value.clone().into())?.1));
+        let patch = match (&written.value, self) {
+            (Value::Object(table), _) => Patch {
+                entries: table.iter().map(of_entry).collect::<Result<_, String>>()?,
+                ..Patch::default()
+            },
+            (value, Self::Toml) => Patch::of_text(toml::literal(value)?),
+            (value, _) => Patch::of_text(value.to_string()),
+        };
+        Ok((written.value.clone(), patch))
+    }
+}
+
+impl Document {
+    fn read_patch(&self) -> Patch {
+        match self.format {
+            Format::Toml => toml::read_patch(&self.text),
+            Format::Yaml => yaml::read_patch(&self.text),
+            _ => json::read_patch(&self.text),
+        }
+    }
+
+    /// `is_meant` judges what the result reads as.
+    fn apply(&self, patch: &Patch, is_meant: impl FnOnce(&Value) -> bool) -> Result<Self, String> {
+        let text = match self.format {
+            Format::Toml => toml::apply(&self.text, patch)?,
+            Format::Yaml => yaml::apply(&self.text, patch),
+            _ => json::apply(&self.text, patch),
+        };
+        // The parser's message is dropped, since it may quote a secret.
+        let edited = self.format.parse(text).ok().filter(|edited| is_meant(&edited.value));
+        edited.ok_or_else(|| format!("{NOT_IN_PLACE}: write its table out, without an alias"))
+    }
+
+    /// YAML's aliases follow their anchors, as after an edit by hand.
+    fn may_differ(&self, found: &Value, expected: &Value) -> bool {
+        self.format == Format::Yaml && self.text.contains('&') && keys::has_keys_of(found, expected)
+    }
+
+    pub fn merge(&self, over: &Self) -> Result<Self, String> {
+        match (&self.value, &over.value) {
+            (_, Value::Object(table)) if table.is_empty() => Ok(self.clone()),
+            (Value::Object(_), Value::Object(_)) if self.format.is_untyped() => {
+                self.format.parse(lines::merge(&self.text, &over.text, self.format)?)
+            }
+            (Value::Object(_), Value::Object(_)) => {
+                let (mut patch, mut expected) = (over.read_patch(), self.value.clone());
+                patch.merge_over(&self.value, &over.value);
+                keys::merge(&mut expected, over.value.clone());
+                self.apply(&patch, |found| *found == expected || self.may_differ(found, &expected) && keys::is_merged(found, &over.value))
+            }
+            (Value::Object(_), _) | (_, Value::Object(_)) => {
+                Err("only one of it and the file below it is a table; a list, or several documents, can only be replaced whole".to_owned())
+            }
+            _ => Ok(over.clone()),
+        }
+    }
+
+    pub fn set(&self, path: &[&str], new: &Written) -> Result<Self, String> {
+        if self.format.is_untyped() {
+            let edited = self.format.parse(lines::set(&self.text, self.format, path, &new.text())?).ok();
+            let is_meant = |edited: &Self| keys::at(&edited.value, path) == Some(&new.text().into());
+            return edited.filter(is_meant).ok_or_else(|| format!("{NOT_IN_PLACE}: edit the file by hand"));
+        }
+        let ((value, patch), mut expected) = (self.format.patch_of(new)?, self.value.clone());
+        keys::put(&mut expected, path, value.clone())?;
+        self.apply(&patch.at(path, Mode::Merge), |found| {
+            *found == expected || self.may_differ(found, &expected) && keys::at(found, path) == Some(&value)
         })
     }
 
-    /// Changes `text`, which reads as `old`, so that it reads as `new`. That has all keys of `old`.
-    pub fn rewrite(
-        self,
-        text: &str,
-        old: &Value,
-        new: &Value,
-        otherwise: Otherwise,
-    ) -> Result<String, String> {
-        if old == new {
-            return Ok(text.to_owned());
+    /// Replaces the placeholders in its values.
+    pub fn fill(&self, fill: &mut Fill<'_>) -> Result<Self, String> {
+        if self.format.is_untyped() {
+            let edited = self.format.parse(lines::fill(&self.text, self.format, fill)?);
+            return edited.map_err(|_| NOT_IN_PLACE.to_owned());
         }
-        let edited = match self {
-            Self::Toml => toml::rewrite(text, old, new)?,
-            Self::Yaml => yaml::rewrite(text, old, new),
-            Self::Json => json::rewrite(text, old, new),
-            Self::Ini | Self::Env => lines::rewrite(text, self, new)?,
-        };
-        let expected = if self.is_untyped() { &lines::as_text(new) } else { new };
-        // The parser's message is dropped, since it may quote a secret.
-        match self.parse(&edited).is_ok_and(|found| found == *expected) {
-            true => Ok(edited),
-            false if self == Self::Yaml && otherwise == Otherwise::WriteAnew => yaml::write(text, new),
-            false => {
-                Err("the value cannot be changed without changing others: edit the file by hand".to_owned())
-            }
+        let mut expected = self.value.clone();
+        match self.fill_value(&mut expected, fill)? {
+            Some(patch) => self.apply(&patch, |found| *found == expected),
+            None => Ok(self.clone()),
         }
     }
+
+    fn fill_value(&self, value: &mut Value, fill: &mut Fill<'_>) -> Result<Option<Patch>, String> {
+        let inner: Vec<(String, &mut Value)> = match value {
+            Value::Array(items) => {
+                items.iter_mut().enumerate().map(|(index, item)| (index.to_string(), item)).collect()
+            }
+            Value::Object(table) => table.iter_mut().map(|(key, item)| (key.clone(), item)).collect(),
+            Value::String(text) if is_template(text) => {
+                let filled = match parts(text)[..] {
+                    // Alone, it keeps its type.
+                    [part @ Part::Value(_)] => fill(part)?,
+                    _ => Value::from(fill_text(text, fill)?).into(),
+                };
+                let patch;
+                (*value, patch) = self.format.patch_of(&filled)?;
+                return Ok(Some(patch));
+            }
+            _ => return Ok(None),
+        };
+        let mut entries = Vec::new();
+        for (key, item) in inner {
+            entries.extend(self.fill_value(item, fill)?.map(|patch| (key, patch)));
+        }
+        Ok((!entries.is_empty()).then(|| Patch { entries, mode: Mode::Written, ..Patch::default() }))
+    }
+
+    /// How its numbers are written, by dotted key.
+    pub fn numbers(&self) -> std::collections::BTreeMap<String, String> {
+        let (mut found, mut unread) =
+            (std::collections::BTreeMap::new(), vec![(String::new(), self.read_patch(), &self.value)]);
+        while let Some((key, patch, value)) = unread.pop() {
+            let digits = patch
+                .text
+                .as_deref()
+                .and_then(|text| text.split_whitespace().next())
+                .filter(|_| value.is_number());
+            // Other programs do not read TOML's `1_000` or `0x10`.
+            let digits = digits.filter(|digits| digits.parse::<f64>().is_ok());
+            found.extend(digits.map(|digits| (key.trim_start_matches('.').to_owned(), digits.to_owned())));
+            unread.extend(
+                patch
+                    .entries
+                    .into_iter()
+                    .map(|(name, inner)| (format!("{key}.{name}"), inner, &value[&name])),
+            );
+        }
+        found
+    }
+}
+
+pub(crate) fn is_template(text: &str) -> bool {
+    !text.is_empty() && parts(text) != [Part::Text(text)]
+}
+
+/// Nothing is escaped.
+pub(crate) fn fill_text(text: &str, fill: &mut Fill<'_>) -> Result<String, String> {
+    let one = |part| {
+        if let Part::Text(text) = part { Ok(text.to_owned()) } else { fill(part).map(|found| found.text()) }
+    };
+    parts(text).into_iter().map(one).collect()
 }
 
 /// UTF-8 with line feeds, from what editors save.

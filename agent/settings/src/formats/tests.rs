@@ -1,93 +1,170 @@
 //! Reading and changing each format.
 
 use proptest::prelude::*;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{Format, Otherwise};
-use crate::keys::merge;
+use super::Format::{self, Env, Ini, Json, Toml, Yaml};
+use super::{Document, Written};
 
-fn changed(format: Format, text: &str, change: Value) -> Result<String, String> {
-    let old = format.parse(text)?;
-    let mut new = old.clone();
-    merge(&mut new, change);
-    format.rewrite(text, &old, &new, Otherwise::Fail)
+fn read(format: Format, text: &str) -> Document {
+    format.parse(text.to_owned()).unwrap_or_else(|why| panic!("{text}: {why}"))
+}
+
+fn filled(document: &Document, value: &str) -> Result<Document, String> {
+    document.fill(&mut |_| Ok(json!(value).into()))
 }
 
 #[test]
 fn a_change_keeps_comments_order_and_other_values() {
     for (format, before, after) in [
         (
-            Format::Toml,
+            Toml,
             "z = 1979-05-27\n[db] # one\nport = 1 # two\n",
             "z = 1979-05-27\n[db] # one\nport = 2 # two\nuser = \"me\"\n",
         ),
         (
-            Format::Yaml,
+            Yaml,
             "---\nz: no\ndb: # one\n  port: 1  # two\n  list:\n  - a\n# end\n",
             "---\nz: no\ndb: # one\n  port: 2  # two\n  list:\n  - a\n  user: \"me\"\n# end\n",
         ),
         (
-            Format::Json,
+            Yaml,
+            "db: {port: !a 1, 'b': [0644, \"x,\"]}",
+            "db:\n  port: !a 2\n  'b': [0644, \"x,\"]\n  user: \"me\"\n",
+        ),
+        (
+            Json,
             "{\n\t\"z\": 1.50,\n\t\"db\": {\n\t\t\"port\": 1\n\t}\n}\n",
             "{\n\t\"z\": 1.50,\n\t\"db\": {\n\t\t\"port\": 2,\n\t\t\"user\": \"me\"\n\t}\n}\n",
         ),
         (
-            Format::Ini,
+            Ini,
             "[db]\nskip-dns\nport = 1 ; two\n\n[a]\nx = 1\nx = 2",
             "[db]\nskip-dns\nport = 2 ; two\nuser = me\n\n[a]\nx = 1\nx = 2\n",
         ),
     ] {
-        assert_eq!(changed(format, before, json!({"db": {"port": 2, "user": "me"}})).unwrap(), after);
+        let first = read(format, before).set(&["db", "port"], &json!(2).into()).unwrap();
+        assert_eq!(first.set(&["db", "user"], &json!("me").into()).unwrap().text, after);
     }
-    let env = changed(Format::Env, "export A=1 # one\nB=\"two\nlines\"\n", json!({"A": "a b", "C": 3}));
-    assert_eq!(env.unwrap(), "export A='a b' # one\nB=\"two\nlines\"\nC=3\n");
+    let env = read(Env, "export A=1 # one\nB=\"two\nlines\"\n").set(&["A"], &json!("a b").into());
+    assert_eq!(env.unwrap().text, "export A='a b' # one\nB=\"two\nlines\"\n");
+    let mode = Yaml.number("0600").unwrap();
+    assert_eq!(
+        read(Yaml, "l:\n- a: 1.10\n  mode: 0644\n").set(&["l", "0", "mode"], &mode).unwrap().text,
+        "l:\n- a: 1.10\n  mode: 0600\n"
+    );
+}
+
+#[test]
+fn an_overlay_brings_its_values_as_they_are_written() {
+    for (format, base, over, merged) in [
+        (
+            Yaml,
+            "db:\n    mode: 0644 # kept\n    pw: a\nempty:\n    a: 1\n",
+            "db:\n  mode: 0600\n  pw: !secret b\n  z: |\n    # text\n  404: yes\nempty:\n#  a: 2\n",
+            "db:\n    mode: 0600 # kept\n    pw: !secret b\n    z: |\n      # text\n    404: yes\nempty:\n    a: 1\n",
+        ),
+        (Yaml, "host: &h a\nrule: *h\n", "{host: b}", "host: &h b\nrule: *h\n"),
+        (
+            Yaml,
+            "a: &a\n  x: 1\n  y: 1\nb: *a\n",
+            "b: {x: 2}",
+            "a: &a\n  x: 1\n  y: 1\nb:\n  <<: *a\n  x: 2\n",
+        ),
+        (
+            Toml,
+            "t = { a = 1 }\n",
+            "d = 2024-01-01\n[t]\nb.c = inf",
+            "t = { a = 1 , b = { c = inf } }\nd = 2024-01-01\n",
+        ),
+        (
+            Json,
+            r#"{"variants": 1, "targeting": {"if": 1}}"#,
+            r#"{"targeting": {}, "n": 1.10}"#,
+            r#"{"variants": 1, "targeting": {},"n": 1.10}"#,
+        ),
+        (Env, "export A=1\n", "A=${HOME}/x\nexport N=1", "export A=${HOME}/x\nexport N=1\n"),
+        (
+            Ini,
+            "[a]\ne=a\ne=b\nr =\n  a\nk=1\n",
+            "[a]\ne=c\ne=d\nr =\n  c\nbare\nq = \"x #y\"",
+            "[a]\ne=c\ne=d\nr =\n  c\nk=1\nbare\nq = \"x #y\"\n",
+        ),
+    ] {
+        assert_eq!(read(format, base).merge(&read(format, over)).map(|one| one.text).as_deref(), Ok(merged));
+    }
+    assert!(read(Yaml, "a: 1\n---\nb: 2").merge(&read(Yaml, "a: 2")).unwrap_err().contains("replaced whole"));
+    let nested = read(Yaml, "a: &a\n  t: {x: 1, y: 1}\nb: *a\n").merge(&read(Yaml, "b: {t: {x: 2}}"));
+    assert!(nested.unwrap_err().contains("without an alias"));
+}
+
+#[test]
+fn a_placeholder_changes_nothing_beside_it() {
+    for (format, text) in [
+        (
+            Yaml,
+            "l:\n  # kept\n  - name: @\n    mode: 0644\n    pw: !secret db\n    big: 123456789012345678901234\n    lim: .inf\n",
+        ),
+        (Yaml, "a: &a\n  t:\n    x: @\n    y: 1\nb: *a\n---\n- - @\n  - 1.10\n"),
+        (Toml, "l = [{ d = 2024-01-01, n = @ }, 0o644]\n[[t]]\nn = @\n"),
+        (Json, "[@, 123456789012345678901234]"),
+        (Env, "A=@\nA=@\n"),
+        (Ini, "a = @\na = @ ; two\n"),
+    ] {
+        let document = read(format, &text.replace('@', "\"${value:n}\""));
+        assert_eq!(filled(&document, "x").map(|one| one.text), Ok(text.replace('@', "\"x\"")));
+    }
+    assert_eq!(filled(&read(Env, "A=${HOME}/${secret:a}"), "a $b").unwrap().text, "A=\"${HOME}/a \\$b\"");
+    assert!(filled(&read(Ini, "a = ${secret:a}"), "a #b").unwrap_err().contains("quotes"));
+    assert_eq!(
+        read(Yaml, "a:\n  mode: 0644 # x\nv: 1.10").numbers().into_values().collect::<Vec<_>>(),
+        ["0644", "1.10"]
+    );
 }
 
 #[test]
 fn mistakes_name_their_cause() {
     for (format, text, cause) in [
-        (Format::Yaml, "a:\n\tb: 1\n", "line 2 is indented with a tab"),
-        (Format::Yaml, "a: 1\na: 2\n", "duplicate"),
-        (Format::Json, "{\n// no\n}", "JSON has no comments"),
-        (Format::Json, "{\"a\": {\"b\": 1, \"b\": 2}}", "\"b\" stands twice"),
-        (Format::Json, "{\"a\": ${value:a}}", "in quotes"),
-        (Format::Toml, "a = 1\nb = \n", "line 2"),
-        (Format::Env, "A=1\nB: 2\n", "line 2: write NAME=value"),
-        (Format::Env, "A=\"1\n", "not closed"),
-        (Format::Ini, "[a\n", "no ]"),
+        (Yaml, "a:\n\tb: 1\n", "line 2 is indented with a tab"),
+        (Yaml, "a: 1\na: 2\n", "duplicate"),
+        (Json, "{\n// no\n}", "JSON has no comments"),
+        (Json, "{\"a\": {\"b\": 1, \"b\": 2}}", "\"b\" stands twice"),
+        (Json, "{\"a\": ${value:a}}", "in quotes"),
+        (Toml, "a = 1\nb = \n", "line 2"),
+        (Env, "A=1\nB: 2\n", "line 2: write NAME=value"),
+        (Env, "A=\"1\n", "not closed"),
+        (Ini, "[a\n", "no ]"),
     ] {
-        let why = format.parse(text).unwrap_err();
+        let why = format.parse(text.to_owned()).unwrap_err();
         assert!(why.contains(cause), "{why}");
     }
-}
-
-#[test]
-fn a_change_that_an_anchor_would_spread_is_refused_or_written_anew() {
-    let text = "a: &shared\n  x: 1\nb: *shared\n";
-    assert!(changed(Format::Yaml, text, json!({"a": {"x": 2}})).unwrap_err().contains("by hand"));
-    let (old, new) = (Format::Yaml.parse(text).unwrap(), json!({"a": {"x": 2}, "b": {"x": 1}}));
-    let anew = Format::Yaml.rewrite(text, &old, &new, Otherwise::WriteAnew).unwrap();
-    assert_eq!(Format::Yaml.parse(&anew).unwrap(), new);
 }
 
 proptest! {
     #[test]
     fn any_text_stays_one_value(value in "[ -~é\n\t]{0,30}") {
         for (format, text) in [
-            (Format::Toml, "a = 'x'\nb = 'y'"),
-            (Format::Yaml, "a: x\nb: y"),
-            (Format::Json, r#"{"a": "x", "b": "y"}"#),
-            (Format::Env, "a=x\nb=y"),
+            (Toml, "a = '${secret:x}'\nb = 'y'"),
+            (Yaml, "a: ${secret:x} # c\nb: y"),
+            (Json, r#"{"a": "${secret:x}", "b": "y"}"#),
+            (Env, "a=${secret:x}\nb=y"),
+            (Env, "a=\"${secret:x}\"\nb=y"),
         ] {
-            let edited = changed(format, text, json!({"a": value})).unwrap();
-            prop_assert_eq!(format.parse(&edited).unwrap(), json!({"a": value, "b": "y"}));
+            let (document, expected) = (read(format, text), json!({"a": value, "b": "y"}));
+            prop_assert_eq!(&filled(&document, &value).unwrap().value, &expected);
+            prop_assert_eq!(document.set(&["a"], &json!(value).into()).unwrap().value, expected);
         }
     }
 
     #[test]
-    fn no_text_panics(text in "[ab1é=:#;'\"\\\\\\[\\]{}, \t\n-]{0,40}") {
-        for format in [Format::Toml, Format::Yaml, Format::Json, Format::Ini, Format::Env] {
-            let _ = changed(format, &text, json!({"a": {"b": 1}, "b": "x"}));
+    fn no_text_panics(texts in [pieces(), pieces()]) {
+        for format in [Toml, Yaml, Json, Ini, Env] {
+            let [Ok(one), Ok(other)] = texts.clone().map(|text| format.parse(text)) else { continue };
+            let _ = (one.merge(&other), filled(&one, "x"), one.numbers(), one.set(&["a", "b"], &Written::from(json!(1))));
         }
     }
+}
+
+fn pieces() -> impl Strategy<Value = String> {
+    "((a: |b:|- |a=|a = |\\[a\\]|  |&é |!é ){1,2}([é1'\"#,{}\\[\\]|]|\\$\\{value:a\\}|\\{a: 1\\}){0,2}\n){1,3}"
 }

@@ -1,7 +1,9 @@
 //! TOML. Dates and times read as text.
 
-use serde_json::{Map, Value};
-use toml_edit::{DocumentMut, Item, TableLike};
+use serde_json::Value;
+use toml_edit::{DocumentMut, Item};
+
+use super::patch::{Mode, Patch};
 
 pub(super) fn parse(text: &str) -> Result<Value, String> {
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
@@ -39,51 +41,66 @@ fn from_json(value: &Value) -> Result<toml_edit::Value, String> {
     })
 }
 
-pub(super) fn rewrite(text: &str, old: &Value, new: &Value) -> Result<String, String> {
+pub(super) fn literal(value: &Value) -> Result<String, String> {
+    from_json(value).map(|value| value.to_string())
+}
+
+pub(super) fn read_patch(text: &str) -> Patch {
+    text.parse::<DocumentMut>().map(|document| patch_of(document.as_item())).unwrap_or_default()
+}
+
+fn patch_of(item: &Item) -> Patch {
+    let Some(table) = item.as_table_like() else {
+        return item
+            .clone()
+            .into_value()
+            .map(|value| Patch::of_text(value.decorated("", "").to_string()))
+            .unwrap_or_default();
+    };
+    Patch {
+        entries: table.iter().map(|(key, item)| (key.to_owned(), patch_of(item))).collect(),
+        ..Patch::default()
+    }
+}
+
+pub(super) fn apply(text: &str, patch: &Patch) -> Result<String, String> {
     let mut document: DocumentMut = text.parse().map_err(|_| "it is no TOML")?;
-    rewrite_table(document.as_table_mut(), old, new.as_object().ok_or("TOML is a table")?)?;
+    apply_to_item(document.as_item_mut(), patch)?;
     Ok(document.to_string())
 }
 
-fn rewrite_table(table: &mut dyn TableLike, old: &Value, new: &Map<String, Value>) -> Result<(), String> {
-    for (key, value) in new.iter().filter(|(key, value)| old.get(key) != Some(value)) {
-        match table.get_mut(key) {
-            Some(item) => rewrite_item(item, &old[key], value)?,
-            None => {
-                let item = Item::Value(from_json(value)?);
-                table.insert(key, item.into_table().map_or_else(|item| item, Item::Table));
-            }
-        }
+fn write(patch: &Patch) -> Result<toml_edit::Value, String> {
+    match &patch.text {
+        Some(text) => text.parse().map_err(|_| "TOML has no such value".to_owned()),
+        None => patch.entries.iter().map(|(key, inner)| Ok((key, write(inner)?))).collect(),
     }
-    Ok(())
 }
 
-fn rewrite_item(item: &mut Item, old: &Value, new: &Value) -> Result<(), String> {
-    if let (Some(table), Some(new)) = (item.as_table_like_mut(), new.as_object()) {
-        return rewrite_table(table, old, new);
-    }
-    if let (Some(tables), Some(before), Some(after)) =
-        (item.as_array_of_tables_mut(), old.as_array(), new.as_array())
-        && before.len() == after.len()
-        && before.iter().zip(after).all(|(one, other)| keeps_keys(one, other))
+fn apply_to_item(item: &mut Item, patch: &Patch) -> Result<(), String> {
+    if patch.mode == Mode::Replace || !(item.is_table_like() || item.is_array() || item.is_array_of_tables())
     {
-        let pairs = before.iter().zip(after.iter().filter_map(Value::as_object));
-        return tables
-            .iter_mut()
-            .zip(pairs)
-            .try_for_each(|(table, (old, new))| rewrite_table(table, old, new));
+        let (mut value, was_table) = (write(patch)?, item.is_table());
+        if let Some(before) = item.as_value() {
+            *value.decor_mut() = before.decor().clone();
+        }
+        *item = if was_table { as_table(value) } else { Item::Value(value) };
+        return Ok(());
     }
-    let date =
-        new.as_str().filter(|_| item.is_datetime()).and_then(|text| text.parse::<toml_edit::Datetime>().ok());
-    let mut value = date.map_or_else(|| from_json(new), |date| Ok(date.into()))?;
-    if let Some(before) = item.as_value() {
-        *value.decor_mut() = before.decor().clone();
+    for (key, patch) in &patch.entries {
+        let inner = match item.as_table_like_mut() {
+            Some(table) if !table.contains_key(key) => {
+                table.insert(key, as_table(write(patch)?));
+                continue;
+            }
+            Some(_) => item.get_mut(key),
+            None => key.parse().ok().and_then(|index: usize| item.get_mut(index)),
+        };
+        apply_to_item(inner.ok_or("the list has no such item")?, patch)?;
     }
-    *item = Item::Value(value);
     Ok(())
 }
 
-fn keeps_keys(old: &Value, new: &Value) -> bool {
-    let Value::Object(table) = old else { return true };
-    new.is_object() && table.iter().all(|(key, value)| new.get(key).is_some_and(|new| keeps_keys(value, new)))
+/// An inline table that takes it turns it back.
+fn as_table(value: toml_edit::Value) -> Item {
+    Item::Value(value).into_table().map_or_else(|item| item, Item::Table)
 }

@@ -18,7 +18,7 @@ use groundswell_settings::set;
 use serde_json::{Value, json};
 
 use super::folder::{self, FolderArgs, OverlayArgs, Settings, name_machines, refuse_findings};
-use super::publish::{Edit, PublishArgs, SaveArgs};
+use super::publish::{Edit, PublishArgs, SaveArgs, exceptions};
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{CliError, Code};
 use crate::cli::screen::{CommandOutput, Screen, literal};
@@ -295,13 +295,14 @@ fn change(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         ));
     }
     let value = set::read_value(folder, &name, key, &args.value, args.new).map_err(refused)?;
-    let change = set::set(folder, &overlay, &name, key, value).map_err(refused)?;
+    let change = set::set(folder, &overlay, &name, key, &value).map_err(refused)?;
     let line = format!(
         "{}: {key}: {} → {}",
         change.file.origin,
         shown(change.before.as_ref()),
         shown(Some(&change.after))
     );
-    let edit = Edit { files: vec![(overlay, name, change.file)], lines: vec![line], may_undo: true };
+    let lines = vec![line + &exceptions(&change.overriding)];
+    let edit = Edit { files: vec![(overlay, name, change.file)], lines, may_undo: true };
     args.save.save(settings, &edit, screen)
 }

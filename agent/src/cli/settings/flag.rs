@@ -6,12 +6,12 @@ use groundswell_release::nearest::nearest;
 use groundswell_settings::flags::{USUAL_FILES, file_name};
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::render::merged_value;
-use groundswell_settings::set::set_path;
+use groundswell_settings::set::{overriding, set_path};
 use serde_json::{Value, json};
 
 use super::folder::{FolderArgs, OverlayArgs};
 use super::kill::{self, KillArgs};
-use super::publish::{Edit, SaveArgs};
+use super::publish::{Edit, SaveArgs, exceptions};
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{CliError, Code};
 use crate::cli::screen::{CommandOutput, Screen, literal, table};
@@ -117,7 +117,7 @@ fn list(args: &ListArgs, screen: Screen) -> Result<CommandOutput, CliError> {
 }
 
 fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (settings, key) = (args.folder.lock()?, args.flag.as_str());
+    let (settings, key) = (args.folder.for_flags().lock()?, args.flag.as_str());
     let refused = |why: String, todo: &str| {
         CliError::new(Code::BadInput, format!("cannot set the flag {key}"), why, todo)
     };
@@ -194,7 +194,10 @@ fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
             format!("{} % of users", f64::from(share) / 100.0)
         }
         None => {
-            rule.iter().for_each(|_| change("targeting", json!({})));
+            // Also against a rule that the base gets later.
+            if rule.is_some() || overlay != Overlay::Base {
+                change("targeting", json!({}));
+            }
             change("defaultVariant", variant.into());
             "everybody".to_owned()
         }
@@ -204,15 +207,23 @@ fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     }
     let mut files = std::collections::BTreeMap::new();
     for (overlay, path, value) in changes {
-        let file = set_path(&folder, &overlay, &name, &path, value).map_err(by_hand)?.file;
+        let file = set_path(&folder, &overlay, &name, &path, &value.into()).map_err(by_hand)?.file;
         folder.overlays.entry(overlay.clone()).or_default().insert(name.clone(), file.clone());
         files.insert(overlay, file);
     }
     let files = files.into_iter().map(|(overlay, file)| (overlay, name.clone(), file)).collect();
+    let own = |field| overriding(&folder, &overlay, &name, &["flags", key, field]);
+    let others: std::collections::BTreeSet<String> =
+        ["targeting", "defaultVariant", "state"].into_iter().flat_map(own).collect();
+    let except = exceptions(&Vec::from_iter(others));
     let place = if overlay == Overlay::Base { String::new() } else { format!(" in {overlay}") };
     args.save.save(
         settings,
-        &Edit { files, lines: vec![format!("flag {key}: {variant} for {whom}{place}")], may_undo: true },
+        &Edit {
+            files,
+            lines: vec![format!("flag {key}: {variant} for {whom}{place}{except}")],
+            may_undo: true,
+        },
         screen,
     )
 }

@@ -184,6 +184,13 @@ fn lock(path: &Path) -> Option<File> {
 }
 
 impl FolderArgs {
+    /// Of several folders, that with the name `flags` is meant.
+    pub(super) fn for_flags(&self) -> Self {
+        let named =
+            Some(PathBuf::from("flags")).filter(|path| is_settings(path) && !is_settings(Path::new(".")));
+        Self { tree: self.tree.clone().or(named), ..self.clone() }
+    }
+
     /// For a command that changes the folder.
     pub(super) fn lock(&self) -> Result<Settings, CliError> {
         let path = self.tree.clone().map_or_else(find_folder, Ok)?;

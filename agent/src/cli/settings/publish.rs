@@ -2,15 +2,17 @@
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use groundswell_agent::explain::formatting::truncated_list;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement, VoteState};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::gate::Hold;
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
@@ -140,6 +142,15 @@ pub(super) struct Edit {
     pub(super) may_undo: bool,
 }
 
+/// Goes on a line about a change that these overlays override.
+pub(super) fn exceptions(overlays: &[String]) -> String {
+    if overlays.is_empty() {
+        String::new()
+    } else {
+        format!(", EXCEPT where an overlay has its own: {}", truncated_list(overlays, 8))
+    }
+}
+
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
     std::fs::create_dir_all(parent(path)).map_err(|error| Problem::writing(path, &error))?;
     let mode = path.metadata().map_or(0o644, |found| found.permissions().mode() & 0o777);
@@ -244,8 +255,22 @@ fn newest_release(node: &Status, component: &ComponentName) -> Option<(ReleaseOr
     known_releases(node, component).filter(|(_, id)| !is_stopped(id)).max()
 }
 
+fn newest_manifest(daemon: &Daemon, node: &Status, component: &ComponentName) -> Option<Arc<Manifest>> {
+    let (_, rollout) = newest_release(node, component)?;
+    let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
+    facts.iter().find_map(|fact| match Fact::read_body(&fact.body, Some(node.fleet)) {
+        Ok((_, Statement::Manifest(manifest))) => Some(manifest),
+        _ => None,
+    })
+}
+
 /// Otherwise the folder would silently undo somebody's change.
-fn check_base(base: Option<&Published>, node: &Status, component: &ComponentName) -> Result<(), CliError> {
+fn check_base(
+    base: Option<&Published>,
+    daemon: &Daemon,
+    node: &Status,
+    component: &ComponentName,
+) -> Result<(), CliError> {
     let Some((order, rollout)) = newest_release(node, component) else { return Ok(()) };
     if base.is_some_and(|base| base.rollout == rollout || base.order > order) {
         return Ok(());
@@ -256,6 +281,15 @@ fn check_base(base: Option<&Published>, node: &Status, component: &ComponentName
         || "was never published".to_owned(),
         |base| format!("was last published as {}", base.version),
     );
+    if newest_manifest(daemon, node, component).is_some_and(|manifest| manifest.rolls_back) {
+        let why = format!("the fleet was rolled back to {component} {name}, and this folder {own}");
+        return Err(CliError::new(
+            Code::Refused,
+            UNPUBLISHED,
+            why,
+            "take out what `swell config diff` shows and is not meant, and add --replace",
+        ));
+    }
     Err(CliError::new(
         Code::Refused,
         UNPUBLISHED,
@@ -277,7 +311,7 @@ impl PublishArgs {
         let base = if self.replace { None } else { Published::read(&settings.published_path())? };
         let base = base.filter(|base| base.component == component);
         if !self.replace {
-            check_base(base.as_ref(), &node, &component)?;
+            check_base(base.as_ref(), &daemon, &node, &component)?;
         }
         let known =
             known_releases(&node, &component).map(|(order, _)| order).chain(base.map(|base| base.order));
@@ -378,13 +412,9 @@ impl PublishArgs {
 
 /// The release before may have been for some machines only, or encrypted.
 fn keep_audience(args: &mut BuildArgs, daemon: &Daemon, node: &Status) {
-    let Some((_, rollout)) = newest_release(node, &args.component) else { return };
-    let facts = daemon.request(async |client| client.release(rollout).await).unwrap_or_default();
-    for fact in facts {
-        if let Ok((_, Statement::Manifest(manifest))) = Fact::read_body(&fact.body, Some(node.fleet)) {
-            let Select { zones, rings, classes } = manifest.select.clone();
-            (args.zone, args.ring, args.class) = (zones, rings, classes);
-        }
+    if let Some(manifest) = newest_manifest(daemon, node, &args.component) {
+        let Select { zones, rings, classes } = manifest.select.clone();
+        (args.zone, args.ring, args.class) = (zones, rings, classes);
     }
     args.encrypt = daemon
         .request(async |client| client.settings(&args.component).await)

@@ -7,6 +7,7 @@ mod maintenance;
 mod many;
 mod measuring;
 mod scaling;
+mod settings;
 mod state;
 
 use std::net::{SocketAddr, TcpListener};

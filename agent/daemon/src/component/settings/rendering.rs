@@ -50,7 +50,11 @@ impl Worker {
             let flags =
                 flags_name.as_ref().and_then(|name| files.get(name)?.value.as_ref()).map(FlagSet::parse);
             let others = files.iter().filter(|(name, _)| Some(*name) != flags_name.as_ref());
-            let parts: Vec<&[u8]> = others.flat_map(|(name, file)| [name.as_bytes(), &file.bytes]).collect();
+            let parts: Vec<&[u8]> = others
+                .flat_map(|(name, file)| {
+                    [name.as_bytes(), &file.bytes, if file.is_executable { b"x" } else { b"" }]
+                })
+                .collect();
             let offered = |(name, about): (String, About)| {
                 let is_in_files = files.values().any(|file| file.secrets.contains(&name));
                 (name.clone(), OfferedSecret { digest: Digest::of(&values[&name]), about, is_in_files })

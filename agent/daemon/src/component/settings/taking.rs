@@ -264,7 +264,7 @@ fn check_readable(version: &Version, offer: &Offer) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "{0} may not read {file}, which holds a secret: write user = \"{0}\" in the component.toml of {1}",
+        "the user `{0}` may not read {file}, which holds a secret: write user = \"{0}\" in the component.toml of {1}",
         account.name(),
         offer.component
     ))
