@@ -84,7 +84,7 @@ async fn flags_are_answered_shared_out_and_killed_even_across_restarts() {
     story.swell("flag set new on --wait --dir FLEET");
     assert!(story.swell("flag list").contains("killed") && story.swell("status").contains("killed  new"));
     assert!(story.swell("history --kind flag").contains("The flag new was killed"));
-    story.swell("history verify --dir FLEET");
+    story.swell("history verify");
 
     // Alone, its very first answer is what it knew last.
     story.fleet.shut_down();

@@ -8,6 +8,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::policy::{EndedRollout, Role};
 use groundswell_protocol::version::AgentVersion;
@@ -110,6 +111,27 @@ fn removing_a_key_ends_its_rollouts_in_progress() {
         fleet.run_until(MINUTE, |f| runs(f, "1.0") && (0..4).all(|node| f.rollout(node, stolen).is_none()))
     );
     assert_ne!(fleet.submit(2, fact), InputVerdict::Accepted, "it cannot be resubmitted");
+}
+
+#[test]
+fn a_kill_needs_the_operators_key_outlasts_a_restart_and_ends_with_that_key() {
+    let (mut fleet, good) = fleet_with_a_release(4);
+    let (flag, reason) = ("new".to_owned(), String::new());
+    let kill = Kill { register: 0, policy: 1, counter: 1, flag, variant: None, reason, is_lifted: false };
+    let [forged, signed] = [&fleet.fixtures.release, &fleet.fixtures.operator]
+        .map(|key| Fact::sign(fleet.fixtures.fleet, Statement::Kill(kill.clone().into()), &[key]).signed);
+    let holders = |fleet: &Fleet| (0..4).filter(|node| !fleet.status(*node).kills.is_empty()).count();
+    assert_ne!(fleet.submit(0, forged), InputVerdict::Accepted);
+    assert_eq!(fleet.submit(0, signed.clone()), InputVerdict::Accepted);
+    fleet.advance(Span::seconds(1));
+    fleet.crash(3);
+    fleet.start(3);
+    assert_eq!(holders(&fleet), 4);
+
+    fleet.submit(0, rotation(&fleet, &[(good, true)]).0);
+    fleet.advance(MINUTE);
+    assert_ne!(fleet.submit(1, signed), InputVerdict::Accepted);
+    assert_eq!(holders(&fleet), 0);
 }
 
 #[test]

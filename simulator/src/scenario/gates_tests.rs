@@ -31,6 +31,12 @@ fn release<'a>(outcome: &'a Outcome, version: &str) -> &'a ReleaseOutcome {
 }
 
 #[test]
+fn a_kill_reaches_every_machine_within_two_seconds() {
+    let kill = play(shipped("kill-switch")).0.kill.expect("a kill");
+    assert!(kill.machines == 12 && kill.last_after_ms < 2_000, "{kill:?}");
+}
+
+#[test]
 fn a_window_that_closes_in_a_wave_is_waited_for_over_the_weekend() {
     let (outcome, log) = play(shipped("window-closes"));
     assert_eq!((outcome.exposed, outcome.skipped_ms.div_ceil(HOUR_MS)), (12, 65), "{log}");

@@ -8,6 +8,7 @@ use groundswell_protocol::facts::{
 };
 use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::command::{Command, Instruction};
+use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
@@ -79,6 +80,8 @@ pub(super) fn statements(fixtures: &Fixtures, vote: &Vote, beacon: &Beacon) -> V
     let check = Some(Box::new(CheckResult { passed: true, note: "exit code 0".into() }));
     let checked = Vote { state: VoteState::Healthy, check, ..vote.clone() };
     let with_clock = Beacon { needs_agent: AgentVersion::EXTENSIBLE, clock: Some(MONDAY), ..beacon.clone() };
+    let (flag, variant, reason) = ("new".to_owned(), Some("off".to_owned()), "a bug".to_owned());
+    let kill = Kill { register: 513, policy: 1, counter: 2, flag, variant, reason, is_lifted: false };
     let stop = Ballot { rollout, juror: node, say: BallotValue::Stop(StopReason::Bundle) };
     vec![
         ("manifest-schedule", manifest(|manifest| manifest.plan.schedule = schedule())),
@@ -100,5 +103,6 @@ pub(super) fn statements(fixtures: &Fixtures, vote: &Vote, beacon: &Beacon) -> V
         ("ballot-stop-bundle", fixtures.sign_as_node(0, Statement::Ballot(stop))),
         ("vote-check", fixtures.sign_as_node(0, Statement::Vote(checked))),
         ("beacon-clock", fixtures.sign_as_node(0, Statement::Beacon(with_clock))),
+        ("kill", of_operator(Statement::Kill(Arc::new(kill)))),
     ]
 }
