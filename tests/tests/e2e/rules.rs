@@ -106,8 +106,9 @@ async fn a_leak_errors_and_slowness_are_stopped_and_a_good_release_passes() {
     assert_failed_by(&stopped(&cluster, &fails).await, "error_ratio is");
     output_of(&cluster, 0, &["rollout", "explain", "3.0"]);
 
+    // On a busy host, waits for a core put every version's p95 at 100 to 300 ms, so the difference must exceed that.
     // Twelve noisy machines do not always give the odds for a stop. The comparison then holds it until it expires.
-    let slower = publish(&cluster, 4, &format!("hold_s = 45\n{RULES}"), "work_ms = 70").await;
+    let slower = publish(&cluster, 4, &format!("hold_s = 45\n{RULES}"), "work_ms = 500").await;
     // It may hold an earlier wave for most of that time too, so each wave has its own wait.
     for open in [4, 8] {
         let is_past = |rollout: RolloutStatus| rollout.open >= open || rollout.stopped_why.is_some();
