@@ -18,6 +18,10 @@ def play(setting):
     for old in [Kernel("6.12", age=1), Kernel("6.1")]:
         before = kernel_tree(setting.folder / old.release, old)
         names = ["--component", "os", "--release-version", "2", "--sequence", "2", "--out", f"from-{old.release}"]
-        built = json.loads(swell("release", "build", *names, "--tree", tree, "--from", before, "--json"))
-        sizes = ", ".join(f"{delta['bytes']:,} bytes" for delta in built["deltas"]) or "none"
-        setting.report(f"{new.release} has {built['full_bytes']:,} bytes; delta from {old.release}: {sizes}")
+        said = swell("release", "build", *names, "--tree", tree, "--from", before, "--delta-seconds", 600)
+        sizes = [
+            " ".join(line.replace(str(before), "it").split())
+            for line in said.splitlines()
+            if "delta" in line or "in full" in line
+        ]
+        setting.report(f"from {old.release} to {new.release}: {'; '.join(sizes)}")

@@ -21,7 +21,10 @@ SUMS = "cd {} && find . -name '*.ko*' | sort | xargs cat | md5sum"
 
 def cut_when(fleet, version, tree, condition):
     """Freezes the agent and syncs first, so that its half-done work is on the disk."""
+    since = fleet.machine.mark()
     rollout = fleet.publish("os", version, tree)
+    # The loop would slow the download.
+    fleet.machine.wait_for("the download", lambda: "This node: staging" in fleet.machine.console(since), 600)
     fleet.machine.run(f"agent=$(pidof swell); until {condition}; do usleep 20000; done; kill -STOP $agent; sync")
     fleet.machine.cut_power()
     return rollout
@@ -37,7 +40,7 @@ def go_on(fleet, rollout, kernel, moment):
     machine.wait_for("confirmed entries only", lambda: "+" not in "".join(entries()) and len(entries()) <= 2, 60)
     names = [name.removesuffix(".conf") for name in entries()]
     expect(names[-1] in machine.run("cat /proc/cmdline"), "the newest entry has not booted")
-    expect(machine.run("ls /boot/swell").split() == names, "/boot/swell has files without an entry")
+    machine.wait_for("files without an entry to go", lambda: machine.run("ls /boot/swell").split() == names, 30)
     left = machine.run("ls -a /lib/modules /boot/loader/entries")
     expect("unfinished" not in left and ".tmp" not in left, f"half-done work is left: {left}")
     hooks = [event for event in machine.events(since) if event.endswith("drain")]
@@ -80,8 +83,11 @@ def moments(disk, replay):
 def fsck(machine):
     copy = write(machine.folder / "boot.img", machine.disk.read("boot"))
     lines = run("fsck.vfat", "-n", copy, check=False).splitlines()[1:-1]
-    is_finding = lambda line: line and not re.match(r"\s|/|Leaving|Automatically", line)
-    return sorted({re.sub(r"\d+", "N", line.split(". ")[0].rstrip(".")) for line in lines if is_finding(line)})
+    # The boot sector differs from its backup by the dirty bit.
+    is_finding = lambda line: line and not re.match(r"\s|/|Leaving|There are differences|This is mostly", line)
+    return sorted(
+        {re.sub(r"\d+", "N", re.split(r"\. | \(", line)[0].rstrip(".")) for line in lines if is_finding(line)}
+    )
 
 
 def boot_moments(setting, machine, replay, own, new, sums):

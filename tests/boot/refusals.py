@@ -14,13 +14,13 @@ def sign(file, key):
     run("sbsign", "--key", key, "--cert", f"{SNAKEOIL}.pem", "--output", file, file)
 
 
-def refused(fleet, version, tree, reason):
+def refused(fleet, version, tree, reason, told_to_fleet=None):
     """Returns the note of the guest's vote."""
     machine = fleet.machine
     state = lambda: (machine.run("sync; ls -a /lib/modules"), machine.disk.read("boot"))
     since, before = machine.mark(), state()
     rollout = fleet.publish("os", version, tree)
-    fleet.expect_reason(rollout, reason)
+    fleet.expect_reason(rollout, told_to_fleet or reason)
     status = machine.run("swell status || true")
     write(machine.folder / f"status-{version}.txt", status)
     if reason not in " ".join(status.split()):

@@ -53,7 +53,8 @@ def play(setting):
     roots = {"root-a": (64, system(folder / "own", setting.swell, own)), "spare": (64, None)}
     machine = fleet.boot(grub(folder / "boot"), roots)
     good = system_tree(folder / "good", setting.swell, new)
-    said = refused(fleet, "early", good, "no partition root-b")
+    # A hook's output stays on its machine.
+    said = refused(fleet, "early", good, "no partition root-b", told_to_fleet="`check` of early failed")
     setting.report(f"a machine without a second slot refuses: {said}")
 
     machine.run("sync")
