@@ -12,6 +12,8 @@ const OTHERS_WRITE: u32 = 0o022;
 const AGENT_FOLDERS: [&str; 3] = ["blobs", "components", "services"];
 /// Folders that programs must traverse to reach their versions and their own data.
 const COMPONENT_FOLDERS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
+/// The copy of `swell` that programs of any user start with.
+pub(crate) const OWN_COPY: &str = "swell-for-units";
 /// All permissions of the group and of others, and the right of others to enter a folder.
 const OTHERS_ALL: u32 = 0o077;
 const OTHERS_ENTER: u32 = 0o001;
@@ -58,7 +60,8 @@ pub(crate) fn let_others_enter(data: &Path, component: &str) {
     let is_of_components = |path: &&PathBuf| COMPONENT_FOLDERS.iter().any(|name| data.join(name) == **path);
     let (passages, rest): (Vec<PathBuf>, Vec<PathBuf>) =
         entries(data).into_iter().partition(|path| is_of_components(&path));
-    rest.iter().for_each(|path| change_mode(path, |mode| mode & !OTHERS_ALL));
+    let private = rest.iter().filter(|path| !path.ends_with(OWN_COPY));
+    private.for_each(|path| change_mode(path, |mode| mode & !OTHERS_ALL));
     change_mode(&data.join("services").join(component).join("output"), |mode| mode & !OTHERS_ALL);
     let slots = data.join("components").join(component);
     let own = [slots.join("slots"), slots, data.join("services").join(component), data.to_owned()];

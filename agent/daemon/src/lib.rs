@@ -19,6 +19,8 @@
 //! | [`joining`] | asks to be admitted, and hears who else does |
 //! | [`calls`] | requests from one member to another |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
+//! | [`model`], `gpu` | the proxy before a model's server, validation and drift; GPUs |
+//! | `boot` | entries for systemd-boot |
 //! | [`component`] | switches, hooks, shares of traffic and healing, by its definition |
 //! | `secrets`, [`flags`] | opens what is sealed for this machine; answers for feature flags |
 //! | [`maintenance`] | routine jobs in windows, and warnings before something runs out |
@@ -38,6 +40,7 @@
 
 mod access;
 pub mod audit;
+mod boot;
 pub mod calls;
 mod clock;
 pub mod component;
@@ -48,12 +51,14 @@ pub mod courtesy;
 pub mod driver;
 pub mod explain;
 pub mod flags;
+mod gpu;
 pub mod health;
 pub mod history;
 pub mod joining;
 pub mod link;
 pub mod maintenance;
 mod measure;
+pub mod model;
 pub mod notifications;
 mod notify;
 pub mod outbound;

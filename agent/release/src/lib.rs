@@ -45,6 +45,7 @@ mod size;
 pub mod text;
 pub mod tree_files;
 pub mod unfinished;
+pub mod validation;
 pub mod verified;
 
 #[cfg(any(test, feature = "testing"))]

@@ -25,7 +25,7 @@ use crate::problem::Problem;
 use crate::text;
 
 pub use estimate::{estimate, fitting_expiry};
-pub use fleet::{Fleet, default_plan, default_settings_plan};
+pub use fleet::{Fleet, boot_warnings, default_boot_plan, default_plan, default_settings_plan};
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
@@ -271,6 +271,9 @@ fn field_hint(name: &str) -> String {
         }
         _ if matches!(name, "scaling" | "metrics" | "instances") => {
             "it belongs at the top level of component.toml".to_owned()
+        }
+        _ if matches!(name, "shadow" | "ab" | "drift" | "validation") => {
+            "it belongs under [model] in component.toml".to_owned()
         }
         Some(near) => format!("did you mean `{near}`?"),
         None => format!("its fields are {}", PLAN_FIELDS.join(", ")),

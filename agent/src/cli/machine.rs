@@ -5,6 +5,7 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use groundswell_agent::model::proxy::PROXY_COMMAND;
 use groundswell_agent::service::SHIM_COMMAND;
 use groundswell_agent::service::systemd::PASS_SOCKETS_COMMAND;
 use rustix::fs::Mode;
@@ -43,6 +44,7 @@ pub(super) fn run_shim() -> Option<ExitCode> {
     match args.next()? {
         verb if verb == SHIM_COMMAND => Some(run::exec_service(args)),
         verb if verb == PASS_SOCKETS_COMMAND => Some(run::pass_sockets(args)),
+        verb if verb == PROXY_COMMAND => Some(run::model_proxy(args)),
         _ => None,
     }
 }

@@ -202,6 +202,13 @@ pub(super) fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> Exi
     ExitCode::from(NOT_EXECUTED)
 }
 
+pub(super) fn model_proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let server: Vec<String> = server.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    let ended =
+        groundswell_agent::model::proxy::run(&server).inspect_err(|error| service::print_error(error));
+    ExitCode::from(ended.unwrap_or(NOT_EXECUTED))
+}
+
 pub(super) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, CliError> {
     demo::service::run(&args.directory).map_err(|error| {
         CliError::new(

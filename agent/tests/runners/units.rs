@@ -14,8 +14,13 @@ use crate::sockets::{identity, two_on_one_port};
 #[tokio::test]
 async fn a_unit_has_its_limits_and_its_journal() {
     let Some(fixture) = Fixture::on_systemd() else { return };
-    let resources =
-        Resources { cpu: Some(500), cpu_max: Some(1_250), memory: Some(1 << 20), memory_max: Some(1 << 26) };
+    let resources = Resources {
+        gpu_memory: None,
+        cpu: Some(500),
+        cpu_max: Some(1_250),
+        memory: Some(1 << 20),
+        memory_max: Some(1 << 26),
+    };
     let program = Program { resources, ..fixture.script(&format!("echo hello; {STAY}")) };
     let (first, second) = tokio::join!(fixture.start(program.clone()), fixture.start(program));
     assert!(first.id.starts_with("swell-web-1.4.0-1."), "{}", first.id);

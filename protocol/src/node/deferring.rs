@@ -156,7 +156,14 @@ impl Node {
     /// A done release on a machine that has no version of it. That takes nothing down.
     pub(super) fn is_first_install(&self, rollout: &Rollout) -> bool {
         let component = self.components.get(&rollout.manifest.component);
-        rollout.is_done() && component.is_some_and(|one| one.installed.active.is_none() && !one.is_agent)
+        rollout.is_done()
+            && component.is_some_and(|one| one.installed.active.is_none())
+            && !self.replaces_own_software(&rollout.manifest)
+    }
+
+    /// Whether the machine runs such a component before any release of it, and can go back to that.
+    pub(super) fn replaces_own_software(&self, manifest: &Manifest) -> bool {
+        self.is_agent(&manifest.component) || manifest.reboots()
     }
 
     pub(super) fn is_outside_own_window(&self, rollout: &Rollout, now: Time) -> bool {

@@ -103,7 +103,10 @@ impl Roster {
             jury,
             seats,
             everybody_judges,
-            goes_back_at_once: manifest.rolls_back && plan.bake_s == 0 && targets.len() == 1,
+            goes_back_at_once: manifest.rolls_back
+                && !manifest.reboots()
+                && plan.bake_s == 0
+                && targets.len() == 1,
             targets,
             ring_ends,
         }

@@ -40,7 +40,8 @@ pub enum ComponentKind {
     Application,
     AiModel,
     Config,
-    /// The operating system's kernel.
+    /// The operating system or its kernel.
+    #[serde(alias = "system")]
     Kernel,
     /// A fix for a vulnerability.
     SecurityPatch,
@@ -193,6 +194,11 @@ pub enum BadManifest {
 }
 
 impl Manifest {
+    /// Whether a switch to it is a reboot. Without a definition, `kernel` is only a label on files.
+    pub fn reboots(&self) -> bool {
+        self.kind == ComponentKind::Kernel && self.definition.is_some()
+    }
+
     /// Checks bounds only, not signatures or the documents that it refers to.
     pub fn check(&self) -> Result<(), BadManifest> {
         if !self.component.is_valid() || !is_label(&self.version) || !is_note(&self.note) {

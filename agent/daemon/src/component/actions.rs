@@ -5,10 +5,10 @@
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Instances;
 
-use super::admission::check_memory_for;
 use super::api::{Action, ActionError, ActionOutcome};
 use super::error::{WorkError, blocking};
 use super::healing::Healing;
+use super::memory::check_total;
 use super::record::{Direction, StoppedBy};
 use super::version::Version;
 use super::worker::Worker;
@@ -88,6 +88,7 @@ impl Worker {
     async fn restart(&mut self, version: &Version) -> Result<(), ActionError> {
         self.wait_for_needs(version).await?;
         self.stop_probes();
+        self.accept_drift();
         (self.record.stopped, self.record.warning, self.healing) = (None, None, Healing::default());
         if let Some(healed) = self.record.healed.filter(|healed| healed.instead == version.tree) {
             self.switch_or_undo(&self.load(healed.failed).await?, Direction::Forward).await?;
@@ -121,7 +122,8 @@ impl Worker {
                 self.name()
             )));
         }
-        check_memory_for(&version.definition, instances).map_err(ActionError::Refused)?;
+        check_total(&version.definition, self.record.bytes_of(version.tree), instances)
+            .map_err(ActionError::Refused)?;
         let before = self.record.instances.replace(instances);
         self.run_version(version, false).await.inspect_err(|_| self.record.instances = before)?;
         Ok(())

@@ -12,6 +12,7 @@ use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
 use super::record::{ComponentRecord, StoppedBy};
 use super::status::Statuses;
 use super::version::{choose_runner, parse};
+use super::{boot, memory};
 use crate::config::ComponentConfig;
 use crate::service::package;
 use crate::snapshots::Snapshots;
@@ -28,7 +29,8 @@ pub(crate) fn admit(
     if statuses.get(name).is_some_and(|status| status.borrow().stopped == Some(StoppedBy::Operator)) {
         return Err(format!("an operator stopped it here: run `swell component start {name}`"));
     }
-    check_memory_for(&definition, definition.instances.min)?;
+    memory::check_total(&definition, manifest.bytes, definition.instances.min)?;
+    definition.boot.iter().try_for_each(|boot| boot::check_machine(boot, manifest, config))?;
     if manifest.rolls_back {
         check_snapshot(manifest, data)?;
     }
@@ -120,25 +122,6 @@ fn check_snapshot(manifest: &Manifest, data: &Path) -> Result<(), String> {
         "it would restore the state of {}, and this machine has no snapshot of that",
         manifest.version
     ))
-}
-
-pub(super) fn check_memory_for(definition: &Definition, instances: u16) -> Result<(), String> {
-    let Some(each) = definition.resources.memory else { return Ok(()) };
-    let wanted_mib = each.saturating_mul(instances.into()) >> 20;
-    match memory_mib("MemTotal:") {
-        Some(total) if wanted_mib > total => Err(format!(
-            "it wants {wanted_mib} MiB of memory, and this machine has {total} MiB: lower `memory` in its resources"
-        )),
-        _ => Ok(()),
-    }
-}
-
-/// A line of /proc/meminfo.
-pub(super) fn memory_mib(key: &str) -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 =
-        text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()?;
-    Some(kib >> 10)
 }
 
 /// Only a version that has passed its trial counts.

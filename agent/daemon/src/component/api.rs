@@ -70,6 +70,9 @@ pub struct ComponentView {
     /// The number of instances that its load calls for, and why that many do not run.
     #[serde(default)]
     pub recommendation: Option<String>,
+    /// A model's scores, step and drift, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub model: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

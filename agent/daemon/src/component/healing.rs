@@ -148,17 +148,7 @@ impl Worker {
 
     async fn escalate(&mut self, tree: Digest, steps: &[HealStep], exit: &str) {
         let failing = format!("{} keeps failing ({exit})", self.record.version_name(tree));
-        let may_go_back = steps.contains(&HealStep::Previous) && self.record.healed.is_none();
-        if let Some(instead) = self.version_before(tree).filter(|_| may_go_back) {
-            self.note(
-                ServiceStep::HealPrevious,
-                format!("{failing}: going back to {}", self.record.version_name(instead)),
-            )
-            .await;
-            self.record.healed = Some(Replacement { failed: tree, instead });
-            // A failure shows in the status, and leads to the next step.
-            let _ = self.go_back(Some(instead)).await;
-            self.start_probes().await;
+        if steps.contains(&HealStep::Previous) && self.run_version_before(tree, &failing, false).await {
             return;
         }
         if steps.contains(&HealStep::Stop) {
@@ -167,6 +157,23 @@ impl Worker {
             self.record.stopped = Some(StoppedBy::Healing { why });
         }
         let _ = self.start_again().await;
+    }
+
+    /// Returns false if there is none to go back to.
+    pub(super) async fn run_version_before(&mut self, tree: Digest, why: &str, has_drifted: bool) -> bool {
+        let Some(instead) = self.version_before(tree).filter(|_| self.record.healed.is_none()) else {
+            return false;
+        };
+        self.note(
+            ServiceStep::HealPrevious,
+            format!("{why}: going back to {}", self.record.version_name(instead)),
+        )
+        .await;
+        self.record.healed = Some(Replacement { failed: tree, instead, has_drifted });
+        // A failure shows in the status, and leads to the next step.
+        let _ = self.go_back(Some(instead)).await;
+        self.start_probes().await;
+        true
     }
 
     /// Never a version that the fleet has stopped, or has rolled back from.
@@ -183,11 +190,12 @@ impl Worker {
     }
 
     pub(super) fn describe_replacement(&self) -> Option<String> {
-        let Replacement { failed, instead } =
+        let Replacement { failed, instead, has_drifted } =
             self.record.healed.filter(|healed| self.current() == Some(healed.instead))?;
         let (failed, instead) = (self.record.version_name(failed), self.record.version_name(instead));
+        let what = if has_drifted { "drifted" } else { "kept failing" };
         Some(format!(
-            "{failed} kept failing, so {instead} runs; `swell component restart {}` tries {failed} again",
+            "{failed} {what}, so {instead} runs; `swell component restart {}` tries {failed} again",
             self.name()
         ))
     }

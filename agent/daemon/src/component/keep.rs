@@ -131,6 +131,7 @@ mod tests {
             ran_unix_ms,
             snapshot: None,
             labels: None,
+            baseline: None,
         }
     }
 

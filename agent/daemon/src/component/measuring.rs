@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 
 use super::worker::{Context, Worker};
 use crate::health::ProbeLog;
-use crate::measure::{self, Channels, Load, Subject};
+use crate::measure::{self, Channels, Load, ModelLog, Subject};
 use crate::service::{Folders, Supervisor};
 
 /// How long shutdown waits for the error budget to be saved.
@@ -21,6 +21,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Measuring {
     pub(super) generation: u64,
     pub(super) probes: ProbeLog,
+    pub(super) model: ModelLog,
     pub(super) load: watch::Receiver<Option<Load>>,
     subject: watch::Sender<Option<Arc<Subject>>>,
     task: JoinHandle<()>,
@@ -28,7 +29,7 @@ pub(super) struct Measuring {
 
 impl Measuring {
     pub(super) fn start(context: &Context, supervisor: &Supervisor) -> Self {
-        let (subject, probes) = (watch::Sender::new(None), ProbeLog::default());
+        let (subject, probes, model) = (watch::Sender::new(None), ProbeLog::default(), ModelLog::default());
         let (loads, load) = watch::channel(None);
         let task = tokio::spawn(measure::run(Channels {
             component: context.config.name.clone(),
@@ -39,16 +40,18 @@ impl Measuring {
             overview: supervisor.overview(),
             statuses: Arc::clone(&context.statuses),
             probes: probes.clone(),
+            model: model.clone(),
             reports: context.reports.clone(),
             status: context.status.clone(),
             load: loads,
         }));
-        Self { generation: 0, probes, load, subject, task }
+        Self { generation: 0, probes, model, load, subject, task }
     }
 
     /// Discards the round that is under way, and all baselines. Measuring goes on once the worker's job is done.
     pub(super) fn interrupt(&mut self) {
         self.generation += 1;
+        self.model.clear();
         self.subject.send_replace(None);
     }
 

@@ -2,23 +2,25 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `admission`, `needs` | what this machine refuses before it fetches; what starts first |
+//! | `admission`, `memory`, `needs` | what this machine refuses before it fetches; what starts first |
 //! | `worker` | the task, its jobs and timers |
 //! | `version` | turns a definition into programs |
 //! | `switching`, `state` | the steps from one version to another: snapshot, hooks, restore |
 //! | `decrypting`, `settings` | makes the files that programs see, of an encrypted release or of settings |
 //! | `running` | starts a version and waits until it is ready |
 //! | `shares` | raises a new version's share of traffic |
+//! | `model`, `boot` | what `[model]` and `[boot]` add to a switch |
 //! | `probing`, `healing` | watches the running version, and puts it right |
 //! | `checking`, `backup` | runs a ring's check; saves the state for a maintenance job |
 //! | `measuring`, `scaler`, `scaling` | has it measured, and fits the number of instances to its load |
 //! | `actions`, `status`, [`api`] | an operator's commands and views |
-//! | [`record`] | what lasts across restarts |
+//! | [`record`], `reporting` | what lasts across restarts; keeps that and the status current |
 
 mod actions;
 pub(crate) mod admission;
 pub mod api;
 pub(crate) mod backup;
+mod boot;
 pub(crate) mod checking;
 pub(crate) mod decrypting;
 pub mod diff;
@@ -27,10 +29,13 @@ mod healing;
 pub mod keep;
 pub mod logs;
 mod measuring;
+mod memory;
+mod model;
 mod needs;
 mod own_agent;
 mod probing;
 pub mod record;
+mod reporting;
 mod running;
 mod scaler;
 mod scaling;
@@ -43,6 +48,3 @@ mod switching;
 mod version;
 pub mod versions;
 pub(crate) mod worker;
-
-#[cfg(target_os = "linux")]
-pub(crate) use version::expand;

@@ -9,11 +9,11 @@ use groundswell_release::definition::Ready;
 use tokio::sync::mpsc;
 
 use super::record::StoppedBy;
-use super::version::{Version, expand, port_variables};
+use super::version::Version;
 use super::worker::{Report, Worker};
 use crate::health::{Monitor, ProbeLog, ProbeTarget};
-use crate::service::OWN_BINARY;
 use crate::service::runner::Program;
+use crate::service::{OWN_BINARY, expand, port_variables};
 
 /// Capacity of the queue of probe reports.
 const REPORTS_MAX: usize = 8;
@@ -50,7 +50,9 @@ impl Worker {
     }
 
     fn drop_probes(&mut self) {
-        self.context.status.send_if_modified(|status| status.failing.take().is_some());
+        self.context.status.send_if_modified(|status| {
+            status.failing.take().is_some() | std::mem::take(&mut status.is_healthy)
+        });
         self.probing = Probing { plan: self.probing.plan.take(), ..Probing::default() };
     }
 
@@ -79,6 +81,7 @@ impl Worker {
     pub(super) async fn handle_health(&mut self, mut report: HealthReport) {
         self.judge_agent(&mut report);
         self.judge_by_readers(&mut report);
+        self.judge_boot(&mut report).await;
         let failing = (report.health == Health::Unhealthy).then(|| report.note.clone());
         self.context
             .status
@@ -86,10 +89,15 @@ impl Worker {
         self.probing.last_failure =
             (report.health != Health::Healthy && !report.note.is_empty()).then(|| report.note.clone());
         self.probing.is_healthy = report.health == Health::Healthy;
+        let is_healthy = self.probing.is_healthy;
+        self.context
+            .status
+            .send_if_modified(|status| std::mem::replace(&mut status.is_healthy, is_healthy) != is_healthy);
         if let Some(share) = self.supervisor.share().filter(|share| *share < 100 && self.probing.is_healthy) {
             (report.health, report.note) =
                 (Health::Unknown, format!("healthy with {share} % of the traffic"));
         }
+        self.judge_steps(&mut report);
         if let Some((tree, _)) = self.probing.plan {
             self.context.report(Report::Probed { tree, report }).await;
         }

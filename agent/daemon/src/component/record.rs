@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Keep;
 use groundswell_release::disk::write_atomic;
 use serde::{Deserialize, Serialize};
 
 use super::api::HistoryEntry;
+use crate::model::distribution::Distribution;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -34,6 +36,40 @@ pub struct ComponentRecord {
     pub unit_taken_over: Option<String>,
     /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
     pub warning: Option<String>,
+    /// A version that is on its way into the boot loader, or out of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot: Option<BootRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drained: Option<Drained>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BootRecord {
+    pub tree: Digest,
+    pub step: BootStep,
+    /// The kernel's, when the step began.
+    pub boot_id: String,
+    /// Those that were healthy before.
+    pub services: Vec<ComponentName>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BootStep {
+    Installing,
+    /// From the reboot until it is confirmed.
+    Trying,
+    /// A machine without a network can tell the fleet why only afterwards.
+    Leaving {
+        why: Option<String>,
+    },
+}
+
+/// The `drain` hook of `tree` has begun. Its `undrain` is due when the services are healthy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drained {
+    pub tree: Digest,
+    pub services: Vec<ComponentName>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +115,8 @@ pub enum StoppedBy {
 pub struct Replacement {
     pub failed: Digest,
     pub instead: Digest,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_drifted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +135,9 @@ pub struct VersionRecord {
     /// The machine's when its trial began. They choose overlays, so that no census changes settings without waves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<Labels>,
+    /// What a model's drift is measured against; empty while it learns its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Distribution>,
 }
 
 impl ComponentRecord {
@@ -116,6 +157,15 @@ impl ComponentRecord {
 
     pub(super) fn version_mut(&mut self, tree: Digest) -> Option<&mut VersionRecord> {
         self.versions.iter_mut().find(|version| version.tree == tree)
+    }
+
+    /// Versions whose boot hooks are still due.
+    pub(crate) fn needed_for_hooks(&self) -> impl Iterator<Item = Digest> {
+        self.boot.iter().map(|boot| boot.tree).chain(self.drained.iter().map(|drained| drained.tree))
+    }
+
+    pub(super) fn bytes_of(&self, tree: Digest) -> u64 {
+        self.version(tree).map_or(0, |found| found.bytes)
     }
 
     pub(crate) fn version_name(&self, tree: Digest) -> String {

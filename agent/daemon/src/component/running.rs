@@ -96,7 +96,12 @@ impl Worker {
             matches!(version.definition.ready, Ready::Probe { .. }) || version.has_hook(Hook::AfterSwitch);
         let is_revert =
             self.record.switch.is_some_and(|switch| switch.is_revert && switch.next != SwitchStep::Done);
-        if self.shares.is_some() || is_tested && !is_revert { Sockets::Separate } else { Sockets::Shared }
+        // A model loads for long, so even then the other version must serve meanwhile.
+        if self.shares.is_some() || is_tested && (!is_revert || version.definition.model.is_some()) {
+            Sockets::Separate
+        } else {
+            Sockets::Shared
+        }
     }
 
     async fn wait_until_ready(&self, version: &Version) -> Result<(), ServiceError> {

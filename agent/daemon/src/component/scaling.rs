@@ -8,8 +8,8 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::{Definition, Instances, LoadKind, Scaling};
 use tokio::time::Instant;
 
-use super::admission::{check_memory_for, memory_mib};
 use super::api::ActionError;
+use super::memory::{check_total, memory_mib};
 use super::scaler::Scaler;
 use super::version::Version;
 use super::worker::Worker;
@@ -135,10 +135,10 @@ fn fit_into_memory(definition: &Definition, load: &Load, running: u16, next: u16
     let free_mib = memory_mib("MemAvailable:").unwrap_or(u64::MAX);
     let fits = |count: &u16| {
         each_mib.saturating_mul((count - running).into()) <= free_mib
-            && check_memory_for(definition, *count).is_ok()
+            && check_total(definition, 0, *count).is_ok()
     };
     (running + 1..=next).rev().find(fits).ok_or_else(|| {
-        check_memory_for(definition, running + 1).err().unwrap_or_else(|| {
+        check_total(definition, 0, running + 1).err().unwrap_or_else(|| {
             format!("another needs {each_mib} MiB of memory, and {free_mib} MiB are available")
         })
     })

@@ -25,14 +25,23 @@ pub(super) struct Shares {
 
 impl Shares {
     pub(super) fn of(plan: &Plan) -> Option<Self> {
-        Some(Self {
-            step: Duration::from_secs(plan.trial_s.into())
-                .checked_div(u32::try_from(plan.traffic.len()).ok()?)?,
-            percents: plan.traffic.clone(),
+        (!plan.traffic.is_empty()).then(|| Self::after_steps(plan, 0))
+    }
+
+    /// For a trial that has this many `steps` first. Without shares in the plan, all traffic moves at once.
+    pub(super) fn after_steps(plan: &Plan, steps: usize) -> Self {
+        let percents = if plan.traffic.is_empty() { vec![100] } else { plan.traffic.clone() };
+        Self {
+            step: Duration::from_secs(plan.trial_s.into()).div_f64((steps + percents.len()) as f64),
+            percents,
             by: plan.traffic_by,
             keep_old: Duration::from_millis(plan.keep_old_time().0),
             next_at: Instant::now(),
-        })
+        }
+    }
+
+    pub(super) fn step(&self) -> Duration {
+        self.step
     }
 
     /// Only keeps the old version, if that still runs.
@@ -44,12 +53,14 @@ impl Shares {
 impl Worker {
     /// Goes on from the share that an earlier agent had set. Without shares, the old version retires now.
     pub(super) async fn begin_shares(&mut self) {
-        self.set_share(self.supervisor.share().unwrap_or(u8::MAX)).await;
+        if !self.has_steps_left() {
+            self.set_share(self.supervisor.share().unwrap_or(u8::MAX)).await;
+        }
     }
 
     /// Shares rise only while the new version is known to be healthy.
     pub(super) fn next_share_at(&self) -> Option<Instant> {
-        let may_go_on = self.probing.is_healthy && self.is_running();
+        let may_go_on = self.probing.is_healthy && self.is_running() && !self.has_steps_left();
         self.shares.as_ref().filter(|_| may_go_on).map(|shares| shares.next_at)
     }
 

@@ -37,6 +37,7 @@ pub(crate) struct WorkerStatus {
     pub(crate) snapshot_problem: Option<String>,
     pub(crate) measuring: Vec<String>,
     pub(super) recommendation: Option<String>,
+    pub(super) model: Vec<String>,
     pub(super) is_open: bool,
     pub(super) version: Option<(Digest, String)>,
     pub(super) needs: Vec<Need>,
@@ -54,6 +55,8 @@ pub(crate) struct WorkerStatus {
     pub(super) subject: Option<Arc<Subject>>,
     pub(super) service_status: Option<watch::Receiver<ServiceStatus>>,
     pub(super) failing: Option<String>,
+    /// Its probes have passed.
+    pub(super) is_healthy: bool,
 }
 
 impl WorkerStatus {
@@ -119,6 +122,7 @@ impl WorkerStatus {
             share: overview.share,
             measuring: self.measuring.clone(),
             recommendation: self.recommendation.clone(),
+            model: self.model.clone(),
         }
     }
 }

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::admission::check_allowed;
 use super::error::WorkError;
 use super::healing::Healing;
+use super::memory;
 use super::record::{Direction, StoppedBy, SwitchRecord, SwitchStep};
 use super::shares::Shares;
 use super::version::Version;
@@ -59,6 +60,14 @@ impl Worker {
         }
         self.wait_for_needs(&version).await?;
         self.check_settings(&version).await?;
+        if self.current() != Some(version.tree) {
+            let replaces = self.supervisor.current().is_some() && !self.can_overlap(&version).await;
+            let (bytes, instances) = (self.record.bytes_of(version.tree), self.instance_count(&version));
+            memory::check_free(&version.definition, bytes, instances, replaces)
+                .await
+                .map_err(WorkError::Blocked)?;
+        }
+        self.check_boot(&version).await?;
         Ok(version)
     }
 
@@ -73,6 +82,7 @@ impl Worker {
         self.record.healed.take_if(|healed| healed.failed == release.tree);
         let rolls_back = release.manifest.as_ref().is_some_and(|manifest| manifest.rolls_back);
         self.shares = release.manifest.as_ref().and_then(|manifest| Shares::of(&manifest.plan));
+        self.plan_steps(&version, release.manifest.as_deref());
         (self.record.warning, self.rollout_stopped) = (None, Some(release.stopped.clone()));
         if let (None, Some(unit)) = (self.current(), &version.definition.unit) {
             self.record.unit_taken_over =
@@ -130,6 +140,7 @@ impl Worker {
         self.stop_probes();
         self.checking.stop();
         (self.shares, self.rollout_stopped) = (None, None);
+        self.forget_steps();
         let Some(tree) = tree else { return self.undo_first_release().await };
         if self.current() != Some(tree) {
             let version = self.load(tree).await?;
@@ -269,6 +280,9 @@ impl Worker {
         self.deliver(version, switch).await?;
         self.run_version(version, false).await?;
         if switch.next != SwitchStep::Done {
+            if switch.direction == Some(Direction::Forward) {
+                self.validate(version).await?;
+            }
             let hooked = self.run_after_hook(version, switch).await;
             self.tolerate(switch.is_revert, hooked).await?;
             self.record.switch = Some(SwitchRecord { next: SwitchStep::Done, ..switch });

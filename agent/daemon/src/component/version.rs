@@ -13,12 +13,15 @@ use groundswell_release::definition::{Definition, Hook, Ready, SwitchMode, varia
 use groundswell_release::placeholders::secret_names;
 
 use super::error::{WorkError, blocking};
+use super::model::behind_proxy;
 use super::record::ComponentRecord;
 use super::settings::{files_link, secrets_link};
 use crate::access;
 use crate::config::ComponentConfig;
 use crate::service::runner::{Program, RunnerKind};
-use crate::service::{Folders, LISTEN_MAX, RunAs, Service, ServiceError, check_access, image, systemd};
+use crate::service::{
+    Folders, LISTEN_MAX, RunAs, Service, ServiceError, check_access, expand, image, port_variables, systemd,
+};
 use crate::slots::Slot;
 
 #[derive(Clone, Debug)]
@@ -156,8 +159,8 @@ impl Version {
         Some(program)
     }
 
-    /// For the commands of `reload`.
-    pub(super) fn reload_program(&self, words: &[String]) -> Program {
+    /// For the commands of `reload` and `[boot]`.
+    pub(super) fn program(&self, words: &[String]) -> Program {
         Program { command: self.command(words, &self.variables), ..self.base.clone() }
     }
 
@@ -205,6 +208,10 @@ impl Version {
             program.command = definition.run.iter().map(|word| expand(word, &self.variables)).collect();
             program = image.wrap(program);
         }
+        let mut without_ports = self.variables.clone();
+        without_ports
+            .retain(|name, _| !name.starts_with("SWELL_PORT_") && !name.starts_with("SWELL_ADDRESS_"));
+        let program = behind_proxy(program, self, &without_ports, data).await?;
         let settle = if let Ready::Settle(time) = definition.ready { time } else { Duration::ZERO };
         Ok(Some(Service {
             program,
@@ -248,34 +255,5 @@ impl Version {
             *program = self.base.slot.join(&program).components().collect::<PathBuf>().display().to_string();
         }
         command
-    }
-}
-
-pub(super) fn port_variables(name: &str, address: std::net::SocketAddr) -> [(String, String); 2] {
-    [
-        (variable_name("SWELL_PORT", name), address.port().to_string()),
-        (variable_name("SWELL_ADDRESS", name), address.to_string()),
-    ]
-}
-
-/// Unknown names are left for the program, which may be a shell.
-pub(crate) fn expand(text: &str, variables: &BTreeMap<String, String>) -> String {
-    let mut parts = text.split("${");
-    let mut expanded = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let known = part.split_once('}').and_then(|(name, rest)| Some([variables.get(name)?.as_str(), rest]));
-        expanded.extend(known.unwrap_or(["${", part]));
-    }
-    expanded
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_known_variables_are_expanded_and_only_once() {
-        let variables = BTreeMap::from([("A".to_owned(), "${A}/x".to_owned())]);
-        assert_eq!(expand("-${A}${B} $A ${A", &variables), "-${A}/x${B} $A ${A");
     }
 }

@@ -18,23 +18,24 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::CheckResult;
-use groundswell_release::definition::{Definition, Keep};
+use groundswell_release::definition::Definition;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::api::{Action, ActionError, ActionOutcome, HistoryEntry};
+use super::api::{Action, ActionError, ActionOutcome};
 use super::backup::{BackupOutcome, BackupRequest};
+use super::boot::BootState;
 use super::checking::{self, CheckRequest, Checking};
 use super::decrypting::plain_files;
 use super::error::{WorkError, blocking};
 use super::healing::Healing;
 use super::keep::retained;
 use super::measuring::Measuring;
+use super::model::ModelState;
 use super::probing::{Probing, next_report};
-use super::record::{ComponentRecord, VersionRecord};
+use super::record::ComponentRecord;
 use super::scaling::ScalingState;
-use super::schedule;
 use super::settings::{Handover, SettingsState};
 use super::shares::Shares;
 use super::status::{Statuses, WorkerStatus};
@@ -46,19 +47,13 @@ use crate::measure::{Demand, Machine};
 use crate::secrets::keyring::Keyring;
 use crate::self_update::channel::Launched;
 use crate::service::runner::RunnerKind;
-use crate::service::{OWN_BINARY, Supervisor, image, sandbox};
+use crate::service::{OWN_BINARY, Supervisor, image};
 use crate::slots::{Component, SlotError, Slots};
 
 /// Pause between attempts at whatever is blocked, and between looks at the program's file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long an activation may be blocked by a local problem, such as a port in use.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
-const HISTORY_MAX: usize = 200;
-/// Remembered versions whose slots are gone.
-const GONE_VERSIONS_MAX: usize = 20;
-/// For releases with a definition. Others keep no old versions unless `agent.toml` says so.
-const DEFAULT_KEEP: Keep =
-    Keep { versions: 3, age: Some(Duration::from_secs(30 * 86_400)), bytes: Some(2_000_000_000) };
 
 /// A version that the core asks for.
 #[derive(Clone, Debug)]
@@ -74,16 +69,34 @@ pub(crate) struct Release {
 }
 
 pub(crate) enum Job {
-    Activate { release: Release, limits: ReleaseLimits },
+    Activate {
+        release: Release,
+        limits: ReleaseLimits,
+    },
     Revert(Option<Release>),
-    Confirm { tree: Digest, keep: Vec<Digest>, listed_at: std::time::Instant },
-    Probe { tree: Digest, probes: Vec<Probe> },
+    Confirm {
+        tree: Digest,
+        keep: Vec<Digest>,
+        listed_at: std::time::Instant,
+    },
+    Probe {
+        tree: Digest,
+        probes: Vec<Probe>,
+    },
     Check(CheckRequest),
     BackUp(BackupRequest, oneshot::Sender<BackupOutcome>),
     Settings(Handover, oneshot::Sender<Result<(), String>>),
     Configure(Box<ComponentConfig>),
+    /// Stops its service before a reboot, or starts it again.
+    Drain {
+        stops: bool,
+        done: oneshot::Sender<()>,
+    },
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
-    ShutDown { keep_running: bool, done: oneshot::Sender<()> },
+    ShutDown {
+        keep_running: bool,
+        done: oneshot::Sender<()>,
+    },
 }
 
 /// From a worker to the event loop.
@@ -169,7 +182,7 @@ pub(super) struct Worker {
     pub(super) supervisor: Supervisor,
     pub(super) record: ComponentRecord,
     /// As it is on the disk.
-    saved: ComponentRecord,
+    pub(super) saved: ComponentRecord,
     /// The version that was last started, or found running.
     pub(super) running: Option<Version>,
     /// A start failed, and is repeated.
@@ -183,6 +196,8 @@ pub(super) struct Worker {
     pub(super) measuring: Measuring,
     pub(super) scaling: ScalingState,
     pub(super) settings: SettingsState,
+    pub(super) model: ModelState,
+    pub(super) boot: BootState,
     pub(super) snapshot_at: Option<Instant>,
 }
 
@@ -210,7 +225,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
             Ok(Some(Job::BackUp(_, answer))) => drop(answer.send(BackupOutcome::Failed(error.to_string()))),
             Ok(Some(Job::Settings(_, answer))) => drop(answer.send(Err(error.to_string()))),
             Ok(Some(Job::ShutDown { .. }) | None) => return,
-            Ok(Some(Job::Confirm { .. } | Job::Probe { .. })) | Err(_) => {}
+            Ok(Some(Job::Confirm { .. } | Job::Probe { .. } | Job::Drain { .. })) | Err(_) => {}
         }
     };
     context.set_blocked(None);
@@ -230,6 +245,8 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
         checking: Checking::default(),
         healing: Healing::default(),
         settings: SettingsState::default(),
+        model: ModelState::default(),
+        boot: BootState::default(),
         snapshot_at: None,
     };
     worker.run(queue).await;
@@ -241,7 +258,7 @@ impl Worker {
         let mut look_at = Instant::now();
         self.publish();
         loop {
-            let share_at = self.next_share_at();
+            let (share_at, model_at) = (self.next_share_at(), self.next_model_round());
             tokio::select! {
                 biased;
                 job = queue.recv() => match job {
@@ -260,7 +277,9 @@ impl Worker {
                 checked = self.checking.ended() => self.report_check(checked).await,
                 Ok(()) = self.measuring.load.changed() => self.follow_load().await,
                 () = sleep_until(share_at.unwrap_or(look_at)), if share_at.is_some() => self.raise_share().await,
+                () = sleep_until(model_at.unwrap_or(look_at)), if model_at.is_some() => self.follow_model().await,
                 () = sleep_until(look_at) => {
+                    self.undrain_if_due().await;
                     self.look().await;
                     self.snapshot_if_due().await;
                     look_at = Instant::now() + RETRY_INTERVAL;
@@ -280,7 +299,7 @@ impl Worker {
         if is_switching || matches!(job, Job::Configure(_)) {
             self.recommend(None);
         }
-        if self.work_as_agent(&job).await {
+        if self.work_as_agent(&job).await || self.work_on_boot(&job).await {
             return;
         }
         match job {
@@ -334,6 +353,11 @@ impl Worker {
                 self.look().await;
                 self.publish();
             }
+            Job::Drain { stops, done } => {
+                self.handle_drain(stops).await;
+                // The reboot may have been given up.
+                let _ = done.send(());
+            }
             Job::ShutDown { .. } => {}
         }
     }
@@ -361,8 +385,13 @@ impl Worker {
             }
         };
         self.context.set_blocked(None);
-        match checked {
+        let booted = async {
+            let version = checked?;
+            self.boot_into(&version, release).await.map(|()| version)
+        };
+        match booted.await {
             Ok(version) => self.switch_to_release(version, release).await,
+            Err(error) if error.is_shutdown() => Err(error),
             Err(error) => {
                 self.warn(format!("{} was not started: {error}", release.version)).await;
                 Err(error)
@@ -372,6 +401,10 @@ impl Worker {
 
     pub(super) async fn report_activation(&mut self, tree: Option<Digest>, outcome: Result<(), WorkError>) {
         self.end_job();
+        if outcome.as_ref().is_err_and(WorkError::is_shutdown) {
+            // The next agent answers the core.
+            return;
+        }
         let outcome = outcome.map_err(|error| error.to_driver_error());
         self.context.report(Report::Activated { tree, outcome }).await;
     }
@@ -403,36 +436,6 @@ impl Worker {
         }
     }
 
-    pub(super) fn learn(&mut self, release: &Release) {
-        let versions = &mut self.record.versions;
-        let known = versions
-            .iter()
-            .position(|version| version.tree == release.tree)
-            .map(|index| versions.remove(index));
-        let mut version = known.unwrap_or_else(|| VersionRecord {
-            tree: release.tree,
-            version: String::new(),
-            bytes: 0,
-            definition: None,
-            confirmed: false,
-            ran_unix_ms: unix_ms(),
-            snapshot: None,
-            labels: None,
-        });
-        if release.is_trial || version.labels.is_none() {
-            version.labels = self.context.keyring.labels();
-        }
-        version.version.clone_from(&release.version);
-        if let Some(manifest) = &release.manifest {
-            (version.bytes, version.definition) = (manifest.bytes, manifest.definition.clone());
-        }
-        let is_gone = |version: &VersionRecord| !self.slots.has(&version.tree);
-        let surplus =
-            versions.iter().filter(|version| is_gone(version)).count().saturating_sub(GONE_VERSIONS_MAX);
-        versions.extract_if(.., |version| is_gone(version)).take(surplus).for_each(drop);
-        versions.push(version);
-    }
-
     async fn confirm(
         &mut self,
         tree: Digest,
@@ -444,6 +447,7 @@ impl Worker {
         }
         self.record.healed.take_if(|healed| healed.failed != tree);
         self.on_slots(move |slots| slots.set_anchor(&tree)).await?;
+        keep.extend(self.record.needed_for_hooks());
         keep.extend(retained(&self.record, &self.linked_trees(), unix_ms()));
         self.on_slots(move |slots| slots.remove_unused(&keep, listed_at)).await?;
         self.prune_decrypted().await?;
@@ -484,6 +488,10 @@ impl Worker {
         self.record.switch.map(|switch| switch.to).or_else(|| self.slots.active().map(|slot| slot.tree))
     }
 
+    pub(super) fn current_name(&self) -> String {
+        self.current().map(|tree| self.record.version_name(tree)).unwrap_or_default()
+    }
+
     pub(super) fn linked_trees(&self) -> Vec<Digest> {
         [self.slots.active(), self.slots.previous(), self.slots.anchor()]
             .into_iter()
@@ -510,74 +518,5 @@ impl Worker {
     ) -> Result<T, WorkError> {
         let slots = self.slots.clone();
         Ok(blocking(move || work(&slots)).await??)
-    }
-
-    /// Adds to the component's history, and to the agent's events.
-    pub(super) async fn note(&mut self, step: ServiceStep, what: String) {
-        let history = &mut self.record.history;
-        history.push(HistoryEntry { unix_ms: unix_ms(), step, what: what.clone() });
-        if history.len() > HISTORY_MAX {
-            // A crash loop or a changing load must not push everything else out.
-            let routine = history[..HISTORY_MAX - 20].iter().position(|entry| {
-                matches!(entry.step, ServiceStep::HealRestart | ServiceStep::Scale | ServiceStep::Maintenance)
-            });
-            history.remove(routine.unwrap_or(0));
-        }
-        self.context.report(Report::Event { step, what }).await;
-    }
-
-    /// Notes a failure, and keeps it in the status.
-    pub(super) async fn warn(&mut self, what: String) {
-        self.record.warning = Some(what.clone());
-        self.note(ServiceStep::Failure, what).await;
-    }
-
-    pub(super) async fn save(&mut self) -> Result<(), WorkError> {
-        if self.saved != self.record {
-            self.publish();
-            let (record, data, name) =
-                (self.record.clone(), self.context.data.clone(), self.name().to_owned());
-            self.saved = blocking(move || record.write(&data, &name).map(|()| record))
-                .await?
-                .map_err(WorkError::Failed)?;
-        }
-        Ok(())
-    }
-
-    /// A full disk must not keep a service from running. The write is repeated.
-    pub(super) async fn save_or_warn(&mut self) {
-        if let Err(error) = self.save().await {
-            self.context.status.send_modify(|status| status.remark = Some(error.to_string()));
-        }
-    }
-
-    fn publish(&mut self) {
-        let (current, config) = (self.current(), &self.context.config);
-        let released = current.and_then(|tree| self.released(tree));
-        let definition = config.resolve(released.as_ref());
-        let forbidden = released.as_ref().and_then(|released| config.check_allowed(released).err());
-        let forbidden = forbidden.map(|why| format!("this version would be refused now: {why}"));
-        self.record.keep = config.keep.or(released.map(|_| DEFAULT_KEEP)).unwrap_or_default();
-        let own = self.supervisor.current().filter(|service| service.runner == RunnerKind::Agent);
-        let remark = self
-            .describe_replacement()
-            .or(forbidden)
-            .or_else(|| self.record.warning.clone())
-            .or_else(|| self.settings_remark())
-            .or_else(|| sandbox::unenforced(&own?.program));
-        self.context.status.send_modify(|status| {
-            status.is_open = true;
-            status.has_process = definition.has_process();
-            status.version = current.map(|tree| (tree, self.record.version_name(tree)));
-            status.needs = definition.all_needs();
-            status.reads.clone_from(&definition.config);
-            status.service_status = Some(self.supervisor.status());
-            status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
-            status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
-            status.has_schedule = schedule::interval(&definition, true).is_some();
-            status.stopped.clone_from(&self.record.stopped);
-            status.remark = remark;
-            status.overview = Some(self.supervisor.overview());
-        });
     }
 }

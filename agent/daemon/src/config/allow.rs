@@ -20,6 +20,7 @@ pub(super) struct Allow {
     units: Vec<String>,
     packages: bool,
     images: bool,
+    boot: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -99,6 +100,7 @@ impl ComponentConfig {
             (unit.cloned(), "units"),
             ((!all.packages.is_empty() && !allow.packages).then(|| "a package".to_owned()), "packages"),
             ((all.image.is_some() && !allow.images).then(|| "a container".to_owned()), "images"),
+            ((all.boot.is_some() && !allow.boot).then(|| "a change of what boots".to_owned()), "boot"),
         ]
         .into_iter()
         .find_map(|(what, key)| Some((what?, key)))

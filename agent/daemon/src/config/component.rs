@@ -74,7 +74,18 @@ pub struct ComponentConfig {
     #[serde(default)]
     pub secrets: BTreeMap<String, PathBuf>,
     #[serde(default)]
+    pub boot: BootConfig,
+    #[serde(default)]
     pub(super) allow: Allow,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BootConfig {
+    /// Where the partition with `loader/entries` is mounted. Default: `/boot`, `/efi` or `/boot/efi`.
+    pub partition: Option<PathBuf>,
+    /// Where the agent sees the machine's `/`, if it runs in a container.
+    pub root: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -191,7 +202,15 @@ impl ComponentConfig {
                 self.name
             ));
         }
-        match self.writable.iter().flatten().chain(&self.allow.paths).find(|path| !path.is_absolute()) {
+        let of_boot = self.boot.partition.iter().chain(&self.boot.root);
+        match self
+            .writable
+            .iter()
+            .flatten()
+            .chain(&self.allow.paths)
+            .chain(of_boot)
+            .find(|path| !path.is_absolute())
+        {
             Some(path) => Err(format!("{} in the component {} must begin with /", path.display(), self.name)),
             None => Ok(()),
         }

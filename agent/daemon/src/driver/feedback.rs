@@ -43,7 +43,13 @@ impl Agent {
     pub(super) fn handle_report(&mut self, component: ComponentName, report: Report) {
         match report {
             Report::Activated { tree, outcome } => self.feed(Input::Activated { component, tree, outcome }),
-            Report::Probed { tree, report } => self.feed(Input::Probed { component, tree, report }),
+            Report::Probed { tree, report } => {
+                let machine = &self.components.shared.machine;
+                if !machine.was_linked() && self.is_connected() {
+                    machine.mark_linked();
+                }
+                self.feed(Input::Probed { component, tree, report });
+            }
             Report::Measured { tree, measurement } => {
                 self.components.update_demand(&self.node, &component);
                 self.feed(Input::Measured { component, tree, measurement });

@@ -3,12 +3,13 @@
 use groundswell_protocol::trust::manifest::ComponentKind;
 
 /// Component kinds by their command-line names.
-pub const KINDS: [(&str, ComponentKind); 6] = [
+pub const KINDS: [(&str, ComponentKind); 7] = [
     ("service", ComponentKind::Service),
     ("application", ComponentKind::Application),
     ("ai-model", ComponentKind::AiModel),
     ("config", ComponentKind::Config),
     ("kernel", ComponentKind::Kernel),
+    ("system", ComponentKind::Kernel),
     ("security-patch", ComponentKind::SecurityPatch),
 ];
 

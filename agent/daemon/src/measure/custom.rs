@@ -8,10 +8,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::source::{Outcome, TIMEOUT, failure};
 use super::{Machine, Subject};
-use crate::component::expand;
 use crate::health::{ProbeTarget, note, read_output};
 use crate::scrape::Failure;
-use crate::service::OWN_BINARY;
+use crate::service::{OWN_BINARY, expand};
 
 /// More output than this is no single number.
 const OUTPUT_MAX: usize = 512;
@@ -38,7 +37,7 @@ pub(super) async fn run_command(
     read_number(&output).map(Sample::Level)
 }
 
-fn read_number(output: &[u8]) -> Result<Value, Failure> {
+pub(crate) fn read_number(output: &[u8]) -> Result<Value, Failure> {
     let text = String::from_utf8_lossy(output);
     let text = text.trim_start_matches('\u{feff}').trim();
     let why = match text.parse::<f64>().map(|number| (number * ONE as f64).round()) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
@@ -18,6 +19,7 @@ pub(crate) struct Machine {
     /// Rounds are counted from here, so that those of all components fall together.
     origin: Instant,
     scanning: Mutex<()>,
+    was_linked: AtomicBool,
     latest: watch::Sender<Option<Arc<Scan>>>,
 }
 
@@ -51,8 +53,18 @@ impl Machine {
             prometheus: watch::Sender::new(prometheus),
             origin: Instant::now(),
             scanning: Mutex::new(()),
+            was_linked: AtomicBool::new(false),
             latest: watch::Sender::new(None),
         }
+    }
+
+    /// Whether this agent has been in touch with its fleet.
+    pub(crate) fn was_linked(&self) -> bool {
+        self.was_linked.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn mark_linked(&self) {
+        self.was_linked.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn set_prometheus(&self, server: Option<PrometheusServer>) {

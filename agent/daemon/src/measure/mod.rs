@@ -8,6 +8,7 @@
 //! | `usage`, `cgroup` | memory, CPU, connections and disk |
 //! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
 //! | `custom` | commands and PromQL queries |
+//! | `model` | a model's requests, drift and GPUs |
 //! | `served` | requests and errors of the last 90 days, for the error budget |
 
 #![cfg(target_os = "linux")]
@@ -16,6 +17,7 @@ mod cgroup;
 mod custom;
 mod endpoint;
 mod machine;
+mod model;
 mod served;
 mod sockets;
 mod source;
@@ -33,7 +35,9 @@ use tokio::time::Instant;
 
 use crate::service::runner::Program;
 
+pub(crate) use custom::read_number;
 pub(crate) use machine::Machine;
+pub(crate) use model::ModelLog;
 pub(crate) use task::{Channels, run};
 
 /// What the core says about a component.

@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::custom::{run_command, run_query};
 use super::endpoint::{EndpointReader, Request};
+use super::model::{self, ModelLog};
 use super::served::ServedLog;
 use super::source::{Findings, Outcome, Source, failure};
 use super::usage::{self, Usage, share};
@@ -43,6 +44,7 @@ pub(crate) struct Channels {
     pub(crate) overview: watch::Receiver<Overview>,
     pub(crate) statuses: Arc<Statuses>,
     pub(crate) probes: ProbeLog,
+    pub(crate) model: ModelLog,
     pub(crate) reports: mpsc::Sender<(ComponentName, Report)>,
     pub(crate) status: watch::Sender<WorkerStatus>,
     pub(crate) load: watch::Sender<Option<Load>>,
@@ -93,6 +95,7 @@ struct Session {
     generation: u64,
     usage: Source<Usage>,
     disk: Source<()>,
+    gpus: Source<()>,
     endpoint: Source<EndpointReader>,
     custom: BTreeMap<Metric, Source<()>>,
     /// When the last round was due, and what it measured.
@@ -174,6 +177,7 @@ impl Session {
             generation,
             usage: Source::default(),
             disk: Source::default(),
+            gpus: Source::default(),
             endpoint: Source::default(),
             custom: BTreeMap::new(),
             last: None,
@@ -228,8 +232,18 @@ impl Session {
                 ((), Findings::one(metric, outcome))
             })
         }));
-        let (mut all, disk, endpoint, custom) = tokio::join!(usage, disk, endpoint, custom);
-        all.samples.extend([disk, endpoint].into_iter().chain(custom).flat_map(|findings| findings.samples));
+        let gpus = async {
+            let read = |()| async { ((), model::read_gpus().await) };
+            if model::uses_gpus(&subject.definition) {
+                self.gpus.sample(patience, read).await
+            } else {
+                Findings::default()
+            }
+        };
+        let (mut all, disk, endpoint, custom, gpus) = tokio::join!(usage, disk, endpoint, custom, gpus);
+        let of_model = model::has_proxy(subject).then(|| channels.model.take(&needs.metrics));
+        let more = [disk, endpoint, gpus].into_iter().chain(custom).chain(of_model);
+        all.samples.extend(more.flat_map(|findings| findings.samples));
         let restarts = match subject.definition.has_process() {
             true => Ok(Sample::Level(share(restarts.into(), 1))),
             false => Err(failure(Missing::NoProcess, "no process of it runs")),
@@ -247,8 +261,8 @@ async fn read_endpoint(
     overview: &Overview,
     patience: Duration,
 ) -> Findings {
-    let metrics: Vec<Metric> =
-        needs.metrics.iter().filter(|metric| metric.is_from_endpoint()).cloned().collect();
+    let is_read = |metric: &&Metric| metric.is_from_endpoint() && !model::supplies(subject, metric);
+    let metrics: Vec<Metric> = needs.metrics.iter().filter(is_read).cloned().collect();
     if metrics.is_empty() {
         *source = Source::default();
         return Findings::default();
@@ -265,7 +279,7 @@ async fn read_endpoint(
     let request = Request {
         subject: Arc::clone(subject),
         metrics,
-        is_required: needs.required.iter().any(Metric::is_from_endpoint),
+        is_required: needs.required.iter().any(|metric| is_read(&metric)),
         pids: overview.serving().filter_map(|instance| instance.status.borrow().pid).collect(),
         listeners: machine.latest_scan().map(|scan| scan.sockets.listeners.clone()).unwrap_or_default(),
     };

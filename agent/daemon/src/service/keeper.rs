@@ -188,8 +188,8 @@ async fn supervise(
             _ = terminate.recv() => {
                 is_terminating = true;
                 limits.stop_watchdog();
-                if confinement.cleanup.is_some() && ended.is_none() {
-                    // Each process of the engine would pass it on, and many programs take a second one as "abort".
+                if (confinement.cleanup.is_some() || confinement.is_proxy) && ended.is_none() {
+                    // Each process of an engine would pass it on, and many programs take a second one as "abort".
                     let _ = kill_process(main, Signal::TERM);
                 } else {
                     signal_descendants(Signal::TERM);

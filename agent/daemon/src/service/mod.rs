@@ -19,6 +19,7 @@ pub mod image;
 mod keeper;
 mod one_shot;
 mod output;
+mod own_copy;
 mod ownership;
 pub mod package;
 mod port_owner;
@@ -33,8 +34,9 @@ mod shim;
 mod status;
 mod supervisor;
 pub mod systemd;
-mod tool;
+pub(crate) mod tool;
 mod traffic;
+mod variables;
 
 pub use account::{Account, RunAs};
 pub use deployment::Service;
@@ -44,6 +46,7 @@ pub use folders::{Folders, check_access};
 pub use keeper::KILL_NOW;
 pub(crate) use one_shot::OneShotCommand;
 pub(crate) use output::rotate as rotate_output;
+pub(crate) use own_copy::own_copy;
 pub(crate) use port_owner::{listening_addresses, parse_ip};
 pub use proc::resident_bytes;
 pub use shim::print_error;
@@ -51,6 +54,7 @@ pub use shim::{SHIM_COMMAND, exec_shim};
 pub use status::{Overview, ServiceState, ServiceStatus, WatchedInstance};
 pub use supervisor::{Sockets, Supervisor};
 pub(crate) use traffic::connect_address;
+pub(crate) use variables::{expand, port_variables};
 
 /// Listening sockets per component.
 pub const LISTEN_MAX: usize = 16;

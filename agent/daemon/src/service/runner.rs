@@ -49,6 +49,9 @@ pub struct Program {
     pub restarts_max: Option<u32>,
     /// Processes that share a socket need it non-blocking; a plain accept loop needs it blocking.
     pub nonblocking: bool,
+    /// It alone gets SIGTERM, and passes that on to its server when the requests are answered.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_proxy: bool,
 }
 
 /// Which socket to open.

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-pub(super) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// For a command that only asks.
-pub(super) const QUICK: Duration = Duration::from_secs(60);
+pub(crate) const QUICK: Duration = Duration::from_secs(60);
 /// For a command that reads a whole archive.
-pub(super) const SLOW: Duration = Duration::from_secs(15 * 60);
+pub(crate) const SLOW: Duration = Duration::from_secs(15 * 60);
 const COMPLAINT_MAX: usize = 400;
 
 /// Looks in `PATH`.
-pub(super) fn find(name: &str) -> Option<PathBuf> {
+pub(crate) fn find(name: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH").unwrap_or_else(|| SYSTEM_PATH.into());
     std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| {
         path.is_absolute()
@@ -24,12 +24,12 @@ pub(super) fn find(name: &str) -> Option<PathBuf> {
 }
 
 /// The standard output of a command, or the end of its complaint.
-pub(super) async fn output(command: &mut Command, limit: Duration) -> Result<String, String> {
+pub(crate) async fn output(command: &mut Command, limit: Duration) -> Result<String, String> {
     run(command.stdout(Stdio::piped()), limit).await
 }
 
 /// Like [`output`], but standard output goes where the caller sent it.
-pub(super) async fn run(command: &mut Command, limit: Duration) -> Result<String, String> {
+pub(crate) async fn run(command: &mut Command, limit: Duration) -> Result<String, String> {
     let name = Path::new(command.as_std().get_program()).display().to_string();
     command.stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let output = tokio::time::timeout(limit, async { command.spawn()?.wait_with_output().await })

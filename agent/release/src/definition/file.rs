@@ -11,6 +11,8 @@ use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use serde::{Deserialize, de};
 use toml::{Spanned, Value};
 
+use super::ai_model::Model;
+use super::boot::Boot;
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::model::*;
 use super::needs::{HOW_TO_WRITE, least_version};
@@ -59,6 +61,8 @@ pub(super) struct DefinitionFile {
     heal: HealFile,
     metrics: Option<MetricsEndpoint>,
     scaling: Option<Scaling>,
+    model: Option<Model>,
+    boot: Option<Boot>,
 }
 
 #[derive(Deserialize)]
@@ -238,8 +242,12 @@ impl DefinitionFile {
         // Going back by itself, weeks later, must not surprise anybody whose data has moved on.
         let may_go_back = self.state.is_none() && hooks.commands.is_empty();
         let steps = [Some(HealStep::Repair), may_go_back.then_some(HealStep::Previous), Some(HealStep::Stop)];
+        let implied = self.boot.as_ref().map(|_| ComponentKind::Kernel);
+        let implied = implied.or(self.model.as_ref().map(|_| ComponentKind::AiModel));
         Definition {
-            kind: self.kind,
+            kind: self.kind.or(implied),
+            model: self.model,
+            boot: self.boot,
             run: self.run,
             unit: self.unit.as_deref().map(unit_name),
             packages: self.packages,
@@ -415,6 +423,8 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "autoscale" | "autoscaling" | "hpa" => "use [scaling], as in cpu = 0.5",
         "prometheus" | "scrape" => "use [metrics], with port and path",
         "traffic" | "rules" | "objective" | "without" | "judge" => "it belongs in the plan",
+        "shadow" | "ab" | "drift" | "validation" => "it belongs under [model]",
+        "kernel" | "initrd" => "it belongs under [boot]",
         "allow" | "keep" | "runner" => "it belongs in a machine's agent.toml",
         _ => return None,
     };

@@ -156,7 +156,13 @@ impl Scaling {
 impl Definition {
     /// What is valid, and probably not meant. A machine's settings may still make up for it.
     pub fn warnings(&self) -> Vec<&'static str> {
-        let Some(scaling) = &self.scaling else { return Vec::new() };
+        let names_port = |word: &String| word.contains("SWELL_PORT_") || word.contains("SWELL_ADDRESS_");
+        let is_untold = self.proxied_model().is_some()
+            && !self.run.iter().chain(self.environment.values()).any(names_port);
+        let of_model = is_untold.then_some(
+            "the server must listen on the port in $SWELL_PORT_HTTP (for a port `http`), and `run` does not name it",
+        );
+        let Some(scaling) = &self.scaling else { return of_model.into_iter().collect() };
         let reads_endpoint =
             scaling.requests.is_some() || scaling.queue().is_some_and(Metric::is_from_endpoint);
         let all = [
@@ -173,7 +179,7 @@ impl Definition {
                 "[scaling] needs the metrics endpoint, and there is no port: add one to [ports]",
             ),
         ];
-        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
+        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).chain(of_model).collect()
     }
 }
 

@@ -1,5 +1,7 @@
 //! `component.toml`: how a component runs. It is signed with each release.
 
+mod ai_model;
+mod boot;
 mod file;
 mod measuring;
 mod model;
@@ -14,6 +16,9 @@ pub mod values;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::rules::check_ring_programs;
+pub(crate) use ai_model::is_path;
+pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
+pub use boot::{Boot, BootEntry, BootHook};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use model::*;
 pub use needs::{find_cycle, needs_of};

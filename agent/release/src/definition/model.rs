@@ -10,7 +10,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use serde::{Deserialize, Serialize};
 
-use super::{MetricsEndpoint, Reload, Scaling};
+use super::{Boot, MetricsEndpoint, Model, Reload, Scaling};
 use crate::placeholders::secret_names;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,6 +62,8 @@ pub struct Definition {
     /// `None`: the agent looks for one on the ports that speak HTTP.
     pub metrics: Option<MetricsEndpoint>,
     pub scaling: Option<Scaling>,
+    pub model: Option<Model>,
+    pub boot: Option<Boot>,
 }
 
 impl Definition {
@@ -81,6 +83,11 @@ impl Definition {
         self.secrets.iter().map(String::as_str).chain(in_variables).collect()
     }
 
+    /// Its `[model]`, if a proxy stands before the server.
+    pub fn proxied_model(&self) -> Option<&Model> {
+        self.model.as_ref().filter(|model| model.proxy)
+    }
+
     pub fn has_process(&self) -> bool {
         !self.run.is_empty() || self.unit.is_some() || self.image.is_some()
     }
@@ -90,6 +97,7 @@ impl Definition {
         let seconds = match (&self.unit, &self.state) {
             (Some(_), _) => 900,
             (None, Some(_)) => 90,
+            (None, None) if self.model.is_some() => 60,
             (None, None) => 5,
         };
         self.grace.unwrap_or(Duration::from_secs(seconds))
@@ -168,6 +176,8 @@ pub struct Resources {
     pub cpu_max: Option<u32>,
     pub memory: Option<u64>,
     pub memory_max: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_memory: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,17 +6,18 @@ use std::path::{Component, Path};
 use std::time::Duration;
 
 use groundswell_protocol::measure::Metric;
-use groundswell_protocol::trust::probe::ProbeAction;
-
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::probe::ProbeAction;
 
 use super::measuring::Scaling;
 use super::model::*;
-use super::{Reload, ReloadBy};
+use super::{BootEntry, Reload, ReloadBy, ValidationBy};
 use crate::nearest::nearest;
 use crate::placeholders::secret_names;
 use crate::problem::Problem;
 use crate::tree_files::is_executable;
+use crate::validation::read_cases;
 
 const PORTS_MAX: usize = 16;
 const TIME_MAX: Duration = Duration::from_secs(86_400);
@@ -73,7 +74,7 @@ impl Definition {
         let is_confined = self.resources != Resources::default()
             || self.sandbox != Sandbox::default()
             || self.watchdog.is_some();
-        let Resources { cpu, cpu_max, memory, memory_max } = self.resources;
+        let Resources { cpu, cpu_max, memory, memory_max, gpu_memory } = self.resources;
         let clashes = |(index, port): (usize, &Port)| {
             self.ports[..index].iter().any(|other| other.address == port.address && port.address.port() > 0)
         };
@@ -116,7 +117,7 @@ impl Definition {
                 "`memory` is above `memory_max`",
             ),
             (
-                memory.iter().chain(&memory_max).any(|bytes| *bytes < 1_000_000),
+                memory.iter().chain(&memory_max).chain(&gpu_memory).any(|bytes| *bytes < 1_000_000),
                 "resources",
                 "memory below 1 MB is too little: add a unit, like \"256 MiB\"",
             ),
@@ -141,9 +142,64 @@ impl Definition {
                 "judged_by",
                 "`judged_by` needs kind = \"config\"",
             ),
+            (
+                self.model.is_some()
+                    && (self.run.is_empty() || self.image.is_some() || self.ports.is_empty()),
+                "model",
+                "[model] needs a server in `run`, and its port in [ports]",
+            ),
+            (
+                self.model.is_some() && self.ready_path().is_none(),
+                "model",
+                "[model] needs [ready] with an `http` path on the first port, which passes once the weights are loaded",
+            ),
+            (
+                self.proxied_model().is_some() && opens(OpenedBy::Program),
+                "ports",
+                "a model's proxy opens its ports: take `opened_by` out, and let the server listen on ${SWELL_PORT_…}",
+            ),
+            (
+                !overlaps
+                    && self.model.as_ref().is_some_and(|model| model.shadow.is_some() || model.ab.is_some()),
+                "model",
+                "`shadow` and `ab` need two versions side by side: write switch = \"overlap\"",
+            ),
+            (
+                self.boot.is_some() && self.kind != Some(ComponentKind::Kernel),
+                "kind",
+                "with [boot], the kind is \"kernel\" or \"system\"",
+            ),
+            (
+                self.boot.is_some()
+                    && (self.has_process()
+                        || self.user.is_some()
+                        || !self.packages.is_empty()
+                        || !self.hooks.commands.is_empty()),
+                "boot",
+                "[boot] has its own hooks, and no `run`, `unit`, `image`, `packages` or `user`",
+            ),
             (self.ports.len() > PORTS_MAX, "ports", "there are more than 16 ports"),
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
         ])
+    }
+
+    /// The path of the readiness probe, if that goes to the first port.
+    pub fn ready_path(&self) -> Option<&str> {
+        let Ready::Probe { probe, .. } = &self.ready else { return None };
+        let ProbeAction::Http { port, path } = &probe.action else { return None };
+        (self.ports.first()?.address.port() == *port).then_some(path)
+    }
+
+    fn validation_by(&self) -> Option<&ValidationBy> {
+        Some(&self.model.as_ref()?.validation.as_ref()?.by)
+    }
+
+    fn validation_file(&self) -> Option<&Path> {
+        if let ValidationBy::File(file) = self.validation_by()? { Some(file) } else { None }
+    }
+
+    fn boot_entry(&self) -> Option<&BootEntry> {
+        self.boot.as_ref()?.entry.as_ref()
     }
 
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
@@ -175,6 +231,17 @@ impl Definition {
             ),
             (self.image.as_deref().is_some_and(is_outside), "image", "an image must be inside the tree"),
             (
+                self.validation_file().is_some_and(is_outside),
+                "model.validation",
+                "the file must be inside the tree",
+            ),
+            (
+                self.boot_entry()
+                    .is_some_and(|entry| entry.files().chain(entry.modules.as_deref()).any(is_outside)),
+                "boot",
+                "kernel, initrd and modules must be inside the tree",
+            ),
+            (
                 self.sandbox.writable.iter().any(|path| path.is_relative() || goes_up(path)),
                 "writable",
                 "these paths begin with / and have no `..`",
@@ -195,6 +262,12 @@ impl Definition {
             ("watchdog", self.watchdog),
             ("ready", Some(ready)),
             ("hooks.timeout", Some(self.hooks.timeout)),
+            ("boot.timeout", self.boot.as_ref().map(|boot| boot.timeout)),
+            (
+                "model.validation",
+                self.model.as_ref().and_then(|model| Some(model.validation.as_ref()?.timeout)),
+            ),
+            ("model.drift", self.model.as_ref().and_then(|model| Some(model.drift?.lasts))),
         ];
         for (key, _) in
             times.iter().filter(|(_, time)| time.is_some_and(|time| time.is_zero() || time > TIME_MAX))
@@ -209,9 +282,9 @@ impl Definition {
                 () if !is_name(name, "_") || name.starts_with(char::is_numeric) => {
                     Some(format!("{name:?} is not a variable's name"))
                 }
-                // Releases that are older than these two headings may have such variables.
+                // Releases that are older than these headings may have such variables.
                 () if super::file::is_top_level_key(name)
-                    && !["metrics", "scaling"].contains(&name.as_str()) =>
+                    && !["metrics", "scaling", "model", "boot"].contains(&name.as_str()) =>
                 {
                     Some(format!("`{name}` belongs above the first heading in brackets"))
                 }
@@ -228,8 +301,14 @@ impl Definition {
 
     /// Finds variables that look like the agent's and would reach the program unexpanded.
     fn bad_word(&self, word: &str) -> Option<String> {
-        let fixed =
-            ["SWELL_COMPONENT", "SWELL_SLOT", "SWELL_VERSION", "SWELL_FROM_VERSION", "SWELL_TO_VERSION"];
+        let fixed = [
+            "SWELL_COMPONENT",
+            "SWELL_SLOT",
+            "SWELL_VERSION",
+            "SWELL_FROM_VERSION",
+            "SWELL_TO_VERSION",
+            "SWELL_MODEL_URL",
+        ];
         let ports = self
             .ports
             .iter()
@@ -277,6 +356,11 @@ impl Definition {
         if let Some(Metric::Command { command, .. }) = self.scaling.as_ref().and_then(Scaling::queue) {
             all.push(("scaling.queue".to_owned(), command));
         }
+        if let Some(ValidationBy::Command(command)) = self.validation_by() {
+            all.push(("model.validation".to_owned(), command));
+        }
+        let of_boot = self.boot.iter().flat_map(|boot| &boot.hooks);
+        all.extend(of_boot.map(|(hook, words)| (format!("boot.{}", hook.name()), &words[..])));
         all
     }
 
@@ -284,8 +368,9 @@ impl Definition {
         let archives = self
             .packages
             .iter()
-            .map(|file| ("packages", file))
-            .chain(self.image.iter().map(|file| ("image", file)));
+            .map(|file| ("packages", file.as_path()))
+            .chain(self.image.as_deref().map(|file| ("image", file)))
+            .chain(self.boot_entry().into_iter().flat_map(BootEntry::files).map(|file| ("boot", file)));
         let mut found: Vec<Mistake> = archives
             .filter_map(|(key, file)| Some((key.to_owned(), check_file(tree, file).err()?)))
             .collect();
@@ -294,6 +379,20 @@ impl Definition {
                 .into_iter()
                 .filter_map(|(key, words)| Some((key, check_program(tree, words.first()?).err()?))),
         );
+        if let (Some(model), Some(file)) = (&self.model, self.validation_file()) {
+            let read = check_file(tree, file).map_err(|why| vec![why]).and_then(|()| {
+                let named = |why| format!("{}: {why}", file.display());
+                read_cases(&tree.join(file), &model.answers)
+                    .map_err(|all| all.into_iter().map(named).collect())
+            });
+            found.extend(read.err().into_iter().flatten().map(|why| ("model.validation".to_owned(), why)));
+        }
+        if let Some(modules) = self.boot_entry().and_then(|entry| entry.modules.as_ref())
+            && !tree.join(modules).join("modules.dep").is_file()
+        {
+            let why = "has no modules.dep: name the folder of one kernel, like \"modules/6.12.0\", and run depmod on it";
+            found.push(("boot.modules".to_owned(), format!("{} {why}", modules.display())));
+        }
         found
     }
 }

@@ -17,6 +17,20 @@ fn the_manuals_example_is_valid_and_ports_keep_their_order() {
 }
 
 #[test]
+fn the_examples_of_models_and_boots_are_valid() {
+    let blocks =
+        |page: &'static str| page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let definition =
+        Definition::parse(blocks(include_str!("../../../../docs/models.md")).next().unwrap()).unwrap();
+    let model = definition.model.as_ref().unwrap();
+    assert_eq!((model.shadow.unwrap().share, model.drift.unwrap().above), (50_000, 100_000));
+    assert!(definition.can_split_traffic() && definition.warnings().is_empty());
+    let boots = blocks(include_str!("../../../../docs/boot.md")).filter(|block| block.contains("[boot]"));
+    let has_entry = |block| Definition::parse(block).unwrap().boot.unwrap().entry.is_some();
+    assert_eq!(boots.map(has_entry).collect::<Vec<_>>(), [true, false]);
+}
+
+#[test]
 fn a_machine_overrides_scaling_key_by_key_and_cannot_allow_what_the_release_forbids() {
     let page = include_str!("../../../../docs/scaling.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
@@ -64,6 +78,17 @@ fn each_mistake_has_its_line_and_a_way_out() {
         ("metrics.path = 'http://other/metrics'", "without a host"),
         ("metrics.prot = 1", "did you mean `port`"),
         ("scaling = { cpu = 1, max = 4 }", "write instances ="),
+        ("shadow = '5%'", "under [model]"),
+        ("model.label = '/a'", "needs the `path`"),
+        ("model = { path = '/p', label = 'results[0].label' }", "write \"/results/0/label\""),
+        ("model = { path = '/p', shadow = 5 }", "a share from 0 to 1"),
+        ("model = { path = '/p', drift = 0.1 }", "need a `label`"),
+        ("model = { path = '/p', label = '/a', drift.then = 'stop' }", "\"warn\" or \"go_back\""),
+        ("model = { path = '/p', proxy = false, ab = '1%' }", "need the proxy"),
+        ("boot.initrd = 'initrd'", "need `kernel`"),
+        ("boot.install = ['./slot']", "`verify` is missing"),
+        ("boot = { kernel = 'vmlinuz', revert = 'true' }", "take one out"),
+        ("boot.kernel = 'vmlinuz'", "no `run`"),
         ("rules = []", "belongs in the plan"),
         ("scaling.act = false", "needs a target"),
         ("scaling.requests = 0", "above 0"),

@@ -37,6 +37,7 @@ value! { #[derive(Copy)] Cpu(u32), cpu }
 value! { #[derive(Copy)] Address(SocketAddr), address }
 value! { #[derive(Copy)] Count(Instances), instances }
 value! { Capability(String), capability }
+value! { Texts(Vec<String>), texts }
 
 impl Capability {
     pub fn names(all: Vec<Self>) -> Vec<String> {
@@ -51,6 +52,7 @@ pub struct ResourcesFile {
     cpu_max: Option<Cpu>,
     memory: Option<Size>,
     memory_max: Option<Size>,
+    gpu_memory: Option<Size>,
 }
 
 impl ResourcesFile {
@@ -60,6 +62,7 @@ impl ResourcesFile {
             cpu_max: self.cpu_max.map(|cpu| cpu.0).or(base.cpu_max),
             memory: self.memory.map(|size| size.0).or(base.memory),
             memory_max: self.memory_max.map(|size| size.0).or(base.memory_max),
+            gpu_memory: self.gpu_memory.map(|size| size.0).or(base.gpu_memory),
         }
     }
 }
@@ -95,6 +98,13 @@ fn size(value: &Value) -> Result<u64, String> {
         _ => factor(unit, Unit::Bytes, 1_000_000),
     });
     bytes.ok_or_else(|| format!("{value} is not a size: write it like \"256 MiB\" or \"1.5 GB\""))
+}
+
+/// One string, or a list of them.
+fn texts(value: &Value) -> Result<Vec<String>, String> {
+    let all = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    let texts: Option<_> = all.iter().map(|one| one.as_str().map(str::to_owned)).collect();
+    texts.ok_or_else(|| format!("{value} is not text in quotes, or a list of that"))
 }
 
 fn cpu(value: &Value) -> Result<u32, String> {

@@ -138,6 +138,29 @@ pub fn default_settings_plan(fleet: &Fleet) -> Plan {
     plan
 }
 
+/// The default for kernels and systems: a machine that is silent for longer than its trial counts as bad.
+pub fn default_boot_plan(fleet: &Fleet) -> Plan {
+    let usual = default_plan(fleet, true);
+    let trial_s = usual.trial_s.max(600);
+    let hold_s = usual.hold_s.saturating_add(trial_s - usual.trial_s);
+    Plan { trial_s, hold_s, revert_spread_s: 300 * fleet.machines().min(12), ..usual }
+}
+
+/// For times that are too short for a reboot.
+pub fn boot_warnings(plan: &Plan) -> impl Iterator<Item = String> {
+    let of_trial = format!(
+        "a machine that is not back from its reboot after {} s counts as bad: raise `trial`",
+        plan.trial_s + 60
+    );
+    let of_spread = format!(
+        "after a stop, all machines would reboot within {} s: raise `revert_spread`",
+        plan.revert_spread_s
+    );
+    [(plan.trial_s < 120, of_trial), (plan.revert_spread_s < 120, of_spread)]
+        .into_iter()
+        .filter_map(|(applies, warning)| applies.then_some(warning))
+}
+
 /// The plan of a release that has none, within the policy's limits. `measured` adds the usual rules.
 pub fn default_plan(fleet: &Fleet, measured: bool) -> Plan {
     let (machines, limits) = (fleet.machines(), &fleet.limits);

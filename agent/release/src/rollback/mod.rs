@@ -101,7 +101,11 @@ impl Rollback<'_> {
         if members == 0 || !has_jury {
             return Err(nobody());
         }
-        let plan = if self.target.completed && !self.waves { at_once(&old.plan) } else { old.plan.clone() };
+        let plan = if self.target.completed && !self.waves && !old.reboots() {
+            at_once(&old.plan)
+        } else {
+            old.plan.clone()
+        };
         let mut plan = without_waits(without_comparisons(plan));
         plan.lane = if self.needs_agent().is_first() { Lane::Normal } else { Lane::High };
         if self.for_bundle {

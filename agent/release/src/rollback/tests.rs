@@ -3,6 +3,7 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::Fact;
 use groundswell_protocol::identity::KeyPair;
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_protocol::trust::rings::Check;
@@ -84,6 +85,15 @@ fn only_a_completed_release_goes_back_at_once() {
     assert_eq!(fleet.back_to("1", false).plan, Plan::default());
     fleet.add(quick);
     assert_eq!(fleet.back_to("1", true).plan, Plan::default(), "not the plan of the earlier rollback");
+}
+
+#[test]
+fn a_kernel_never_goes_back_on_all_machines_at_once() {
+    let mut fleet = Fleet::with(&[]);
+    let (kind, definition) = (ComponentKind::Kernel, Some("boot.kernel = 'vmlinuz'".to_owned()));
+    fleet.add(Manifest { kind, definition, needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
+    fleet.add(fleet.draft("2"));
+    assert_eq!(fleet.back_to("1", false).plan, Plan { lane: Lane::High, ..Plan::default() });
 }
 
 #[test]

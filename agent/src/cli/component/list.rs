@@ -77,6 +77,9 @@ pub(in crate::cli) fn notes(view: &ComponentView, screen: Screen) -> String {
         (_, Some(note)) => format!("note    {}\n", screen.warn(&note)),
         (_, None) => String::new(),
     };
+    for line in &view.model {
+        let _ = writeln!(text, "model   {name}: {}", literal(line));
+    }
     if let Some(share) = view.share {
         let _ = write!(text, "traffic {name}: the new version gets {share} % of new connections");
         if !view.preview_ports.is_empty() {

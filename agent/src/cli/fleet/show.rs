@@ -109,7 +109,7 @@ fn describe_limits(limits: &ReleaseLimits) -> String {
     };
     let time = |name: &str, least: u32| (least > 0).then(|| format!("{name} of {} at least", seconds(least)));
     let approval = |one: &Approval| format!("{} ({} of {} keys)", one.name, one.threshold, one.keys.len());
-    let kinds = KINDS.iter().filter(|(_, kind)| limits.kinds.contains(kind));
+    let kinds = KINDS.iter().filter(|(name, kind)| limits.kinds.contains(kind) && *name != "system");
     let kinds = kinds.map(|(name, _)| (*name).to_owned()).collect();
     let parts = [
         list("waves of at most", limits.ladder.iter().map(size).collect()),

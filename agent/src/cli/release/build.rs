@@ -226,14 +226,22 @@ fn choose_plan(
     let members = plan_file::Fleet::of(census, select, &left_out, policy.limits.as_ref());
     // The usual rules alone are no reason to leave out old agents.
     let is_measured = definition.is_some() || args.lane.is_some_and(|lane| !lane.is_normal());
-    let default = || match definition.is_some_and(Definition::is_settings) {
-        true => plan_file::default_settings_plan(&members),
-        false => plan_file::default_plan(&members, is_measured),
+    let default = || match definition {
+        Some(definition) if definition.is_settings() => plan_file::default_settings_plan(&members),
+        Some(definition) if definition.boot.is_some() => plan_file::default_boot_plan(&members),
+        _ => plan_file::default_plan(&members, is_measured),
     };
     let mut plan = written.as_ref().map_or_else(default, |file| file.plan.clone());
+    let (trial_s, revert_spread_s) = (plan.trial_s, plan.revert_spread_s);
     if let Some(lane) = args.lane {
         limits::check_lane(policy, lane, "cannot build the release")?;
         lanes::move_to(&mut plan, lane, policy, count);
+    }
+    if definition.is_some_and(|definition| definition.boot.is_some()) {
+        // No emergency makes a machine boot faster.
+        (plan.trial_s, plan.revert_spread_s) = (plan.trial_s.max(trial_s), revert_spread_s);
+        plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
+        warnings.extend(plan_file::boot_warnings(&plan));
     }
     let expires =
         args.expires_days.map_or_else(|| plan_file::fitting_expiry(&plan, &members, now), clock::in_days);
@@ -275,6 +283,12 @@ fn read_definition(
         |why: &str, todo: &str| Err(CliError::new(Code::Refused, "cannot build the release", why, todo));
     if source.definition.all_needs().iter().any(|need| need.component == args.component) {
         return refuse("its definition needs the component itself", "take that need out");
+    }
+    if source.definition.boot.is_some() && args.kind.is_some_and(|kind| kind != ComponentKind::Kernel) {
+        return refuse(
+            "with [boot], its kind is kernel or system",
+            "leave --kind out; --lane critical makes it urgent",
+        );
     }
     if plan.is_some_and(|plan| !plan.traffic.is_empty()) && !source.definition.can_split_traffic() {
         return refuse(

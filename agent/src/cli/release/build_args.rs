@@ -57,7 +57,7 @@ pub(in crate::cli) struct BuildArgs {
     /// The rollout plan [default: one that fits the fleet's size and the policy's limits]
     #[arg(long, value_name = "FILE")]
     pub(in crate::cli) plan: Option<PathBuf>,
-    /// service, application, ai-model, config, kernel or security-patch [default: the definition's, else service]
+    /// service, application, ai-model, config, kernel, system or security-patch [default: the definition's, else service]
     #[arg(long, value_parser = parse_kind)]
     pub(in crate::cli) kind: Option<ComponentKind>,
     /// The release's sequence number [default: one more than the highest known from --from and --socket]

@@ -166,7 +166,8 @@ impl<'a> Component<'a> {
 
     pub(super) fn review(&self, release: &ReleaseDirectory, target: &PastRelease) -> Result<Review, Problem> {
         let mut review = review(release, &self.fleet.bundle, clock::now())?;
-        let is_slowed = target.completed && !self.args.waves && review.targets.len() > 1;
+        let is_slowed =
+            target.completed && !self.args.waves && !target.manifest.reboots() && review.targets.len() > 1;
         review.warnings.extend(obstacles::warnings(self.node, release.manifest()));
         let selects_others = self.present().is_some_and(|one| one.manifest.select != target.manifest.select);
         let cautions = [

@@ -1,11 +1,13 @@
 //! Releases with a definition, on real agents.
 
+mod boot;
 mod checks;
 mod definitions;
 mod healing;
 mod maintenance;
 mod many;
 mod measuring;
+mod models;
 mod scaling;
 mod settings;
 mod state;
@@ -18,6 +20,7 @@ use std::time::{Duration, Instant};
 use groundswell_agent::component::api::{Action, ComponentState, ComponentView};
 use groundswell_agent::component::record::ComponentRecord;
 use groundswell_lab::demo::fleet::Fleet;
+use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::names::ComponentName;
 use tempfile::TempDir;
 
@@ -63,9 +66,10 @@ impl Story {
     fn publish_with(&self, flags: &str, component: &str, version: &str, server: &str, definition: &str) {
         let name = format!("{component}-{version}");
         let tree = self.directory.path().join(&name);
-        std::fs::create_dir(&tree).expect("tree");
+        std::fs::create_dir_all(&tree).expect("tree");
+        let bake = if self.plan.contains("bake_s") { "" } else { "bake_s = 0" };
         let plan = format!(
-            "ladder = [{{ permille = 1000 }}]\nbake_s = 0\nbeacon_ms = 500\nrevert_spread_s = 0\n{}",
+            "ladder = [{{ permille = 1000 }}]\n{bake}\nbeacon_ms = 500\nrevert_spread_s = 0\n{}",
             self.plan
         );
         for (file, text) in [
@@ -74,13 +78,30 @@ impl Story {
             ("component.toml", format!("run = ['./server']\n{definition}")),
             ("../plan.toml", plan),
         ] {
-            std::fs::write(tree.join(file), text).expect("written");
+            if file.starts_with("..") || !tree.join(file).exists() {
+                std::fs::write(tree.join(file), text).expect("written");
+            }
         }
         std::fs::set_permissions(tree.join("server"), std::fs::Permissions::from_mode(0o755))
             .expect("executable");
         self.swell(&format!("release build --component {component} --release-version {version} --tree {name} --plan plan.toml --out {name}.release --dir FLEET --socket SOCKET"));
         self.swell(&format!("release sign {name}.release --key KEY --dir FLEET{flags}"));
         self.swell(&format!("release publish {name}.release --socket SOCKET{flags}"));
+    }
+
+    /// For a version that is published next. They take the place of its usual files.
+    fn add_files(&self, component: &str, version: &str, files: &[(&str, &str)]) {
+        let tree = self.directory.path().join(format!("{component}-{version}"));
+        std::fs::create_dir_all(&tree).expect("tree");
+        files.iter().for_each(|(file, text)| std::fs::write(tree.join(file), text).expect("written"));
+    }
+
+    async fn until_stopped(&self, version: &str) -> RolloutStatus {
+        self.until("a stop", async || {
+            let rollouts = self.fleet.client(0).status().await.ok()?.node.rollouts;
+            rollouts.into_iter().find(|one| one.version == version && one.stopped_why.is_some())
+        })
+        .await
     }
 
     /// Publishes, and waits until the rollout is complete.

@@ -408,7 +408,7 @@ impl Node {
         }
     }
 
-    fn is_agent(&self, name: &ComponentName) -> bool {
+    pub(super) fn is_agent(&self, name: &ComponentName) -> bool {
         self.components.get(name).is_some_and(|component| component.is_agent)
     }
 

@@ -104,8 +104,9 @@ impl<O: Outbox> Installer<'_, O> {
             mark!(StopFoundInResume);
             return self.revert_after_stop();
         }
-        if let Some(vote) = self.my_vote().filter(|_| self.is_agent() && self.voted_failed()) {
-            // Reverting the agent restarts it, which must not replace the reason.
+        let restarts = self.node.replaces_own_software(&self.rollout().manifest);
+        if let Some(vote) = self.my_vote().filter(|_| restarts && self.voted_failed()) {
+            // Reverting the agent or the kernel restarts the agent, which must not replace the reason.
             return self.fail(None, &vote.note.clone());
         }
         if self.voted_failed() || too_many_boots(boots) {
@@ -115,7 +116,8 @@ impl<O: Outbox> Installer<'_, O> {
         mark!(TrialResumed);
         let switch = AfterWrite::Switch(self.rollout().id);
         self.save_slots_then(switch, |slots| slots.trial_boots = boots.saturating_add(1));
-        self.await_switch("the agent ended inside the trial");
+        let reboots = self.rollout().manifest.reboots();
+        self.await_switch(if reboots { "the machine is back" } else { "the agent ended inside the trial" });
     }
 }
 

@@ -53,10 +53,11 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn revert(&mut self, failed_here: bool, note: &str) {
-        let (target, is_agent) = (self.revert_target(), self.is_agent());
+        let (target, has_own) =
+            (self.revert_target(), self.node.replaces_own_software(&self.rollout().manifest));
         let state = self.state_mut();
         let had_passed = matches!(state.stage, Stage::Healthy | Stage::Confirmed);
-        if target.is_none() && !is_agent && (had_passed || !failed_here) {
+        if target.is_none() && !has_own && (had_passed || !failed_here) {
             mark!(NothingOlder);
             // Keeping this release running is better than stopping the service.
             return self.enter(Stage::Stuck, None, "nothing older is left to go back to");
@@ -107,6 +108,9 @@ impl<O: Outbox> Installer<'_, O> {
             (true, true) => self.begin_reprobe(if self.has_failed_by_rule() { REMEASURE } else { REPROBE }),
             (true, false) if self.is_agent() => {
                 self.conclude(Failure::Recovered, "the installed agent runs again");
+            }
+            (true, false) if self.node.replaces_own_software(&self.rollout().manifest) => {
+                self.conclude(Failure::Recovered, "the machine's own system runs again");
             }
             // Nothing shows whether the release or the machine is at fault.
             (true, false) => self.doubt("there was nothing to go back to"),

@@ -8,11 +8,12 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
 use crate::component::status::WorkerStatus;
-use crate::component::version::{Version, expand};
+use crate::component::version::Version;
 use crate::component::worker::Worker;
 use crate::health::{ProbeTarget, note};
 use crate::measure::Subject;
 use crate::service::ServiceState;
+use crate::service::expand;
 
 /// How long a confirmed version is watched after going back to it, which decides who is blamed.
 const WATCH_AFTER_REVERT: Duration = Duration::from_secs(60);

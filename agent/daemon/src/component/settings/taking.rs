@@ -89,8 +89,7 @@ impl Worker {
 
     async fn check_offer(&mut self, version: &Version, offer: &Offer) -> Result<(), WorkError> {
         check_readable(version, offer).map_err(WorkError::Failed)?;
-        let mut program =
-            version.reload_program(version.definition.reload.check.as_deref().unwrap_or_default());
+        let mut program = version.program(version.definition.reload.check.as_deref().unwrap_or_default());
         for name in self.secrets_from(version, offer) {
             let gone = || WorkError::Failed(format!("it uses the secret {name}, which {offer:?} lacks"));
             program.secrets.insert(name.to_owned(), offer.secret_path(name).ok_or_else(gone)?);
@@ -129,8 +128,7 @@ impl Worker {
             || in_variables.any(|name| secrets.contains(&name));
         let how = match &version.definition.reload.by {
             ReloadBy::Command(words) if !must_restart => {
-                let program =
-                    self.with_previous_secrets(version.reload_program(words), offer, had.as_deref());
+                let program = self.with_previous_secrets(version.program(words), offer, had.as_deref());
                 self.run_command(version, "reload", program, version.definition.hooks.timeout).await?;
                 self.note_secrets(offer, had.as_deref(), &secrets, version).await;
                 "its reload command".to_owned()

@@ -51,11 +51,11 @@ impl GarbageCollector {
             Err(_) if self.request.versions == Some(0) => ComponentRecord::default(),
             Err(error) => return Err(format!("its component.json cannot be read, so all stay: {error}")),
         };
+        let mut keep: Vec<Digest> = record.needed_for_hooks().collect();
         let mut versions = by_rule(&self.data, &slots, record, &needs.installed[component], &self.request);
         let planned = needs.slots.get(component);
         let staying = versions.iter().filter(|one| one.reason.stays() || planned.is_none());
-        let keep: Vec<Digest> =
-            staying.map(|one| &one.tree).chain(planned.into_iter().flatten()).copied().collect();
+        keep.extend(staying.map(|one| &one.tree).chain(planned.into_iter().flatten()));
         let keep = self.with_sources(&slots, &keep, chunks.clone());
         if !self.request.dry_run {
             let bytes = slots.remove_unused(&keep, listed_at).map_err(|error| error.to_string())?;

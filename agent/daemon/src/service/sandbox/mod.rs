@@ -42,6 +42,7 @@ pub(super) struct Confinement {
     memory_max: Option<u64>,
     /// See [`image::cleanup_command`].
     pub(super) cleanup: Option<Vec<String>>,
+    pub(super) is_proxy: bool,
 }
 
 /// The command of a keeper that runs `program`. The caller adds output, sockets and the report pipe.
@@ -110,6 +111,7 @@ impl Confinement {
             watchdog: program.watchdog,
             memory_max: program.resources.memory_max,
             cleanup: image::cleanup_command(program),
+            is_proxy: program.is_proxy,
         };
         let text = serde_json::to_string(&confinement).map_err(|error| error.to_string())?;
         if text.len() > CONFINEMENT_MAX {

@@ -122,6 +122,14 @@ impl Supervisor {
         self.previous.as_ref().map(|previous| &previous.service)
     }
 
+    /// The main processes of the current version, and of the previous one.
+    pub(crate) fn pids(&self) -> [Vec<u32>; 2] {
+        [&self.current, &self.previous].map(|deployment| {
+            let instances = deployment.iter().flat_map(|deployment| &deployment.instances);
+            instances.filter_map(|instance| instance.status.borrow().pid).collect()
+        })
+    }
+
     pub fn is_ready(&self) -> bool {
         self.current.as_ref().is_some_and(|current| current.was_ready)
     }

@@ -1,12 +1,10 @@
 //! `swell pass-sockets`: runs inside a unit, and passes the sockets that it inherits to the agent or to a program.
 
 use std::ffi::OsString;
-use std::fs::{self, Permissions};
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::net::TcpListener;
 use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -18,16 +16,13 @@ use listenfd::ListenFd;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 
 use super::syntax::path_text;
-use super::units::write_error;
-use crate::service::ServiceError;
 use crate::service::runner::Socket;
+use crate::service::{ServiceError, own_copy};
 
 /// The hidden subcommand of `swell` that must call [`pass_sockets`].
 pub const PASS_SOCKETS_COMMAND: &str = "pass-sockets";
 /// The agent's Unix socket, in the working directory.
 pub(super) const MAILBOX: &str = "mailbox";
-/// In the data folder.
-const COPY_NAME: &str = "swell-for-units";
 const FIRST_SOCKET: i32 = 3;
 
 /// Without arguments, sends the one socket to the agent. With `NAME=ADDRESS… -- PROGRAM…`, becomes the program, with
@@ -103,7 +98,7 @@ impl Helper {
         if sockets.len() < 2 {
             return Ok(command);
         }
-        let copy = self.copy().await.map_err(|error| write_error(&self.data.join(COPY_NAME), &error))?;
+        let copy = own_copy(&self.shim, &self.data).await?;
         let mut words = vec![path_text(&copy)?.to_owned(), PASS_SOCKETS_COMMAND.to_owned()];
         for socket in sockets {
             let address = socket.listener.local_addr().unwrap_or(socket.spec.address);
@@ -113,33 +108,4 @@ impl Helper {
         words.extend(command);
         Ok(words)
     }
-
-    async fn copy(&self) -> io::Result<PathBuf> {
-        static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-        let _alone = ALONE.lock().await;
-        let (shim, copy) = (self.shim.clone(), std::path::absolute(self.data.join(COPY_NAME))?);
-        tokio::task::spawn_blocking(move || match refresh_copy(&shim, &copy) {
-            // On a full disk the copy of an earlier agent will do.
-            Err(error) if !copy.exists() => Err(error),
-            _ => Ok(copy),
-        })
-        .await?
-    }
-}
-
-fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
-    let stamp = |path: &Path| path.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
-    let (length, modified) = stamp(original)?;
-    if stamp(copy).ok() == Some((length, modified)) {
-        return Ok(());
-    }
-    let partial = copy.with_extension("partial");
-    let written = fs::copy(original, &partial).and_then(|_| {
-        let file = fs::File::open(&partial)?;
-        file.set_permissions(Permissions::from_mode(0o755))?;
-        file.set_modified(modified)?;
-        file.sync_all()?;
-        fs::rename(&partial, copy)
-    });
-    written.inspect_err(|_| drop(fs::remove_file(&partial)))
 }

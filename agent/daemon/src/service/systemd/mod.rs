@@ -111,6 +111,8 @@ impl SystemdRunner {
         if let Some(cleanup) = super::image::cleanup_command(program) {
             // A container may live outside the unit's control group, and gets its signal from the main process.
             text.set("KillMode", "mixed").command("ExecStopPost", &cleanup);
+        } else if program.is_proxy {
+            text.set("KillMode", "mixed");
         }
         match program.notify_within {
             Some(within) => text.set("Type", "notify").time("TimeoutStartSec", within),

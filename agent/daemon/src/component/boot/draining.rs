@@ -1,0 +1,105 @@
+//! Takes the machine out of service before a reboot, and puts it back.
+
+use futures::future::join_all;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::BootHook;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::driver::hook_timeout;
+use crate::component::error::WorkError;
+use crate::component::record::{Drained, StoppedBy};
+use crate::component::status::WorkerStatus;
+use crate::component::version::Version;
+use crate::component::worker::{Job, Worker};
+
+fn is_at_work(status: &WorkerStatus) -> bool {
+    status.is_up() && status.is_healthy
+}
+
+impl Worker {
+    fn services(&self, holds: impl Fn(&WorkerStatus) -> bool) -> Vec<ComponentName> {
+        let all = self.context.statuses.iter();
+        all.filter(|(_, status)| status.borrow().has_process && holds(&status.borrow()))
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    pub(super) fn services_up(&self) -> Vec<ComponentName> {
+        self.services(is_at_work)
+    }
+
+    /// One that has left `agent.toml`, or that an operator has stopped, does not count.
+    pub(super) fn first_down<'a>(&self, services: &'a [ComponentName]) -> Option<&'a ComponentName> {
+        let is_down =
+            |status: &WorkerStatus| !is_at_work(status) && status.stopped != Some(StoppedBy::Operator);
+        services
+            .iter()
+            .find(|name| self.context.statuses.get(*name).is_some_and(|status| is_down(&status.borrow())))
+    }
+
+    async fn ask_to_drain(&self, name: &ComponentName, stops: bool) -> Option<()> {
+        let jobs = self.context.statuses.get(name)?.borrow().jobs.as_ref()?.upgrade()?;
+        let (done, answer) = oneshot::channel();
+        jobs.send(Job::Drain { stops, done }).await.ok()?;
+        answer.await.ok()
+    }
+
+    /// Runs the `drain` hook, and stops each service before those that it needs.
+    pub(super) async fn drain(&mut self, version: &Version) -> Result<(), WorkError> {
+        let services = self.record.boot.as_ref().map(|boot| boot.services.clone()).unwrap_or_default();
+        self.record.drained = Some(Drained { tree: version.tree, services });
+        self.save_or_warn().await;
+        self.run_boot_hook(version, BootHook::Drain).await?;
+        let mut left = self.services(|status| status.version.is_some());
+        let needs = |one: &ComponentName, other: &ComponentName| {
+            self.context
+                .statuses
+                .get(one)
+                .is_some_and(|status| status.borrow().needs.iter().any(|need| need.component == *other))
+        };
+        while !left.is_empty() {
+            let (needed, mut next): (Vec<_>, Vec<_>) =
+                left.iter().cloned().partition(|name| left.iter().any(|one| needs(one, name)));
+            left = needed;
+            if next.is_empty() {
+                next.append(&mut left);
+            }
+            let stopped = join_all(next.iter().map(|name| self.ask_to_drain(name, true)));
+            let late = |_| WorkError::Failed("its services did not stop in time for the reboot".to_owned());
+            timeout(hook_timeout(version), stopped).await.map_err(late)?;
+        }
+        Ok(())
+    }
+
+    /// For a machine that has not rebooted after all.
+    pub(super) async fn start_drained(&self) {
+        let services = self.services(|status| status.version.is_some());
+        join_all(services.iter().map(|name| self.ask_to_drain(name, false))).await;
+    }
+
+    /// A service's side. Unlike an operator's stop, this ends with the agent.
+    pub(in crate::component) async fn handle_drain(&mut self, stops: bool) {
+        if stops {
+            self.stop_probes();
+            (self.running, self.must_start, self.shares) = (None, false, None);
+            self.supervisor.stop().await;
+        } else {
+            self.must_start = true;
+        }
+    }
+
+    /// Runs the `undrain` hook once the services are back, under whichever version.
+    pub(in crate::component) async fn undrain_if_due(&mut self) {
+        let is_due = |drained: &&Drained| self.first_down(&drained.services).is_none();
+        let Some(tree) = self.record.drained.as_ref().filter(is_due).map(|drained| drained.tree) else {
+            return;
+        };
+        if let Err(error) =
+            async { self.run_boot_hook(&self.load(tree).await?, BootHook::Undrain).await }.await
+        {
+            self.warn(format!("the machine may still be out of service: {error}")).await;
+        }
+        self.record.drained = None;
+    }
+}

@@ -1,0 +1,115 @@
+//! A component with `[model]`: its validation, the steps of its trial, and its drift.
+
+#![cfg(target_os = "linux")]
+
+mod drifting;
+mod steps;
+mod validation;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::join_all;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::measure::{Unit, Value, words};
+use groundswell_release::definition::Model;
+use tokio::time::Instant;
+
+use self::steps::Steps;
+use super::error::WorkError;
+use super::version::Version;
+use super::worker::Worker;
+use crate::model::control::{Report, Route, exchange};
+use crate::model::drift::DriftWatch;
+use crate::model::proxy::{PROXY_COMMAND, SETTINGS_VARIABLE, Settings};
+use crate::service::runner::Program;
+use crate::service::{OWN_BINARY, expand, own_copy};
+
+const ROUND: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct ModelState {
+    /// When the proxies were last asked.
+    asked_at: Option<Instant>,
+    steps: Option<Steps>,
+    drift: Option<(Digest, DriftWatch)>,
+    /// Of the latest validation, in words.
+    scores: Option<(Digest, String)>,
+}
+
+fn per_cent(share: Value) -> String {
+    words::amount(share, Unit::Share)
+}
+
+async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
+    // One that does not answer is starting or has ended, which its probes show.
+    join_all(pids.into_iter().map(|pid| exchange(pid, route))).await.into_iter().flatten().collect()
+}
+
+/// The program that starts `server` behind a proxy. `variables` are those of the definition, without the ports'.
+pub(super) async fn behind_proxy(
+    server: Program,
+    version: &Version,
+    variables: &BTreeMap<String, String>,
+    data: &Path,
+) -> Result<Program, WorkError> {
+    let definition = &version.definition;
+    let Some(model) = definition.proxied_model() else { return Ok(server) };
+    let naming_a_port =
+        definition.environment.iter().filter(|(name, _)| server.environment.contains_key(*name));
+    let naming_a_port = naming_a_port.map(|(name, value)| (name.clone(), expand(value, variables)));
+    let settings = Settings {
+        ports: definition.ports.iter().map(|port| port.name.clone()).collect(),
+        environment: naming_a_port.filter(|(_, value)| value.contains("${SWELL_")).collect(),
+        ready_path: definition.ready_path().unwrap_or("/").to_owned(),
+        answers: model.answers.clone(),
+        // The server needs some of the grace too.
+        finish_within: server.grace.mul_f64(0.9),
+    };
+    let proxy = own_copy(Path::new(OWN_BINARY), data).await?;
+    let mut program = Program { is_proxy: true, ..server };
+    program.command = [proxy.display().to_string(), PROXY_COMMAND.to_owned()].into();
+    program.command.extend(version.command(&definition.run, variables));
+    let settings = serde_json::to_string(&settings).map_err(|error| WorkError::Failed(error.to_string()))?;
+    program.environment.insert(SETTINGS_VARIABLE.to_owned(), settings);
+    Ok(program)
+}
+
+impl Worker {
+    fn running_model(&self) -> Option<(&Version, &Model)> {
+        let version = self.running.as_ref().filter(|version| self.current() == Some(version.tree))?;
+        Some((version, version.definition.proxied_model()?))
+    }
+
+    pub(super) fn next_model_round(&self) -> Option<Instant> {
+        self.running_model().map(|_| self.model.asked_at.map_or_else(Instant::now, |at| at + ROUND))
+    }
+
+    /// Collects what the proxies have counted, and acts on it.
+    pub(super) async fn follow_model(&mut self) {
+        let time = self.model.asked_at.replace(Instant::now()).map_or(ROUND, |at| at.elapsed());
+        let [current, previous] = self.supervisor.pids();
+        let mut all = Report::default();
+        let mut route = self.route();
+        for report in ask_all(current, &Route::default()).await {
+            all.served.merge(&report.served);
+            all.answers.merge(&report.answers);
+            route.to.extend(report.address);
+        }
+        ask_all(previous, &route).await.into_iter().for_each(|report| all.copies.merge(report.copies));
+        self.follow_steps(all.copies).await;
+        self.follow_drift(&all.answers).await;
+        self.measuring.model.add(&all.served, time, self.drift());
+        self.show_model();
+    }
+
+    pub(super) fn show_model(&self) {
+        let scores = self.model.scores.iter().filter(|(tree, _)| Some(*tree) == self.current());
+        let drift = self.drift().map(|drift| format!("drift is {}", drifting::in_words(drift)));
+        let lines = scores.map(|(_, words)| words.clone()).chain(self.describe_step()).chain(drift).collect();
+        self.context
+            .status
+            .send_if_modified(|status| std::mem::replace(&mut status.model, lines) != status.model);
+    }
+}

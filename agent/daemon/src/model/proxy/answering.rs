@@ -1,0 +1,331 @@
+//! One request: which version answers it, whether it is copied, and what is counted.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody, to_bytes};
+use groundswell_protocol::measure::ONE;
+use groundswell_release::definition::{Ab, Answers};
+use groundswell_release::validation::Answer;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::header::{ACCEPT_ENCODING, CONNECTION, EXPECT, HeaderMap, HeaderValue, UPGRADE};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, Response, StatusCode, Version};
+use hyper_util::rt::TokioIo;
+use tokio::net::UnixListener;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::model::client::{fetch, send};
+use crate::model::control::{self, Copies, Report, Route};
+use crate::model::validating::VALIDATION_HEADER;
+
+const BODY_MAX: usize = 1 << 20;
+const COPIES_MAX: usize = 8;
+const COPY_TIMEOUT: Duration = Duration::from_secs(120);
+/// A route ends with the agent that judges by it.
+const ROUTE_LASTS: Duration = Duration::from_secs(10);
+const FORWARDED_FOR: &str = "x-forwarded-for";
+/// Marks the answer of a proxy whose server gave none.
+const NO_ANSWER: &str = "x-swell-no-answer";
+
+pub(super) struct Proxy {
+    pub(super) server: SocketAddr,
+    pub(super) ending: CancellationToken,
+    pub(super) work: TaskTracker,
+    answers: Answers,
+    copies: Arc<Semaphore>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    route: Option<(Route, Instant)>,
+    report: Report,
+    /// Grows by the shadow's share with each request, and a whole is a copy.
+    owed: i64,
+    turn: usize,
+}
+
+impl State {
+    fn route(&self) -> Option<&Route> {
+        self.route.as_ref().filter(|(_, at)| at.elapsed() < ROUTE_LASTS).map(|(route, _)| route)
+    }
+
+    fn next_of_new_version(&mut self) -> Option<SocketAddr> {
+        self.turn = self.turn.wrapping_add(1);
+        let all = &self.route()?.to;
+        all.get(self.turn.checked_rem(all.len())?).copied()
+    }
+
+    fn ab_target(&mut self, headers: &HeaderMap) -> Option<SocketAddr> {
+        is_in_share(self.route()?.ab.as_ref()?, headers).then(|| self.next_of_new_version())?
+    }
+
+    fn shadow_target(&mut self) -> Option<SocketAddr> {
+        self.owed = self.owed.saturating_add(self.route()?.shadow);
+        let is_due = self.owed >= ONE;
+        self.owed %= ONE;
+        is_due.then(|| self.next_of_new_version())?
+    }
+}
+
+fn is_in_share(ab: &Ab, headers: &HeaderMap) -> bool {
+    let named = ab.by.as_ref().and_then(|name| headers.get(name)).map(HeaderValue::as_bytes);
+    let address = || headers.get(FORWARDED_FOR)?.as_bytes().split(|byte| *byte == b',').next();
+    let client = named.filter(|name| !name.is_empty()).or_else(address).unwrap_or_default();
+    let [one, two, three, four, ..] = *blake3::hash(client.trim_ascii()).as_bytes();
+    i64::from(u32::from_le_bytes([one, two, three, four])) % ONE < ab.share
+}
+
+/// Takes out what is only about one connection.
+fn strip_hop_headers(headers: &mut HeaderMap) {
+    if !headers.contains_key(UPGRADE) {
+        headers.remove(CONNECTION);
+    }
+    headers.remove("keep-alive");
+}
+
+fn add_forwarded_for(headers: &mut HeaderMap, client: IpAddr) {
+    let client = client.to_string();
+    let earlier = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
+    let all = earlier.chain([client.as_bytes()]).collect::<Vec<_>>().join(&b", "[..]);
+    if let Ok(value) = HeaderValue::from_bytes(&all) {
+        headers.insert(FORWARDED_FOR, value);
+    }
+}
+
+fn failure(status: StatusCode, why: &str) -> Response<Body> {
+    let mut response = Response::new(Body::from(format!("{why}\n")));
+    *response.status_mut() = status;
+    response.headers_mut().insert(NO_ANSWER, HeaderValue::from_static("1"));
+    response
+}
+
+fn no_answer(error: &io::Error) -> Response<Body> {
+    failure(StatusCode::BAD_GATEWAY, &format!("the model's server gave no answer: {error}"))
+}
+
+fn request_of(head: &Parts, body: &Bytes) -> Request<Body> {
+    Request::from_parts(head.clone(), Body::from(body.clone()))
+}
+
+impl Proxy {
+    pub(super) fn new(server: SocketAddr, answers: Answers) -> Self {
+        let (ending, work, state) = Default::default();
+        Self { server, ending, work, answers, copies: Arc::new(Semaphore::new(COPIES_MAX)), state }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_address(&self, address: SocketAddr) {
+        self.state().report.address = Some(address);
+    }
+
+    /// Accepts no more, and waits for what it has begun.
+    pub(super) async fn finish(&self, within: Duration) {
+        self.ending.cancel();
+        self.work.close();
+        let _ = timeout(within, self.work.wait()).await;
+    }
+
+    pub(super) async fn answer_agent(self: Arc<Self>, listener: UnixListener) {
+        loop {
+            let take = |route| {
+                let mut state = self.state();
+                state.route = Some((route, Instant::now()));
+                let next = Report { address: state.report.address, ..Report::default() };
+                std::mem::replace(&mut state.report, next)
+            };
+            match listener.accept().await {
+                // The agent asks again.
+                Ok((stream, _)) => drop(control::answer(stream, take).await),
+                Err(_) => sleep(Duration::from_millis(50)).await,
+            }
+        }
+    }
+
+    /// `client` is `None` for a request that another proxy passes on.
+    pub(super) async fn answer(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+        client: Option<IpAddr>,
+    ) -> Response<Body> {
+        let is_for_model = self.answers.paths.iter().any(|path| path == request.uri().path())
+            && ![Method::HEAD, Method::OPTIONS].contains(request.method())
+            && !request.headers().contains_key(VALIDATION_HEADER)
+            && !request.headers().contains_key(UPGRADE);
+        let headers = request.headers_mut();
+        strip_hop_headers(headers);
+        // This proxy has said "continue" itself.
+        headers.remove(EXPECT);
+        client.into_iter().for_each(|client| add_forwarded_for(headers, client));
+        let mut response = match is_for_model {
+            true => self.answer_by_model(request, client.is_some()).await,
+            false => self.pass_on(request).await,
+        };
+        // Otherwise a server that speaks 1.0 would end the client's connection too.
+        *response.version_mut() = Version::HTTP_11;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            response.headers_mut().remove(UPGRADE);
+            strip_hop_headers(response.headers_mut());
+            if self.ending.is_cancelled() || self.state().route().is_some_and(|route| route.closes) {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+        }
+        response
+    }
+
+    async fn pass_on(&self, mut request: Request<Incoming>) -> Response<Body> {
+        let client = hyper::upgrade::on(&mut request);
+        let mut response = match send(self.server, request.map(Body::new)).await {
+            Ok(response) => response,
+            Err(error) => return no_answer(&error),
+        };
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            let server = hyper::upgrade::on(&mut response);
+            self.work.spawn(async move {
+                let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
+                tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await
+            });
+        }
+        response.map(Body::new)
+    }
+
+    async fn answer_by_model(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        may_route: bool,
+    ) -> Response<Body> {
+        let (mut head, body) = request.into_parts();
+        head.headers.remove(ACCEPT_ENCODING);
+        let ab_target = may_route.then(|| self.state().ab_target(&head.headers)).flatten();
+        if body.size_hint().upper().is_none_or(|bytes| bytes > BODY_MAX as u64) {
+            // It can be sent only once.
+            let request = Request::from_parts(head, Body::new(body));
+            let Some(to) = ab_target else { return self.ask_own_server(request, None).await };
+            return send(to, request)
+                .await
+                .map_or_else(|error| no_answer(&error), |answer| answer.map(Body::new));
+        }
+        let Ok(body) = to_bytes(Body::new(body), BODY_MAX).await else {
+            return failure(StatusCode::BAD_REQUEST, "the request was cut off");
+        };
+        if let Some(to) = ab_target
+            && let Ok(answer) = send(to, request_of(&head, &body)).await
+            && !answer.headers().contains_key(NO_ANSWER)
+        {
+            return answer.map(Body::new);
+        }
+        let shadow_target = may_route.then(|| self.state().shadow_target()).flatten();
+        let copy = shadow_target.map(|to| (to, request_of(&head, &body)));
+        self.ask_own_server(request_of(&head, &body), copy).await
+    }
+
+    async fn ask_own_server(
+        self: &Arc<Self>,
+        request: Request<Body>,
+        copy: Option<(SocketAddr, Request<Body>)>,
+    ) -> Response<Body> {
+        let mut tap =
+            Tap { proxy: Arc::clone(self), began: Instant::now(), status: None, body: Vec::new(), copy };
+        let response = send(self.server, request).await;
+        tap.status = Some(response.as_ref().map_or(StatusCode::BAD_GATEWAY, Response::status));
+        let read = move |frame: hyper::body::Frame<Bytes>| {
+            frame.data_ref().into_iter().for_each(|data| tap.keep(data));
+            frame
+        };
+        response.map_or_else(
+            |error| no_answer(&error),
+            |answer| answer.map(|body| Body::new(body.map_frame(read))),
+        )
+    }
+
+    async fn compare_with_copy(&self, to: SocketAddr, request: Request<Body>, own: Answer) {
+        let mut copies = Copies { sent: 1, ..Copies::default() };
+        let answer = match timeout(COPY_TIMEOUT, fetch(to, request, 32 * BODY_MAX)).await {
+            Ok(Ok((status, body))) if status.is_success() => Some(self.answers.read(&body)),
+            _ => None,
+        };
+        match (own, answer) {
+            (_, None | Some(Answer::NotANumber)) => copies.failed = 1,
+            (Answer::Json(own), Some(answer)) => {
+                let other = if let Answer::Json(other) = answer { other } else { serde_json::Value::Null };
+                let agree = self.answers.agree(&own, &other);
+                (copies.compared, copies.agreed) = (agree.is_some().into(), (agree == Some(true)).into());
+            }
+            _ => {}
+        }
+        self.state().report.copies.merge(copies);
+    }
+}
+
+/// Sees an answer on its way to the client, and counts it when that is over.
+struct Tap {
+    proxy: Arc<Proxy>,
+    began: Instant,
+    /// `None` if the client has left before it came.
+    status: Option<StatusCode>,
+    body: Vec<u8>,
+    copy: Option<(SocketAddr, Request<Body>)>,
+}
+
+impl Tap {
+    fn keep(&mut self, data: &[u8]) {
+        self.body.extend(data.iter().take(BODY_MAX - self.body.len()));
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        let (proxy, time) = (Arc::clone(&self.proxy), self.began.elapsed());
+        let answer = self.status.filter(StatusCode::is_success).map(|_| proxy.answers.read(&self.body));
+        let is_nan = answer == Some(Answer::NotANumber);
+        let mut state = self.proxy.state();
+        state.report.served.add(time, is_nan || self.status.is_some_and(|status| status.is_server_error()));
+        if let Some(Answer::Json(json)) = &answer {
+            state.report.answers.add(proxy.answers.label_of(json).as_deref(), proxy.answers.score_of(json));
+        }
+        if let Some(((to, request), own)) = self.copy.take().zip(answer.filter(|_| !is_nan))
+            && let Ok(place) = Arc::clone(&proxy.copies).try_acquire_owned()
+            && !proxy.ending.is_cancelled()
+        {
+            tokio::spawn(async move {
+                proxy.compare_with_copy(to, request, own).await;
+                drop(place);
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_is_its_header_or_its_first_address() {
+        let ab = Ab { share: ONE / 10, by: Some("X-User-Id".to_owned()) };
+        let chosen = |headers: &dyn Fn(u32) -> Vec<(&'static str, String)>| -> Vec<u32> {
+            let map = |client| {
+                headers(client)
+                    .into_iter()
+                    .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+            };
+            (0..2_000).filter(|client| is_in_share(&ab, &map(*client).collect())).collect()
+        };
+        let by_name =
+            chosen(&|client| vec![("x-user-id", client.to_string()), (FORWARDED_FOR, "10.0.0.1".to_owned())]);
+        assert!((160..240).contains(&by_name.len()), "{}", by_name.len());
+        assert_eq!(
+            by_name,
+            chosen(&|client| vec![(FORWARDED_FOR, format!("{client} , 10.0.0.{}", client % 7))])
+        );
+    }
+}

@@ -1,0 +1,295 @@
+//! `[model]` in `component.toml`: how a model's answers are read and judged. Shares and scores are in millionths.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use groundswell_protocol::measure::{ONE, Unit, read_amount};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use toml::Value;
+
+use super::values::{Texts, Time, command_line, text_of};
+
+const PER_CENT: i64 = ONE / 100;
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "ModelFile")]
+pub struct Model {
+    pub answers: Answers,
+    pub validation: Option<Validation>,
+    pub shadow: Option<Shadow>,
+    pub ab: Option<Ab>,
+    pub drift: Option<DriftRule>,
+    pub proxy: bool,
+}
+
+/// Which requests the model answers, and where its answers say what.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Answers {
+    /// At least one.
+    pub paths: Vec<String>,
+    /// JSON pointers.
+    pub label: Option<String>,
+    pub score: Option<String>,
+    pub tolerance: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Validation {
+    pub by: ValidationBy,
+    pub worse_by: i64,
+    pub at_least: Option<i64>,
+    /// For each version.
+    pub timeout: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ValidationBy {
+    File(PathBuf),
+    Command(Vec<String>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shadow {
+    pub share: i64,
+    pub agreement: Option<i64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ab {
+    pub share: i64,
+    /// The header that names a client.
+    pub by: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DriftRule {
+    pub above: i64,
+    pub lasts: Duration,
+    pub goes_back: bool,
+    pub has_own_baseline: bool,
+}
+
+impl Default for DriftRule {
+    fn default() -> Self {
+        Self { above: ONE / 10, lasts: Duration::from_secs(300), goes_back: false, has_own_baseline: false }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ModelFile {
+    path: Option<Texts>,
+    label: Option<Pointer>,
+    score: Option<Pointer>,
+    tolerance: Option<Number>,
+    validation: Option<Validation>,
+    shadow: Option<Shadow>,
+    ab: Option<AbFile>,
+    drift: Option<DriftRule>,
+    proxy: Option<bool>,
+}
+
+impl TryFrom<ModelFile> for Model {
+    type Error = &'static str;
+
+    fn try_from(file: ModelFile) -> Result<Self, Self::Error> {
+        let ModelFile { path, label, score, tolerance, validation, shadow, ab, drift, proxy } = file;
+        let (proxy, is_read) = (proxy.unwrap_or(true), label.is_some() || score.is_some());
+        let path = path.map(|paths| paths.0).unwrap_or_default();
+        let tolerance = tolerance.map_or(PER_CENT, |number| number.0);
+        let mistakes = [
+            (path.is_empty(), "[model] needs the `path` of its requests, like path = \"/predict\""),
+            (
+                !path.iter().all(|path| is_path(path) && !path.contains('?')),
+                "`path` is the part of a URL between the port and any `?`, like \"/predict\"",
+            ),
+            (tolerance < 0, "`tolerance` is 0 or more"),
+            (
+                !proxy && (shadow.is_some() || ab.is_some() || drift.is_some()),
+                "`shadow`, `ab` and `drift` need the proxy",
+            ),
+            (
+                !is_read && (drift.is_some() || shadow.is_some_and(|shadow| shadow.agreement.is_some())),
+                "`drift` and `agreement` need a `label` or a `score` in [model]",
+            ),
+        ];
+        if let Some((_, why)) = mistakes.into_iter().find(|(is_made, _)| *is_made) {
+            return Err(why);
+        }
+        let [label, score] = [label, score].map(|pointer| pointer.map(|pointer| pointer.0));
+        let answers = Answers { paths: path, label, score, tolerance };
+        Ok(Self { answers, validation, shadow, ab: ab.map(|ab| ab.0), drift, proxy })
+    }
+}
+
+pub(crate) fn is_path(path: &str) -> bool {
+    path.starts_with('/')
+        && path.chars().all(|letter| letter.is_ascii_graphic() && !"\"<>`#".contains(letter))
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "String")]
+struct Pointer(String);
+
+impl TryFrom<String> for Pointer {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        if text.is_empty() || text.starts_with('/') {
+            return Ok(Self(text));
+        }
+        let parts: Vec<&str> =
+            text.split(['$', '.', '[', ']', '/']).filter(|part| !part.is_empty()).collect();
+        Err(format!("this is a JSON pointer: write \"/{}\"", parts.join("/")))
+    }
+}
+
+/// With or without `%`.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(try_from = "Value")]
+struct Number(i64);
+
+impl TryFrom<Value> for Number {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        match read_amount(&text_of(&value)) {
+            Some((number, None | Some(Unit::Share))) => Ok(Self(number)),
+            _ => Err(format!("{value} is not a number or a share: write it like 0.05 or \"5%\"")),
+        }
+    }
+}
+
+impl Number {
+    fn share(self, key: &str) -> Result<i64, String> {
+        let why = || format!("`{key}` is a share from 0 to 1: write it like 0.05 or \"5%\"");
+        Some(self.0).filter(|share| (0..=ONE).contains(share)).ok_or_else(why)
+    }
+}
+
+/// Reads a table. Any other value stands for the table with only `key`.
+fn table_or<T: DeserializeOwned>(key: &str, value: Value) -> Result<T, String> {
+    let table =
+        if value.is_table() { value } else { toml::Table::from_iter([(key.to_owned(), value)]).into() };
+    table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())
+}
+
+/// Deserializes a type through its `TryFrom<Value>`.
+macro_rules! read_as_value {
+    ($($name:ty),*) => {$(
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+                Self::try_from(Value::deserialize(from)?).map_err(serde::de::Error::custom)
+            }
+        }
+    )*};
+}
+
+read_as_value!(Validation, Shadow, AbFile, DriftRule);
+
+impl TryFrom<Value> for Validation {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct File {
+            file: Option<PathBuf>,
+            #[serde(default, deserialize_with = "command_line")]
+            command: Vec<String>,
+            worse_by: Option<Number>,
+            at_least: Option<Number>,
+            timeout: Option<Time>,
+        }
+        let File { file, command, worse_by, at_least, timeout } = table_or("file", value)?;
+        let by = match (file, command.is_empty()) {
+            (Some(file), true) => {
+                worse_by.map(|number| number.share("worse_by")).transpose()?;
+                at_least.map(|number| number.share("at_least")).transpose()?;
+                ValidationBy::File(file)
+            }
+            (None, false) => ValidationBy::Command(command),
+            _ => return Err("`validation` has either a `file` or a `command`".to_owned()),
+        };
+        Ok(Self {
+            by,
+            worse_by: worse_by.map_or(PER_CENT, |number| number.0),
+            at_least: at_least.map(|number| number.0),
+            timeout: timeout.map_or(Duration::from_secs(600), |time| time.0),
+        })
+    }
+}
+
+impl TryFrom<Value> for Shadow {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct File {
+            share: Number,
+            agreement: Option<Number>,
+        }
+        let File { share, agreement } = table_or("share", value)?;
+        let agreement = agreement.map(|number| number.share("agreement")).transpose()?;
+        Ok(Self { share: share.share("shadow")?, agreement })
+    }
+}
+
+struct AbFile(Ab);
+
+impl TryFrom<Value> for AbFile {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct File {
+            share: Number,
+            by: Option<String>,
+        }
+        let File { share, by } = table_or("share", value)?;
+        let is_header = |name: &String| {
+            !name.is_empty()
+                && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
+        };
+        if !by.iter().all(is_header) {
+            return Err("`by` is the name of a header, like \"X-User-Id\"".to_owned());
+        }
+        Ok(Self(Ab { share: share.share("ab")?, by }))
+    }
+}
+
+impl TryFrom<Value> for DriftRule {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct File {
+            above: Option<Number>,
+            #[serde(rename = "for")]
+            lasts: Option<Time>,
+            then: Option<String>,
+            baseline: Option<String>,
+        }
+        let File { above, lasts, then, baseline } = table_or("above", value)?;
+        let is_second = |key: &str, word: Option<String>, [first, second]: [&str; 2]| match word
+            .map(|word| word.to_lowercase().replace(['-', ' '], "_"))
+        {
+            Some(word) if word != first && word != second => {
+                Err(format!("`{key}` is \"{first}\" or \"{second}\""))
+            }
+            word => Ok(word.is_some_and(|word| word == second)),
+        };
+        let usual = Self::default();
+        Ok(Self {
+            above: above.map_or(Ok(usual.above), |number| number.share("above"))?,
+            lasts: lasts.map_or(usual.lasts, |time| time.0),
+            goes_back: is_second("then", then, ["warn", "go_back"])?,
+            has_own_baseline: is_second("baseline", baseline, ["previous", "own"])?,
+        })
+    }
+}

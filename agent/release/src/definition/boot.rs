@@ -1,0 +1,139 @@
+//! `[boot]` in `component.toml`: a kernel or a system, which runs only after a reboot.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::values::{Texts, Time, command_line};
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "BootFile")]
+pub struct Boot {
+    /// For systemd-boot. Without it, hooks do the work.
+    pub entry: Option<BootEntry>,
+    pub hooks: BTreeMap<BootHook, Vec<String>>,
+    /// For each hook.
+    pub timeout: Duration,
+}
+
+/// Paths are inside the tree.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BootEntry {
+    pub kernel: PathBuf,
+    pub initrd: Vec<PathBuf>,
+    /// Added to the machine's own.
+    pub options: String,
+    /// A folder that is named after the kernel's release.
+    pub modules: Option<PathBuf>,
+}
+
+impl BootEntry {
+    /// What goes to the boot partition, the kernel first.
+    pub fn files(&self) -> impl Iterator<Item = &Path> {
+        [&self.kernel].into_iter().chain(&self.initrd).map(PathBuf::as_path)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BootHook {
+    /// Changes nothing. It fails if this machine cannot take the version.
+    Check,
+    /// Writes the version beside the running one, to be tried by the next boot alone.
+    Install,
+    Drain,
+    Reboot,
+    /// Succeeds if the machine runs this version.
+    Verify,
+    Confirm,
+    /// Makes the version before the one that boots.
+    Revert,
+    Undrain,
+}
+
+impl BootHook {
+    const OF_A_DRIVER: [Self; 4] = [Self::Install, Self::Verify, Self::Confirm, Self::Revert];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Check => "check",
+            Self::Install => "install",
+            Self::Drain => "drain",
+            Self::Reboot => "reboot",
+            Self::Verify => "verify",
+            Self::Confirm => "confirm",
+            Self::Revert => "revert",
+            Self::Undrain => "undrain",
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct Words(#[serde(deserialize_with = "command_line")] Vec<String>);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BootFile {
+    kernel: Option<PathBuf>,
+    initrd: Option<Texts>,
+    options: Option<Texts>,
+    modules: Option<PathBuf>,
+    check: Option<Words>,
+    install: Option<Words>,
+    drain: Option<Words>,
+    reboot: Option<Words>,
+    verify: Option<Words>,
+    confirm: Option<Words>,
+    revert: Option<Words>,
+    undrain: Option<Words>,
+    timeout: Option<Time>,
+}
+
+impl TryFrom<BootFile> for Boot {
+    type Error = String;
+
+    fn try_from(file: BootFile) -> Result<Self, String> {
+        let all = [
+            (BootHook::Check, file.check),
+            (BootHook::Install, file.install),
+            (BootHook::Drain, file.drain),
+            (BootHook::Reboot, file.reboot),
+            (BootHook::Verify, file.verify),
+            (BootHook::Confirm, file.confirm),
+            (BootHook::Revert, file.revert),
+            (BootHook::Undrain, file.undrain),
+        ];
+        let hooks: BTreeMap<_, _> =
+            all.into_iter().filter_map(|(hook, words)| Some((hook, words?.0))).collect();
+        let first =
+            |is_there| BootHook::OF_A_DRIVER.into_iter().find(|hook| hooks.contains_key(hook) == is_there);
+        let has_more = file.initrd.is_some() || file.options.is_some() || file.modules.is_some();
+        match (&file.kernel, first(true), first(false)) {
+            (Some(_), Some(hook), _) => {
+                return Err(format!(
+                    "with `kernel`, systemd-boot does the work of `{}`: take one out",
+                    hook.name()
+                ));
+            }
+            (None, ..) if has_more => {
+                return Err("`initrd`, `options` and `modules` need `kernel`".to_owned());
+            }
+            (None, _, Some(hook)) => {
+                return Err(format!(
+                    "[boot] needs `kernel`, or else install, verify, confirm and revert: `{}` is missing",
+                    hook.name()
+                ));
+            }
+            _ => {}
+        }
+        let options = file.options.map(|words| words.0.join(" ")).unwrap_or_default();
+        let entry = file.kernel.map(|kernel| BootEntry {
+            kernel,
+            initrd: file.initrd.into_iter().flat_map(|words| words.0).map(PathBuf::from).collect(),
+            options: options.split_whitespace().collect::<Vec<_>>().join(" "),
+            modules: file.modules,
+        });
+        Ok(Self { entry, hooks, timeout: file.timeout.map_or(Duration::from_secs(900), |time| time.0) })
+    }
+}

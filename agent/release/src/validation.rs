@@ -1,0 +1,267 @@
+//! A model's validation set, and what an answer says.
+
+use std::path::Path;
+
+use groundswell_protocol::measure::ONE;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::definition::{Answers, is_path};
+use crate::disk::read_bounded;
+use crate::text;
+
+const BYTES_MAX: usize = 32 << 20;
+const LINES_MAX: usize = 10_000;
+const MISTAKES_SHOWN: usize = 10;
+
+/// One line of a validation set.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Case {
+    #[serde(skip)]
+    pub line: usize,
+    pub request: Value,
+    pub expect: Option<Value>,
+    pub tolerance: Option<f64>,
+    pub path: Option<String>,
+}
+
+/// The errors name their lines.
+pub fn read_cases(file: &Path, answers: &Answers) -> Result<Vec<Case>, Vec<String>> {
+    let bytes = read_bounded(file, BYTES_MAX).map_err(|problem| vec![problem.why])?;
+    parse_cases(&text::decode(bytes).map_err(|error| vec![error.to_string()])?, answers)
+}
+
+fn parse_cases(text: &str, answers: &Answers) -> Result<Vec<Case>, Vec<String>> {
+    if text.trim_start().starts_with('[') {
+        return Err(vec!["it is a JSON list: write one object a line, as `jq -c '.[]'` does".to_owned()]);
+    }
+    let (mut cases, mut mistakes) = (Vec::new(), Vec::new());
+    for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
+        match parse_case(text.trim_start_matches('\u{feff}'), answers) {
+            Ok(case) => cases.push(Case { line, ..case }),
+            Err(why) => mistakes.push(format!("line {line}: {why}")),
+        }
+        if cases.len() > LINES_MAX {
+            return Err(vec![format!("it has more than {LINES_MAX} lines: score it with a `command`")]);
+        }
+        if mistakes.len() == MISTAKES_SHOWN {
+            break;
+        }
+    }
+    match (cases.is_empty(), mistakes.is_empty()) {
+        (_, false) => Err(mistakes),
+        (true, true) => Err(vec!["it has no lines".to_owned()]),
+        (false, true) => Ok(cases),
+    }
+}
+
+fn parse_case(text: &str, answers: &Answers) -> Result<Case, String> {
+    let case: Case = serde_json::from_str(text).map_err(|error| match error.is_eof() {
+        true => "it is cut off: an object must stand on one line".to_owned(),
+        false => error.to_string().replace("at line 1 column", "at column"),
+    })?;
+    let why = match &case.expect {
+        _ if case.path.as_deref().is_some_and(|path| !is_path(path)) => "`path` is like \"/predict\"",
+        _ if case.tolerance.is_some_and(|tolerance| tolerance < 0.0) => "`tolerance` is 0 or more",
+        Some(expect @ (Value::String(_) | Value::Number(_) | Value::Bool(_)))
+            if answers.pointer_for(expect).is_none() =>
+        {
+            "`expect` is a single value, so [model] needs a `label` that says where an answer has it"
+        }
+        _ => return Ok(case),
+    };
+    Err(why.to_owned())
+}
+
+/// A model's answer.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    Json(Value),
+    NotANumber,
+    /// Not JSON, or cut off.
+    Other,
+}
+
+impl Answers {
+    /// Servers write NaN as a bare word, as a string, or as `null`.
+    pub fn read(&self, body: &[u8]) -> Answer {
+        let Ok(json) = serde_json::from_slice::<Value>(body) else {
+            return if has_bare_nan(body) { Answer::NotANumber } else { Answer::Other };
+        };
+        match self.score.as_ref().and_then(|pointer| json.pointer(pointer)).is_some_and(is_nan) {
+            true => Answer::NotANumber,
+            false => Answer::Json(json),
+        }
+    }
+
+    pub fn label_of(&self, answer: &Value) -> Option<String> {
+        let label = answer.pointer(self.label.as_ref()?)?;
+        Some(label.as_str().map_or_else(|| label.to_string(), |text| text.trim().to_owned()))
+    }
+
+    pub fn score_of(&self, answer: &Value) -> Option<f64> {
+        answer.pointer(self.score.as_ref()?)?.as_f64()
+    }
+
+    /// By label, or else by score. `None` if the first has neither.
+    pub fn agree(&self, first: &Value, second: &Value) -> Option<bool> {
+        if let Some(label) = self.label_of(first) {
+            return Some(self.label_of(second) == Some(label));
+        }
+        let score = self.score_of(first)?;
+        Some(self.score_of(second).is_some_and(|other| (score - other).abs() <= self.usual_tolerance()))
+    }
+
+    fn usual_tolerance(&self) -> f64 {
+        self.tolerance as f64 / ONE as f64
+    }
+
+    /// Where an answer has the single value that is expected. A whole number is a label if there are labels.
+    fn pointer_for(&self, expect: &Value) -> Option<&String> {
+        let (label, score) = (self.label.as_ref(), self.score.as_ref());
+        match expect {
+            Value::Number(number) if number.is_f64() => score.or(label),
+            Value::Number(_) => label.or(score),
+            _ => label,
+        }
+    }
+}
+
+fn is_nan(value: &Value) -> bool {
+    value.is_null()
+        || value.as_str().and_then(|text| text.parse::<f64>().ok()).is_some_and(|n| !n.is_finite())
+}
+
+fn has_bare_nan(body: &[u8]) -> bool {
+    let body = body.trim_ascii_start();
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let begins_nan = |at: usize| {
+        let was_escaped = std::mem::replace(&mut is_escaped, false);
+        match body[at] {
+            b'\\' if is_quoted => is_escaped = !was_escaped,
+            b'"' if !was_escaped => is_quoted = !is_quoted,
+            _ => {}
+        }
+        !is_quoted
+            && [&b"NaN"[..], b"nan", b"Infinity", b"inf"].iter().any(|word| body[at..].starts_with(word))
+    };
+    matches!(body.first(), Some(b'{' | b'[')) && (0..body.len()).any(begins_nan)
+}
+
+/// How an answer compares with what a line expects; the worst last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    Right,
+    Wrong,
+    /// The answer has nothing in the place of what is expected.
+    Absent,
+    NotANumber,
+}
+
+impl Case {
+    /// `None` for a line that expects nothing, unless the answer is NaN.
+    pub fn judge(&self, answer: &Answer, answers: &Answers) -> Option<Outcome> {
+        let tolerance = self.tolerance.unwrap_or(answers.usual_tolerance());
+        let (expect, json) = match (&self.expect, answer) {
+            (_, Answer::NotANumber) => return Some(Outcome::NotANumber),
+            (None, _) => return None,
+            (Some(_), Answer::Other) => return Some(Outcome::Absent),
+            (Some(expect), Answer::Json(json)) => (expect, json),
+        };
+        let found = match expect {
+            Value::Array(_) | Value::Object(_) => Some(json),
+            _ => answers.pointer_for(expect).and_then(|pointer| json.pointer(pointer)),
+        };
+        Some(compare(expect, found, tolerance))
+    }
+}
+
+fn compare(expect: &Value, found: Option<&Value>, tolerance: f64) -> Outcome {
+    let Some(found) = found else { return Outcome::Absent };
+    let is_right = match (expect, found) {
+        (Value::Object(keys), _) => {
+            let each = keys.iter().map(|(key, one)| compare(one, found.get(key), tolerance));
+            return each.max().unwrap_or(Outcome::Right);
+        }
+        (Value::Array(all), _) => {
+            let each = all.iter().enumerate().map(|(index, one)| compare(one, found.get(index), tolerance));
+            return each.max().unwrap_or(Outcome::Right);
+        }
+        (Value::Number(_), found) if is_nan(found) => return Outcome::NotANumber,
+        (Value::Number(number), found) => {
+            // The margin keeps 0.3 within 0.1 of 0.4.
+            number
+                .as_f64()
+                .zip(found.as_f64())
+                .is_some_and(|(one, other)| (one - other).abs() <= tolerance + 1e-12)
+        }
+        (Value::String(text), Value::String(other)) => text.trim() == other.trim(),
+        _ => expect == found,
+    };
+    if is_right { Outcome::Right } else { Outcome::Wrong }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answers() -> Answers {
+        let [label, score] = ["/0/label", "/0/score"].map(|pointer| Some(pointer.to_owned()));
+        Answers { paths: vec!["/predict".to_owned()], label, score, tolerance: ONE / 100 }
+    }
+
+    fn judge(expect: &str, answer: &str) -> Option<Outcome> {
+        let case = parse_case(&format!(r#"{{"request": 1{expect}}}"#), &answers()).unwrap();
+        case.judge(&answers().read(answer.as_bytes()), &answers())
+    }
+
+    #[test]
+    fn an_answer_is_compared_with_a_label_a_score_or_a_part() {
+        let answer = r#"[{"label": "cat ", "score": 0.4, "id": 7}, {"label": "dog"}]"#;
+        for (expect, outcome) in [
+            (r#""cat""#, Outcome::Right),
+            (r#""dog""#, Outcome::Wrong),
+            ("0.405", Outcome::Right),
+            ("0.3", Outcome::Wrong),
+            (r#"0.3, "tolerance": 0.1"#, Outcome::Right),
+            (r#"[{"id": 7}]"#, Outcome::Right),
+            (r#"[{}, {"label": "cat"}]"#, Outcome::Wrong),
+            (r#"{"label": "cat"}"#, Outcome::Absent),
+        ] {
+            assert_eq!(judge(&format!(r#", "expect": {expect}"#), answer), Some(outcome), "{expect}");
+        }
+        assert_eq!(judge("", answer), None);
+    }
+
+    #[test]
+    fn nan_is_found_however_it_is_written_but_not_in_text() {
+        for score in ["NaN", "-Infinity", "null", "\"NaN\"", "nan"] {
+            let answer = format!(r#"[{{"label": "a\\", "score": {score}}}]"#);
+            assert_eq!(judge("", &answer), Some(Outcome::NotANumber), "{score}");
+        }
+        assert_eq!(judge(r#", "expect": {"v": [0.5]}"#, r#"{"v": [null]}"#), Some(Outcome::NotANumber));
+        for answer in [r#"[{"label": "NaN", "score": 1}]"#, r#"[{"label": "a \" NaN"#, "information"] {
+            assert_eq!(judge("", answer), None, "{answer}");
+        }
+    }
+
+    #[test]
+    fn wrong_lines_are_named() {
+        let good = r#"{"request": {}, "expect": "a"}"#;
+        let cases = parse_cases(&format!("{good}\r\n\r\n{good}"), &answers()).unwrap();
+        assert_eq!(cases.iter().map(|case| case.line).collect::<Vec<_>>(), [1, 3]);
+        for (line, why) in [
+            (r#"{"request": {}, "expected": 1}"#, "line 2: unknown field `expected`"),
+            (r#"{"expect": 1}"#, "line 2: missing field `request`"),
+            (r#"{"request": {"#, "line 2: it is cut off"),
+            (r#"{"request": 1, "path": "predict"}"#, "line 2: `path`"),
+        ] {
+            let mistakes = parse_cases(&format!("{good}\n{line}\n{good}"), &answers()).unwrap_err();
+            assert!(mistakes.len() == 1 && mistakes[0].starts_with(why), "{mistakes:?}");
+        }
+        assert!(parse_cases(good, &Answers::default()).unwrap_err()[0].contains("needs a `label`"));
+        assert!(parse_cases(&format!("{good}\n").repeat(LINES_MAX + 1), &answers()).is_err());
+        assert!(parse_cases("\n", &answers()).is_err());
+    }
+}

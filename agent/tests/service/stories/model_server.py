@@ -1,0 +1,42 @@
+"""Stands for an inference server: it opens its own port, loads for a moment, and labels numbers as even or odd."""
+
+import json
+import os
+import socket
+import sys
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+port, flaw = int(sys.argv[1]), sys.argv[2]
+loaded_at = time.monotonic() + 0.5
+shifted = os.environ["STATE_DIRECTORY"] + "/shifted"
+
+
+class Handler(BaseHTTPRequestHandler):
+    def answer(self, body):
+        data = json.dumps(body).encode()
+        self.send_response(200 if time.monotonic() > loaded_at else 503)
+        self.send_header("Content-Length", len(data))
+        self.end_headers()
+        self.wfile.write(data)
+
+    def do_GET(self):
+        self.answer("ok")
+
+    def do_POST(self):
+        # The validation set has the numbers below 100, and clients ask for larger ones.
+        number = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        is_wrong = flaw == "worse" and number < 3 or flaw == "drifts" and number >= 100 and os.path.exists(shifted)
+        is_nan = flaw == "nan" and number == 7 or flaw == "live-nan" and number >= 100
+        label = "even" if number % 2 == 0 and not is_wrong else "odd" if not is_wrong or number >= 100 else "other"
+        time.sleep(1 if number == 999_999 else 0)
+        self.answer({"label": label, "score": float("nan") if is_nan else 0.9, "version": os.environ["SWELL_VERSION"]})
+
+    def log_message(self, *_):
+        pass
+
+
+server = ThreadingHTTPServer(("127.0.0.1", port), Handler, bind_and_activate="LISTEN_FDS" not in os.environ)
+if "LISTEN_FDS" in os.environ:
+    server.socket = socket.socket(fileno=3)
+server.serve_forever()

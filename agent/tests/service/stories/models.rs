@@ -1,0 +1,247 @@
+//! Models behind their proxy, under clients that keep their connections and never try twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Permissions;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use groundswell_agent::component::api::Action;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::{Story, http_service};
+use crate::fixture::signal;
+
+/// Takes long enough to be under way when its version ends.
+const SLOW: u32 = 999_999;
+
+struct Model {
+    story: Story,
+    address: SocketAddr,
+    ports: String,
+}
+
+impl Model {
+    async fn begin() -> Self {
+        let story = Story::begin(1, "").await;
+        let (address, _, ports) = http_service();
+        Self { story, address, ports }
+    }
+
+    /// `more` goes under `[model]`.
+    fn publish(&self, version: &str, flaw: &str, more: &str) {
+        let line = |number: u32| {
+            format!(r#"{{"request": {number}, "expect": "{}"}}"#, ["even", "odd"][number as usize % 2])
+        };
+        let set = (0..100).map(line).collect::<Vec<_>>().join("\r\n");
+        let files = [("model.py", include_str!("model_server.py")), ("set.jsonl", &set)];
+        let definition = format!(
+            "{}environment.PORT = '${{SWELL_PORT_HTTP}}'\n[model]\npath = '/predict'\nlabel = '/label'\nscore = '/score'\n{more}",
+            self.ports
+        );
+        self.story.add_files("web", version, &files);
+        self.story.publish("web", version, &format!("exec python3 model.py $PORT {flaw}"), &definition);
+    }
+
+    async fn release(&self, version: &str, flaw: &str, more: &str) {
+        self.publish(version, flaw, more);
+        self.story.until_confirmed("web", version).await;
+    }
+
+    async fn refuse(&self, version: &str, flaw: &str, more: &str, why: &str) {
+        self.publish(version, flaw, more);
+        self.story.until_history(why).await;
+        self.story.until_stopped(version).await;
+    }
+}
+
+/// Which versions each client has had answers from, in order, and what went wrong.
+#[derive(Default)]
+struct Seen {
+    versions: BTreeMap<u32, Vec<String>>,
+    answers: usize,
+    failures: Vec<String>,
+}
+
+/// They ask until it is dropped.
+struct Clients(Arc<Mutex<Seen>>);
+
+impl Clients {
+    fn start(address: SocketAddr) -> Self {
+        let clients = Self(Arc::default());
+        for is_slow in [false, true] {
+            let seen = Arc::downgrade(&clients.0);
+            std::thread::spawn(move || {
+                let mut connection = None;
+                for number in 100.. {
+                    let client = if is_slow { SLOW } else { number % 20 };
+                    let answer = ask(address, &mut connection, client, if is_slow { SLOW } else { number });
+                    let Some(seen) = seen.upgrade() else { return };
+                    let mut seen = seen.lock().unwrap();
+                    seen.answers += 1;
+                    match answer {
+                        Ok(version) => {
+                            let all = seen.versions.entry(client).or_default();
+                            all.push(version);
+                            all.dedup();
+                        }
+                        Err(error) => seen.failures.push(error.to_string()),
+                    }
+                    drop(seen);
+                    std::thread::sleep(Duration::from_millis(5));
+                }
+            });
+        }
+        clients
+    }
+
+    fn seen(&self) -> std::sync::MutexGuard<'_, Seen> {
+        self.0.lock().unwrap()
+    }
+
+    fn served_by(&self, version: &str) -> BTreeSet<u32> {
+        self.seen()
+            .versions
+            .iter()
+            .filter(|(_, all)| all.iter().any(|one| one == version))
+            .map(|(client, _)| *client)
+            .collect()
+    }
+}
+
+/// Returns the version that answered.
+fn ask(
+    address: SocketAddr,
+    kept: &mut Option<BufReader<TcpStream>>,
+    client: u32,
+    number: u32,
+) -> io::Result<String> {
+    let mut connection = kept.take().map_or_else(|| TcpStream::connect(address).map(BufReader::new), Ok)?;
+    let length = number.to_string().len();
+    let request = format!(
+        "POST /predict?a=1 HTTP/1.1\r\nHost: test\r\nUser: {client}\r\nContent-Length: {length}\r\n\r\n{number}"
+    );
+    connection.get_mut().write_all(request.as_bytes())?;
+    connection.get_ref().set_read_timeout(Some(Duration::from_secs(30)))?;
+    let mut head = String::new();
+    while connection.read_line(&mut head)? > 2 {}
+    let head = head.to_lowercase();
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    let mut body = vec![
+        0;
+        length
+            .filter(|_| head.starts_with("http/1.1 200"))
+            .ok_or_else(|| io::Error::other(head.clone()))?
+    ];
+    connection.read_exact(&mut body)?;
+    *kept = (!head.contains("connection: close")).then_some(connection);
+    Ok(serde_json::from_slice::<Value>(&body)?["version"].as_str().unwrap_or_default().to_owned())
+}
+
+const VALIDATED: &str = "validation = 'set.jsonl'";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bad_models_reach_no_client_and_a_good_one_takes_over_without_a_gap() {
+    let mut model = Model::begin().await;
+    model.story.plan = "trial_s = 2";
+    model.release("1", "none", VALIDATED).await;
+    let clients = Clients::start(model.address);
+    model.story.plan = "trial_s = 15\njudge = 2";
+    model.refuse("2", "worse", VALIDATED, "2 scores 97 % in validation, and 1 scores 100 %").await;
+    model.refuse("3", "nan", VALIDATED, "it answers NaN to line 8").await;
+    model.refuse("4", "live-nan", "shadow = '50%'", "it failed in the shadow").await;
+    let command = r#"validation.command = ['python3', '-c', 'import os, urllib.request as u; print("hello\n", int(b"5" not in u.urlopen(os.environ["SWELL_MODEL_URL"], b"1").read()))']"#;
+    model.refuse("5", "none", command, "5 scores 0 in validation, and 1 scores 1").await;
+    assert!(clients.seen().versions.values().all(|all| all == &["1"]));
+
+    model.publish(
+        "6",
+        "none",
+        "shadow = { share = '50%', agreement = '99%' }\nab = { share = '30%', by = 'User' }\ndrift.for = '2s'",
+    );
+    model.story.until_history("6 has passed the shadow").await;
+    model
+        .story
+        .until("a share of clients", async || (!clients.served_by("6").is_empty()).then_some(()))
+        .await;
+    assert!(clients.served_by("6").len() < 12);
+    model.story.until_confirmed("web", "6").await;
+    model.story.until_web_runs("6").await;
+    model.story.until("all clients", async || (clients.served_by("6").len() == 21).then_some(())).await;
+    model
+        .story
+        .until("its metrics", async || {
+            let metrics = model.story.fleet.client(0).metrics().await.ok()?;
+            (metrics.contains("metric=\"latency_p95\"") && metrics.contains("metric=\"drift\"")).then_some(())
+        })
+        .await;
+
+    model.story.kill_and_start_agent().await;
+    model.story.until_web_runs("6").await;
+    model.story.act("web", Action::Restart).await;
+    model.story.until_web_runs("6").await;
+    assert_eq!(clients.seen().failures, [""; 0]);
+    assert!(clients.seen().versions.values().all(|all| all == &["1", "6"]), "{:?}", clients.seen().versions);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn drift_after_the_rollout_and_a_restart_of_the_agent_sends_a_model_back() {
+    let mut model = Model::begin().await;
+    model.story.plan = "trial_s = 2";
+    model.release("1", "none", "").await;
+    let clients = Clients::start(model.address);
+    model.story.until("a baseline", async || (clients.seen().answers > 500).then_some(())).await;
+    model.release("2", "drifts", "drift = { for = '2s', then = 'go_back' }").await;
+    model.story.until_status("drift is 0.0").await;
+    model.story.fleet.machine(0).kill();
+    std::fs::write(model.story.data("state/web/shifted"), "").expect("written");
+    model.story.kill_and_start_agent().await;
+    model.story.until_status("2 drifted, so 1 runs").await;
+    model.story.until_web_runs("1").await;
+
+    model.story.act("web", Action::Restart).await;
+    model.story.until_web_runs("2").await;
+    model.story.until_status("drift is 0.0").await;
+    assert_eq!(clients.seen().failures, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn weights_that_do_not_fit_are_refused_before_they_are_fetched() {
+    let mut model = Model::begin().await;
+    model.ports += "resources.memory = '100 TiB'\n";
+    model.publish("1", "none", "");
+    model.story.until_status("MiB of memory, and this machine has").await;
+    assert!(model.story.data("components/web/slots").read_dir().into_iter().flatten().next().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_inherits_its_socket_is_validated_without_a_proxy() {
+    let model = Model::begin().await;
+    let more = format!("{VALIDATED}\nproxy = false");
+    model.release("1", "none", &more).await;
+    let line =
+        std::fs::read(format!("/proc/{}/cmdline", model.story.until_web_runs("1").await)).expect("a process");
+    assert!(!String::from_utf8_lossy(&line).contains("model-proxy"));
+    model.refuse("2", "worse", &more, "2 scores 97 % in validation, and 1 scores 100 %").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_proxy_runs_as_the_models_user() {
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let mut model = Model::begin().await;
+    std::fs::set_permissions(model.story.directory.path(), Permissions::from_mode(0o755)).expect("opened");
+    model.ports += "user = 'nobody'\n";
+    model.release("1", "none", VALIDATED).await;
+    // Loading a version closes the data folder to other users, but for what their programs need.
+    model.story.act("web", Action::Snapshot).await;
+    let pid = model.story.until_web_runs("1").await;
+    assert_ne!(std::fs::metadata(format!("/proc/{pid}")).expect("a process").uid(), 0);
+    signal(pid, Signal::KILL);
+    model.story.until_history("is started again").await;
+    model.story.until("an answer", async || ask(model.address, &mut None, 0, 100).ok()).await;
+}
