@@ -177,7 +177,7 @@ impl Worker {
     }
 
     /// Never a version that the fleet has stopped, or has rolled back from.
-    fn version_before(&self, tree: Digest) -> Option<Digest> {
+    pub(super) fn version_before(&self, tree: Digest) -> Option<Digest> {
         let switch = self.record.switch.filter(|switch| {
             switch.to == tree && !switch.is_revert && switch.direction == Some(Direction::Forward)
         })?;

@@ -120,6 +120,9 @@ impl Worker {
                 outcome = &mut alive => break outcome?,
             }
         }
+        if version.definition.proxied_model().is_some() {
+            why += "; it may still load, or not listen on ${SWELL_PORT_…}";
+        }
         Err(ServiceError::NotReady {
             name: format!("{} {}", self.name(), version.name),
             within: *within,

@@ -84,6 +84,7 @@ impl Worker {
         self.shares = release.manifest.as_ref().and_then(|manifest| Shares::of(&manifest.plan));
         self.plan_steps(&version, release.manifest.as_deref());
         (self.record.warning, self.rollout_stopped) = (None, Some(release.stopped.clone()));
+        self.restart_old_model(&version).await;
         if let (None, Some(unit)) = (self.current(), &version.definition.unit) {
             self.record.unit_taken_over =
                 self.supervisor.systemd().is_unit_up(unit).await.then(|| unit.clone());

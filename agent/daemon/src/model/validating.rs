@@ -27,12 +27,12 @@ pub(crate) struct Score {
 
 /// With `rests`, it pauses for as long as each answer took, which leaves clients half of the server's time.
 pub(crate) async fn score(to: SocketAddr, cases: &[Case], answers: &Answers, rests: bool) -> Score {
-    let (mut right, mut absent, mut fault) = (0, 0, None);
+    let (mut right, mut absent, mut fault) = (0, Vec::new(), None);
     for case in cases {
         let began = Instant::now();
         match ask(to, case, answers).await {
             Ok(Some(Outcome::Right)) => right += 1,
-            Ok(Some(Outcome::Absent)) => absent += 1,
+            Ok(Some(Outcome::Absent)) => absent.push(case.line),
             Ok(Some(Outcome::NotANumber)) => {
                 fault.get_or_insert(format!("it answers NaN to line {}", case.line));
             }
@@ -42,12 +42,15 @@ pub(crate) async fn score(to: SocketAddr, cases: &[Case], answers: &Answers, res
         tokio::time::sleep(if rests { began.elapsed() } else { Duration::ZERO }).await;
     }
     let expected: Value = cases.iter().map(|case| Value::from(case.expect.is_some())).sum();
-    if expected > 0 && right == 0 {
-        // Two versions that both score 0 would pass as equal.
-        fault.get_or_insert_with(|| match absent == expected {
-            true => "no answer has what the lines expect: check `label`, `score` and `expect`".to_owned(),
-            false => "it gets no line right".to_owned(),
-        });
+    // Two versions would be equally bad at a set that does not fit their answers.
+    if let Some(line) =
+        absent.first().filter(|_| Value::try_from(2 * absent.len()).is_ok_and(|twice| twice > expected))
+    {
+        fault.get_or_insert(format!(
+            "most answers lack what is expected, as for line {line}: check `label`, `score` and `expect`"
+        ));
+    } else if expected > 0 && right == 0 {
+        fault.get_or_insert_with(|| "it gets no line right".to_owned());
     }
     Score { value: (right * ONE).checked_div(expected), fault }
 }

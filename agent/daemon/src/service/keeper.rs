@@ -168,8 +168,8 @@ async fn supervise(
             _ = children.recv() => {
                 let Reaped { main: status, childless } = reap(main);
                 if let Some(status) = status {
-                    // After SIGTERM the remaining processes are already shutting down.
-                    let left = if is_terminating { 0 } else { proc::descendants(getpid()).len() };
+                    // After SIGTERM the remaining processes are already shutting down, unless only a proxy got it.
+                    let left = if is_terminating && !confinement.is_proxy { 0 } else { proc::descendants(getpid()).len() };
                     reports.send(KeeperReport::Ended { status, left });
                     ended = Some(status);
                     if left > 0 {

@@ -45,7 +45,11 @@ impl Machine {
 
     fn publish(&self, version: &str, boot: &str) {
         let hook = |name| format!("{name} = ['sh', '-c', 'echo {name} >> {}']\n", self.path("log").display());
-        let hooks = ["drain", "reboot", "undrain"].map(hook).concat();
+        let undrain = format!(
+            "undrain = ['sh', '-c', 'test ! -e {0}.down && echo undrain >> {0}']\n",
+            self.path("log").display()
+        );
+        let hooks = ["drain", "reboot"].map(hook).concat() + &undrain;
         self.story.add_files(
             "web",
             version,
@@ -103,7 +107,7 @@ impl Machine {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kernel_is_confirmed_only_when_the_machine_is_back_at_work() {
     let mut machine = Machine::begin().await;
-    machine.story.plan = "trial_s = 4";
+    machine.story.plan = "trial_s = 12";
     machine.publish("1", "kernel = 'server'\noptions = 'first'");
     // Its `undrain` must outlast the cleaning that follows the stop.
     let broken = machine.story.data("state/db/broken");
@@ -117,7 +121,11 @@ async fn a_kernel_is_confirmed_only_when_the_machine_is_back_at_work() {
     machine.until_logged("start\nundrain\n").await;
 
     machine.publish("2", "kernel = 'server'\noptions = 'good'");
+    write(&machine.path("log.down"), "");
     assert!(machine.reboot(false).await.1.ends_with("good"));
+    machine.story.until_status("the machine is still drained: `undrain` of 2").await;
+    assert!(machine.entries()[1].contains("+0-1"));
+    fs::remove_file(machine.path("log.down")).expect("removed");
     machine.story.until_history("2 is confirmed").await;
     machine.story.until_confirmed("web", "2").await;
     machine.until_logged("start\nundrain\n").await;
@@ -150,7 +158,7 @@ async fn hooks_are_checked_first_and_a_first_system_goes_back_to_the_machines_ow
     machine.story.until_stopped("1").await;
     assert_eq!(read(&log), "start\n");
 
-    machine.story.plan = "trial_s = 2\nbake_s = 600";
+    machine.story.plan = "trial_s = 8\nbake_s = 600";
     machine.publish("2", &hooks);
     machine.story.until_history("rebooting to try 2").await;
     write(&booted, "");
@@ -171,7 +179,7 @@ async fn a_rebooting_machine_keeps_its_place_in_the_budget_and_one_that_stays_aw
     }
     // Their quorum could spare two.
     let mut story = Story::begin(7, "allow.boot = true").await;
-    story.plan = "trial_s = 5\nunavailable.zone = '1'";
+    story.plan = "trial_s = 8\nunavailable.zone = '1'";
     let definition = "[boot]\ninstall = 'true'\nconfirm = 'true'\nrevert = 'true'\n\
         verify = ['test', '-e', '${STATE_DIRECTORY}/booted']\nreboot = ['touch', '${STATE_DIRECTORY}/booted']";
     story.add_files("web", "1", &[("component.toml", definition)]);

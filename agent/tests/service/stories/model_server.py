@@ -13,10 +13,10 @@ shifted = os.environ["STATE_DIRECTORY"] + "/shifted"
 
 
 class Handler(BaseHTTPRequestHandler):
-    def answer(self, body):
+    def answer(self, body, status=200, missing=0):
         data = json.dumps(body).encode()
-        self.send_response(200 if time.monotonic() > loaded_at else 503)
-        self.send_header("Content-Length", len(data))
+        self.send_response(status if time.monotonic() > loaded_at else 503)
+        self.send_header("Content-Length", len(data) + missing)
         self.end_headers()
         self.wfile.write(data)
 
@@ -24,8 +24,12 @@ class Handler(BaseHTTPRequestHandler):
         self.answer("ok")
 
     def do_POST(self):
+        if int(self.headers["Content-Length"]) > 1000:
+            return self.answer("too large", 413)
         # The validation set has the numbers below 100, and clients ask for larger ones.
         number = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if flaw in ["errors", "breaks"]:
+            return self.answer("no", *{"errors": [500], "breaks": [200, 9]}[flaw])
         is_wrong = flaw == "worse" and number < 3 or flaw == "drifts" and number >= 100 and os.path.exists(shifted)
         is_nan = flaw == "nan" and number == 7 or flaw == "live-nan" and number >= 100
         label = "even" if number % 2 == 0 and not is_wrong else "odd" if not is_wrong or number >= 100 else "other"

@@ -245,3 +245,37 @@ async fn the_proxy_runs_as_the_models_user() {
     model.story.until_history("is started again").await;
     model.story.until("an answer", async || ask(model.address, &mut None, 0, 100).ok()).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn errors_end_a_trial_at_once_and_a_restart_skips_no_step() {
+    let mut model = Model::begin().await;
+    model.release("1", "none", "").await;
+    for _ in 0..5 {
+        let mut connection = TcpStream::connect(model.address).expect("a connection");
+        let upload = format!(
+            "POST /predict HTTP/1.1\r\nHost: test\r\nContent-Length: 3000000\r\n\r\n{}",
+            "1".repeat(3_000_000)
+        );
+        // The answer may come before the end.
+        let _ = connection.write_all(upload.as_bytes());
+        let mut status = [0; 12];
+        connection.read_exact(&mut status).expect("an answer");
+        assert_eq!(&status, b"HTTP/1.1 413");
+    }
+    let clients = Clients::start(model.address);
+    model.story.plan = "trial_s = 60";
+    model.refuse("2", "errors", "ab = '100%'", "2: 100 % of its answers are errors").await;
+    assert_eq!(clients.seen().failures, [""; 0]);
+    model.refuse("3", "breaks", "ab = '100%'", "3: 100 % of its answers are errors").await;
+    drop(clients);
+
+    model.publish("4", "live-nan", "shadow = '100%'");
+    model.story.until_history("switched from 1 to 4").await;
+    model.story.until_status("in the shadow of").await;
+    model.story.fleet.shut_down();
+    model.story.kill_and_start_agent().await;
+    model.story.until_status("in the shadow of").await;
+    let clients = Clients::start(model.address);
+    model.story.until_history("4: it failed in the shadow").await;
+    assert!(clients.seen().failures.is_empty() && clients.served_by("4").is_empty());
+}

@@ -1,5 +1,7 @@
 //! Takes the machine out of service before a reboot, and puts it back.
 
+use std::time::{Duration, Instant};
+
 use futures::future::join_all;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::BootHook;
@@ -12,6 +14,9 @@ use crate::component::record::{Drained, StoppedBy};
 use crate::component::status::WorkerStatus;
 use crate::component::version::Version;
 use crate::component::worker::{Job, Worker};
+
+const UNDRAIN_PAUSE: Duration = Duration::from_secs(5);
+pub(super) const STILL_DRAINED: &str = "the machine is still drained";
 
 fn is_at_work(status: &WorkerStatus) -> bool {
     status.is_up() && status.is_healthy
@@ -84,22 +89,33 @@ impl Worker {
             self.stop_probes();
             (self.running, self.must_start, self.shares) = (None, false, None);
             self.supervisor.stop().await;
+            self.context
+                .status
+                .send_modify(|status| status.blocked_by = Some("it is stopped for a reboot".to_owned()));
         } else {
             self.must_start = true;
         }
     }
 
-    /// Runs the `undrain` hook once the services are back, under whichever version.
+    /// Runs the `undrain` hook once the services are back, under whichever version, and until it succeeds.
     pub(in crate::component) async fn undrain_if_due(&mut self) {
-        let is_due = |drained: &&Drained| self.first_down(&drained.services).is_none();
+        let may_try = self.boot.undrain_failed_at.is_none_or(|at| at.elapsed() >= UNDRAIN_PAUSE);
+        let is_due = |drained: &&Drained| may_try && self.first_down(&drained.services).is_none();
         let Some(tree) = self.record.drained.as_ref().filter(is_due).map(|drained| drained.tree) else {
             return;
         };
-        if let Err(error) =
-            async { self.run_boot_hook(&self.load(tree).await?, BootHook::Undrain).await }.await
-        {
-            self.warn(format!("the machine may still be out of service: {error}")).await;
+        let is_shown = |warning: &String| warning.starts_with(STILL_DRAINED);
+        match async { self.run_boot_hook(&self.load(tree).await?, BootHook::Undrain).await }.await {
+            Ok(()) => {
+                (self.record.drained, self.boot.undrain_failed_at) = (None, None);
+                self.record.warning.take_if(|warning| is_shown(warning));
+            }
+            Err(error) => {
+                self.boot.undrain_failed_at = Some(Instant::now());
+                if !self.record.warning.as_ref().is_some_and(is_shown) {
+                    self.warn(format!("{STILL_DRAINED}: {error}")).await;
+                }
+            }
         }
-        self.record.drained = None;
     }
 }

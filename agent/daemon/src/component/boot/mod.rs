@@ -23,6 +23,7 @@ use crate::service::ServiceError;
 
 /// Lets a vote or a stop reach the other machines.
 const LAST_WORDS_TIME: Duration = Duration::from_secs(2);
+const REBOOT_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct BootState {
@@ -30,6 +31,9 @@ pub(super) struct BootState {
     not_booted: Option<Digest>,
     /// The end of the trial.
     confirm_at: Option<Instant>,
+    undrain_failed_at: Option<Instant>,
+    /// A reboot to leave a version has failed: when, the pause until the next, and why.
+    reboot_failed: Option<(Instant, Duration, String)>,
 }
 
 impl Worker {
@@ -107,6 +111,12 @@ impl Worker {
 
     /// Returns once the machine no longer runs the version that is left.
     async fn leave_boot(&mut self, to: Option<Digest>) -> Result<(), WorkError> {
+        // The core asks every second, and each try stops all services.
+        if let Some((.., why)) =
+            self.boot.reboot_failed.as_ref().filter(|(at, pause, _)| at.elapsed() < *pause)
+        {
+            return Err(WorkError::Failed(why.clone()));
+        }
         let begun = self.record.boot.clone();
         let leaving = begun.as_ref().map(|boot| boot.tree).or(self.current());
         let Some(tree) = leaving.filter(|tree| Some(*tree) != to && self.boots(*tree)) else { return Ok(()) };
@@ -164,6 +174,14 @@ impl Worker {
         };
         let Err(error) = rebooted.await else { return Err(ServiceError::Closed.into()) };
         self.start_drained().await;
+        if !is_trial {
+            let pause = self.boot.reboot_failed.as_ref().map_or(REBOOT_PAUSE, |(_, pause, _)| *pause * 2);
+            self.boot.reboot_failed = Some((
+                Instant::now(),
+                pause.min(REBOOT_PAUSE * 60),
+                error.to_driver_error().words().to_owned(),
+            ));
+        }
         Err(error)
     }
 
@@ -187,6 +205,7 @@ impl Worker {
                     Some("the agent has not reached the fleet since the reboot".to_owned())
                 }
                 Some(service) => Some(format!("{service} is not healthy since the reboot")),
+                None if self.record.drained.is_some() => Some(draining::STILL_DRAINED.to_owned()),
                 None => self
                     .boot
                     .confirm_at

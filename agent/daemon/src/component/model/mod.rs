@@ -20,19 +20,22 @@ use self::steps::Steps;
 use super::error::WorkError;
 use super::version::Version;
 use super::worker::Worker;
-use crate::model::control::{Report, Route, exchange};
+use crate::model::control::{Report, Route, Served, exchange};
 use crate::model::drift::DriftWatch;
 use crate::model::proxy::{PROXY_COMMAND, SETTINGS_VARIABLE, Settings};
 use crate::service::runner::Program;
 use crate::service::{OWN_BINARY, expand, own_copy};
 
 const ROUND: Duration = Duration::from_secs(1);
+const UNREAD_TO_SHOW: u64 = 20;
 
 #[derive(Default)]
 pub(super) struct ModelState {
     /// When the proxies were last asked.
     asked_at: Option<Instant>,
     steps: Option<Steps>,
+    /// Answers in a row without a label or score.
+    unread: u64,
     drift: Option<(Digest, DriftWatch)>,
     /// Of the latest validation, in words.
     scores: Option<(Digest, String)>,
@@ -97,7 +100,15 @@ impl Worker {
             all.answers.merge(&report.answers);
             route.to.extend(report.address);
         }
-        ask_all(previous, &route).await.into_iter().for_each(|report| all.copies.merge(report.copies));
+        let mut of_old = Served::default();
+        for report in ask_all(previous, &route).await {
+            all.copies.merge(report.copies);
+            of_old.merge(&report.served);
+        }
+        let answered = all.served.requests.saturating_sub(all.served.errors);
+        self.model.unread =
+            if all.answers.count() > 0 { 0 } else { self.model.unread.saturating_add(answered) };
+        self.follow_errors([&all.served, &of_old]).await;
         self.follow_steps(all.copies).await;
         self.follow_drift(&all.answers).await;
         self.measuring.model.add(&all.served, time, self.drift());
@@ -107,6 +118,13 @@ impl Worker {
     pub(super) fn show_model(&self) {
         let scores = self.model.scores.iter().filter(|(tree, _)| Some(*tree) == self.current());
         let drift = self.drift().map(|drift| format!("drift is {}", drifting::in_words(drift)));
+        let has_pointer = self
+            .running_model()
+            .is_some_and(|(_, model)| model.answers.label.is_some() || model.answers.score.is_some());
+        let unread = (has_pointer && self.model.unread >= UNREAD_TO_SHOW).then(|| {
+            "its answers have nothing where `label` and `score` point, so drift is not measured".to_owned()
+        });
+        let drift = unread.or(drift);
         let lines = scores.map(|(_, words)| words.clone()).chain(self.describe_step()).chain(drift).collect();
         self.context
             .status

@@ -14,10 +14,10 @@ use super::per_cent;
 use crate::component::shares::Shares;
 use crate::component::version::Version;
 use crate::component::worker::Worker;
-use crate::model::control::{Copies, Route};
+use crate::model::control::{Copies, Route, Served};
 
 const COPIES_TO_COMPARE: u64 = 20;
-/// With this many failed copies the step does not wait for its end.
+/// With this many failures a step does not wait for its end.
 const FAILED_AT_ONCE: u64 = 3;
 
 enum Step {
@@ -34,6 +34,8 @@ pub(super) struct Steps {
     /// Its clients stay with the new version while the shares rise.
     passed_ab: Option<Ab>,
     copies: Copies,
+    /// By the new version and the old one, since the switch.
+    served: [Served; 2],
     failure: Option<String>,
 }
 
@@ -43,8 +45,24 @@ fn share_of(part: u64, whole: u64) -> Value {
 
 fn describe(copies: Copies) -> String {
     let Copies { sent, failed, compared, agreed } = copies;
-    let agreeing = (compared > 0).then(|| format!(", {} agree", per_cent(share_of(agreed, compared))));
-    format!("{sent} copied, {failed} with an error or NaN{}", agreeing.unwrap_or_default())
+    let agreeing = match compared {
+        0 if sent > failed => ", and no answer has a `label` or `score` to compare".to_owned(),
+        0 => String::new(),
+        _ => format!(", {} agree", per_cent(share_of(agreed, compared))),
+    };
+    format!("{sent} copied, {failed} with an error or NaN{agreeing}")
+}
+
+/// A plan's rules take minutes, and the next step would give the version more clients meanwhile.
+fn judge_errors([new, old]: &[Served; 2]) -> Option<String> {
+    let (of_new, of_old) = (share_of(new.errors, new.requests), share_of(old.errors, old.requests));
+    (new.errors >= FAILED_AT_ONCE && of_new > 2 * of_old + ONE / 100).then(|| {
+        format!(
+            "{} of its answers are errors or NaN, and {} of the old version's",
+            per_cent(of_new),
+            per_cent(of_old)
+        )
+    })
 }
 
 /// `None` while the step goes on.
@@ -65,7 +83,7 @@ fn judge_shadow(shadow: Shadow, copies: Copies, is_time_up: bool) -> Option<Resu
 impl Worker {
     /// Divides the trial among the steps and shares. The old version stays for all of it.
     pub(in crate::component) fn plan_steps(&mut self, version: &Version, manifest: Option<&Manifest>) {
-        self.model.steps = None;
+        (self.model.steps, self.model.unread) = (None, 0);
         let Some((model, manifest)) =
             version.definition.model.as_ref().zip(manifest.filter(|one| !one.rolls_back))
         else {
@@ -74,9 +92,22 @@ impl Worker {
         let left: VecDeque<_> =
             model.shadow.map(Step::Shadow).into_iter().chain(model.ab.clone().map(Step::Ab)).collect();
         let shares = Shares::after_steps(&manifest.plan, left.len());
-        let (ends_at, passed_ab, copies, failure) = Default::default();
-        self.model.steps = Some(Steps { left, each: shares.step(), ends_at, passed_ab, copies, failure });
+        let (ends_at, passed_ab, copies, served, failure) = Default::default();
+        self.model.steps =
+            Some(Steps { left, each: shares.step(), ends_at, passed_ab, copies, served, failure });
         self.shares = Some(shares);
+    }
+
+    /// If both versions have ended with the agent or the machine, the steps need the old one again.
+    pub(in crate::component) async fn restart_old_model(&mut self, version: &Version) {
+        let is_interrupted = self.model.steps.is_some()
+            && self.supervisor.current().is_none()
+            && version.definition.can_split_traffic();
+        let Some(old) = self.version_before(version.tree).filter(|_| is_interrupted) else { return };
+        if let Err(error) = async { self.run_version(&self.load(old).await?, false).await }.await {
+            self.warn(format!("{} is tried without the old version beside it: {error}", version.name)).await;
+            self.supervisor.pause().await;
+        }
     }
 
     pub(in crate::component) fn forget_steps(&mut self) {
@@ -113,6 +144,21 @@ impl Worker {
             }
             Step::Ab(ab) => format!("answers {} of clients", per_cent(ab.share)),
         })
+    }
+
+    /// `served` is of the new version and the old one.
+    pub(super) async fn follow_errors(&mut self, served: [&Served; 2]) {
+        let has_old = self.supervisor.previous().is_some_and(|previous| previous.program.is_proxy);
+        let Some(steps) = self.model.steps.as_mut().filter(|steps| has_old && steps.failure.is_none()) else {
+            return;
+        };
+        steps.served.iter_mut().zip(served).for_each(|(all, more)| all.merge(more));
+        if let Some(why) =
+            judge_errors(&steps.served).filter(|_| !matches!(steps.left.front(), Some(Step::Shadow(_))))
+        {
+            steps.failure = Some(why.clone());
+            self.warn(format!("{}: {why}", self.current_name())).await;
+        }
     }
 
     pub(super) async fn follow_steps(&mut self, copies: Copies) {

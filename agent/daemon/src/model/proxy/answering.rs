@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, HttpBody, to_bytes};
+use axum::body::{Body, Bytes};
 use groundswell_protocol::measure::ONE;
 use groundswell_release::definition::{Ab, Answers};
 use groundswell_release::validation::Answer;
@@ -21,18 +22,16 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::bodies::{BODY_MAX, Upload, noting_errors, read_if_small};
 use crate::model::client::{fetch, send};
 use crate::model::control::{self, Copies, Report, Route};
 use crate::model::validating::VALIDATION_HEADER;
 
-const BODY_MAX: usize = 1 << 20;
 const COPIES_MAX: usize = 8;
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 /// A route ends with the agent that judges by it.
 const ROUTE_LASTS: Duration = Duration::from_secs(10);
 const FORWARDED_FOR: &str = "x-forwarded-for";
-/// Marks the answer of a proxy whose server gave none.
-const NO_ANSWER: &str = "x-swell-no-answer";
 
 pub(super) struct Proxy {
     pub(super) server: SocketAddr,
@@ -103,7 +102,6 @@ fn add_forwarded_for(headers: &mut HeaderMap, client: IpAddr) {
 fn failure(status: StatusCode, why: &str) -> Response<Body> {
     let mut response = Response::new(Body::from(format!("{why}\n")));
     *response.status_mut() = status;
-    response.headers_mut().insert(NO_ANSWER, HeaderValue::from_static("1"));
     response
 }
 
@@ -207,45 +205,60 @@ impl Proxy {
         let (mut head, body) = request.into_parts();
         head.headers.remove(ACCEPT_ENCODING);
         let ab_target = may_route.then(|| self.state().ab_target(&head.headers)).flatten();
-        if body.size_hint().upper().is_none_or(|bytes| bytes > BODY_MAX as u64) {
-            // It can be sent only once.
-            let request = Request::from_parts(head, Body::new(body));
-            let Some(to) = ab_target else { return self.ask_own_server(request, None).await };
-            return send(to, request)
-                .await
-                .map_or_else(|error| no_answer(&error), |answer| answer.map(Body::new));
-        }
-        let Ok(body) = to_bytes(Body::new(body), BODY_MAX).await else {
-            return failure(StatusCode::BAD_REQUEST, "the request was cut off");
+        let client_left = Arc::new(AtomicBool::new(false));
+        let body = match read_if_small(noting_errors(body, &client_left)).await {
+            Ok(Upload::Whole(body)) => body,
+            Ok(Upload::Large(body)) => {
+                // It can be sent only once.
+                let request = Request::from_parts(head, body);
+                let Some(to) = ab_target else {
+                    return self.ask_own_server(request, None, &client_left).await;
+                };
+                return send(to, request)
+                    .await
+                    .map_or_else(|error| no_answer(&error), |answer| answer.map(Body::new));
+            }
+            Err(_) => return failure(StatusCode::BAD_REQUEST, "the request was cut off"),
         };
         if let Some(to) = ab_target
             && let Ok(answer) = send(to, request_of(&head, &body)).await
-            && !answer.headers().contains_key(NO_ANSWER)
+            && !answer.status().is_server_error()
         {
             return answer.map(Body::new);
         }
         let shadow_target = may_route.then(|| self.state().shadow_target()).flatten();
         let copy = shadow_target.map(|to| (to, request_of(&head, &body)));
-        self.ask_own_server(request_of(&head, &body), copy).await
+        self.ask_own_server(request_of(&head, &body), copy, &client_left).await
     }
 
     async fn ask_own_server(
         self: &Arc<Self>,
         request: Request<Body>,
         copy: Option<(SocketAddr, Request<Body>)>,
+        client_left: &AtomicBool,
     ) -> Response<Body> {
-        let mut tap =
-            Tap { proxy: Arc::clone(self), began: Instant::now(), status: None, body: Vec::new(), copy };
-        let response = send(self.server, request).await;
-        tap.status = Some(response.as_ref().map_or(StatusCode::BAD_GATEWAY, Response::status));
+        let (proxy, is_broken) = (Arc::clone(self), Arc::new(AtomicBool::new(false)));
+        let mut tap = Tap {
+            proxy,
+            began: Instant::now(),
+            status: None,
+            is_broken: Arc::clone(&is_broken),
+            body: Vec::new(),
+            copy,
+        };
+        let response = match send(self.server, request).await {
+            Ok(response) => response,
+            Err(error) => {
+                tap.status = (!client_left.load(Ordering::Relaxed)).then_some(StatusCode::BAD_GATEWAY);
+                return no_answer(&error);
+            }
+        };
+        tap.status = Some(response.status());
         let read = move |frame: hyper::body::Frame<Bytes>| {
             frame.data_ref().into_iter().for_each(|data| tap.keep(data));
             frame
         };
-        response.map_or_else(
-            |error| no_answer(&error),
-            |answer| answer.map(|body| Body::new(body.map_frame(read))),
-        )
+        response.map(|body| Body::new(noting_errors(body, &is_broken).map_frame(read)))
     }
 
     async fn compare_with_copy(&self, to: SocketAddr, request: Request<Body>, own: Answer) {
@@ -273,6 +286,8 @@ struct Tap {
     began: Instant,
     /// `None` if the client has left before it came.
     status: Option<StatusCode>,
+    /// The server has broken its answer off.
+    is_broken: Arc<AtomicBool>,
     body: Vec<u8>,
     copy: Option<(SocketAddr, Request<Body>)>,
 }
@@ -287,13 +302,15 @@ impl Drop for Tap {
     fn drop(&mut self) {
         let (proxy, time) = (Arc::clone(&self.proxy), self.began.elapsed());
         let answer = self.status.filter(StatusCode::is_success).map(|_| proxy.answers.read(&self.body));
-        let is_nan = answer == Some(Answer::NotANumber);
+        let is_error = answer == Some(Answer::NotANumber)
+            || self.is_broken.load(Ordering::Relaxed)
+            || self.status.is_some_and(|status| status.is_server_error());
         let mut state = self.proxy.state();
-        state.report.served.add(time, is_nan || self.status.is_some_and(|status| status.is_server_error()));
+        state.report.served.add(time, is_error);
         if let Some(Answer::Json(json)) = &answer {
             state.report.answers.add(proxy.answers.label_of(json).as_deref(), proxy.answers.score_of(json));
         }
-        if let Some(((to, request), own)) = self.copy.take().zip(answer.filter(|_| !is_nan))
+        if let Some(((to, request), own)) = self.copy.take().zip(answer.filter(|_| !is_error))
             && let Ok(place) = Arc::clone(&proxy.copies).try_acquire_owned()
             && !proxy.ending.is_cancelled()
         {

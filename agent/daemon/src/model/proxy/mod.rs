@@ -3,6 +3,7 @@
 //! To the runners it is a service like any other, so switches, shares and adoption need nothing special.
 
 mod answering;
+mod bodies;
 mod connections;
 
 use std::collections::BTreeMap;
