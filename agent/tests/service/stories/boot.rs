@@ -147,7 +147,9 @@ async fn a_kernel_is_confirmed_only_when_the_machine_is_back_at_work() {
 async fn hooks_are_checked_first_and_a_first_system_goes_back_to_the_machines_own() {
     let mut machine = Machine::begin().await;
     let (log, booted) = (machine.path("log"), machine.path("booted"));
-    let hook = |name| format!("{name} = ['sh', '-c', 'echo {name} >> {}']\n", log.display());
+    let hook = |name| {
+        format!("{name} = ['sh', '-c', 'test ! -e {0}.{name} && echo {name} >> {0}']\n", log.display())
+    };
     let hooks = format!(
         "{}verify = ['test', '-e', '{}']\n",
         ["install", "confirm", "revert"].map(hook).concat(),
@@ -164,7 +166,10 @@ async fn hooks_are_checked_first_and_a_first_system_goes_back_to_the_machines_ow
     write(&booted, "");
     assert_eq!(machine.reboot(false).await.0, "start install drain stop reboot");
     machine.story.until_history("2 is confirmed").await;
+    write(&machine.path("log.revert"), "");
     machine.story.swell("rollout abort web --yes --key OPERATOR --socket SOCKET");
+    machine.story.until_status("going back failed, and is tried again in").await;
+    fs::remove_file(machine.path("log.revert")).expect("removed");
     machine.story.until_history("rebooting to leave 2").await;
     fs::remove_file(booted).expect("removed");
     assert!(machine.reboot(false).await.0.ends_with("revert drain stop reboot"));

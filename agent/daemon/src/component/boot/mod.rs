@@ -23,7 +23,8 @@ use crate::service::ServiceError;
 
 /// Lets a vote or a stop reach the other machines.
 const LAST_WORDS_TIME: Duration = Duration::from_secs(2);
-const REBOOT_PAUSE: Duration = Duration::from_secs(60);
+const RETRY_FIRST: Duration = Duration::from_secs(15);
+const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Default)]
 pub(super) struct BootState {
@@ -32,8 +33,8 @@ pub(super) struct BootState {
     /// The end of the trial.
     confirm_at: Option<Instant>,
     undrain_failed_at: Option<Instant>,
-    /// A reboot to leave a version has failed: when, the pause until the next, and why.
-    reboot_failed: Option<(Instant, Duration, String)>,
+    /// When going back last failed, the pause until the next try, and why.
+    leaving_failed: Option<(Instant, Duration, String)>,
 }
 
 impl Worker {
@@ -58,8 +59,7 @@ impl Worker {
             Job::Revert(release) => {
                 release.iter().for_each(|release| self.learn(release));
                 let tree = release.as_ref().map(|release| release.tree);
-                if let Err(error) = self.leave_boot(tree).await {
-                    self.context.set_blocked((!error.is_shutdown()).then(|| error.to_string()));
+                if let Err(error) = self.leave_boot_with_pauses(tree).await {
                     self.report_activation(tree, Err(error)).await;
                     return true;
                 }
@@ -109,14 +109,25 @@ impl Worker {
         self.drain_and_reboot(version, BootStep::Trying, format!("rebooting to try {name}")).await
     }
 
-    /// Returns once the machine no longer runs the version that is left.
-    async fn leave_boot(&mut self, to: Option<Digest>) -> Result<(), WorkError> {
-        // The core asks every second, and each try stops all services.
+    /// The core asks every second, and a try may stop all services.
+    async fn leave_boot_with_pauses(&mut self, to: Option<Digest>) -> Result<(), WorkError> {
         if let Some((.., why)) =
-            self.boot.reboot_failed.as_ref().filter(|(at, pause, _)| at.elapsed() < *pause)
+            self.boot.leaving_failed.as_ref().filter(|(at, pause, _)| at.elapsed() < *pause)
         {
             return Err(WorkError::Failed(why.clone()));
         }
+        let (outcome, earlier) = (self.leave_boot(to).await, self.boot.leaving_failed.take());
+        if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_shutdown()) {
+            let pause = earlier.map_or(RETRY_FIRST, |(_, pause, _)| RETRY_MAX.min(pause * 2));
+            self.boot.leaving_failed =
+                Some((Instant::now(), pause, error.to_driver_error().words().to_owned()));
+            self.warn(format!("going back failed, and is tried again in {pause:?}: {error}")).await;
+        }
+        outcome
+    }
+
+    /// Returns once the machine no longer runs the version that is left.
+    async fn leave_boot(&mut self, to: Option<Digest>) -> Result<(), WorkError> {
         let begun = self.record.boot.clone();
         let leaving = begun.as_ref().map(|boot| boot.tree).or(self.current());
         let Some(tree) = leaving.filter(|tree| Some(*tree) != to && self.boots(*tree)) else { return Ok(()) };
@@ -140,9 +151,10 @@ impl Worker {
             let what = format!("rebooting to leave {}", version.name);
             return self.drain_and_reboot(&version, BootStep::Leaving { why }, what).await;
         }
-        self.record.warning.get_or_insert_with(|| format!("{} was taken back", version.name));
+        let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+        self.record.warning.take_if(|_| self.boot.leaving_failed.is_some());
+        self.record.warning.get_or_insert_with(|| format!("{} was taken back{why}", version.name));
         (self.record.boot, self.boot.not_booted) = (None, None);
-        self.context.set_blocked(None);
         Ok(())
     }
 
@@ -174,14 +186,6 @@ impl Worker {
         };
         let Err(error) = rebooted.await else { return Err(ServiceError::Closed.into()) };
         self.start_drained().await;
-        if !is_trial {
-            let pause = self.boot.reboot_failed.as_ref().map_or(REBOOT_PAUSE, |(_, pause, _)| *pause * 2);
-            self.boot.reboot_failed = Some((
-                Instant::now(),
-                pause.min(REBOOT_PAUSE * 60),
-                error.to_driver_error().words().to_owned(),
-            ));
-        }
         Err(error)
     }
 
