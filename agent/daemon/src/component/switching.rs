@@ -23,7 +23,7 @@ use super::shares::Shares;
 use super::version::Version;
 use super::worker::{Release, Worker};
 use crate::clock::unix_ms;
-use crate::service::runner::{CommandFailure, Program};
+use crate::service::runner::Program;
 use crate::service::{RunAs, ServiceError, package};
 use crate::slots::Component;
 
@@ -434,10 +434,8 @@ impl Worker {
         self.context
             .status
             .send_modify(|status| status.remark = Some(format!("{name} runs, for at most {limit:?}")));
-        if let Err(CommandFailure { exit, last_lines }) =
-            self.supervisor.runner(version.runner).run_once(step, program, limit).await
-        {
-            return Err(ServiceError::Command { name, exit, last_lines }.into());
+        if let Err(failure) = self.supervisor.runner(version.runner).run_once(step, program, limit).await {
+            return Err(failure.of_command(name).into());
         }
         self.note(ServiceStep::Hook, format!("{name} took {:.1} s", began.elapsed().as_secs_f64())).await;
         Ok(())

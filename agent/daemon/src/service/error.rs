@@ -51,7 +51,7 @@ pub enum ServiceError {
     NotReady { name: String, within: Duration, why: String },
     /// A hook, or the installation of a package.
     #[error("{name} failed ({exit}){}", describe_output(last_lines))]
-    Command { name: String, exit: String, last_lines: Vec<String> },
+    Command { name: String, exit: String, code: Option<i32>, last_lines: Vec<String> },
     #[error("the supervisor has ended, the agent is shutting down")]
     Closed,
 }

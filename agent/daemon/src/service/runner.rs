@@ -112,11 +112,21 @@ pub struct InstanceStatus {
 pub struct CommandFailure {
     /// Such as "exit status: 1" or "it did not end within 60s".
     pub exit: String,
+    /// The exit code, if it has ended by itself.
+    pub code: Option<i32>,
     pub last_lines: Vec<String>,
 }
 
 impl CommandFailure {
     pub(super) const STOPPED: &str = "it was stopped";
+
+    pub(super) fn without_code(exit: String) -> Self {
+        Self { exit, code: None, last_lines: Vec::new() }
+    }
+
+    pub(crate) fn of_command(self, name: String) -> ServiceError {
+        ServiceError::Command { name, exit: self.exit, code: self.code, last_lines: self.last_lines }
+    }
 
     /// The exit and the last line of output.
     pub(crate) fn describe(&self) -> String {

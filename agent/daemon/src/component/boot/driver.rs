@@ -14,7 +14,6 @@ use crate::component::error::{WorkError, blocking};
 use crate::component::version::Version;
 use crate::component::worker::Worker;
 use crate::config::ComponentConfig;
-use crate::service::runner::CommandFailure;
 use crate::service::{ServiceError, systemd, tool};
 
 /// A command that reboots may be ended by the shutdown before the agent is.
@@ -73,9 +72,7 @@ impl Worker {
         let runner = self.supervisor.runner(version.runner);
         let ran = runner.run_once(hook.name(), version.program(words), hook_timeout(version)).await;
         let name = format!("`{}` of {}", hook.name(), version.name);
-        ran.map_err(|CommandFailure { exit, last_lines }| {
-            ServiceError::Command { name, exit, last_lines }.into()
-        })
+        ran.map_err(|failure| failure.of_command(name).into())
     }
 
     pub(super) async fn is_booted(&self, version: &Version) -> Result<bool, WorkError> {
@@ -83,9 +80,7 @@ impl Worker {
             return Ok(image.is_booted(&self.host()));
         }
         match self.run_boot_hook(version, BootHook::Verify).await {
-            Err(WorkError::Service(ServiceError::Command { exit, .. })) if exit.ends_with("status: 1") => {
-                Ok(false)
-            }
+            Err(WorkError::Service(ServiceError::Command { code: Some(1), .. })) => Ok(false),
             verified => verified.map(|()| true),
         }
     }

@@ -60,7 +60,7 @@ struct ReportedState {
 pub(super) struct ProcessExit {
     /// "exit status: 1", "signal: 9 (SIGKILL)".
     pub(super) exit: String,
-    pub(super) succeeded: bool,
+    pub(super) code: Option<i32>,
     /// The last lines of its output.
     pub(super) last_lines: Vec<String>,
     pub(super) uptime: Duration,
@@ -186,7 +186,7 @@ impl Process {
             (_, Some((status, _)), _) | (_, None, Some(status)) => ExitStatus::from_raw(status).to_string(),
             (_, None, None) => "exit status unknown: an earlier agent started it".to_owned(),
         };
-        let succeeded = matches!(ended, Some((0, _)));
-        ProcessExit { exit, succeeded, last_lines: self.output.last_lines(), uptime: self.started.elapsed() }
+        let code = ended.and_then(|(status, _)| ExitStatus::from_raw(status).code());
+        ProcessExit { exit, code, last_lines: self.output.last_lines(), uptime: self.started.elapsed() }
     }
 }

@@ -63,7 +63,7 @@ impl InstanceTask {
                 }
                 Err(error) => ProcessExit {
                     exit: error.to_string(),
-                    succeeded: false,
+                    code: None,
                     last_lines: Vec::new(),
                     uptime: Duration::ZERO,
                 },

@@ -19,7 +19,7 @@ use futures::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::child::{Launcher, Process};
+use self::child::{Launcher, Process, ProcessExit};
 use self::record::InstanceRecord;
 use super::handle::ProcessHandle;
 use super::output::{Output, OutputDirectory};
@@ -204,7 +204,7 @@ impl Runner for ProcessRunner {
             let process = self
                 .launcher
                 .start(&program, &[], false)
-                .map_err(|error| CommandFailure { exit: error.to_string(), last_lines: Vec::new() })?;
+                .map_err(|error| CommandFailure::without_code(error.to_string()))?;
             let cut_short = tokio::select! {
                 biased;
                 () = process.exited() => None,
@@ -213,13 +213,10 @@ impl Runner for ProcessRunner {
             };
             if let Some(exit) = cut_short {
                 let last_lines = process.terminate(program.grace).await.last_lines;
-                return Err(CommandFailure { exit, last_lines });
+                return Err(CommandFailure { exit, code: None, last_lines });
             }
-            let ended = process.reap().await;
-            ended
-                .succeeded
-                .then_some(())
-                .ok_or(CommandFailure { exit: ended.exit, last_lines: ended.last_lines })
+            let ProcessExit { exit, code, last_lines, .. } = process.reap().await;
+            (code == Some(0)).then_some(()).ok_or(CommandFailure { exit, code, last_lines })
         })
     }
 }

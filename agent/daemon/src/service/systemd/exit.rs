@@ -8,6 +8,10 @@ use crate::service::runner::Program;
 
 const CLD_EXITED: i32 = 1;
 
+pub(super) fn code(state: &UnitState) -> Option<i32> {
+    (state.exit_code == CLD_EXITED).then_some(state.exit_status)
+}
+
 pub(super) fn describe(state: &UnitState, program: &Program) -> String {
     match (state.result.as_str(), program) {
         ("oom-kill", Program { resources, .. }) => match resources.memory_max {

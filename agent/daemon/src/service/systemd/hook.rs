@@ -17,14 +17,14 @@ pub(super) async fn run(
     timeout: Duration,
     stop: &CancellationToken,
 ) -> Result<(), CommandFailure> {
-    let not_run = |error: ServiceError| CommandFailure { exit: error.to_string(), last_lines: Vec::new() };
+    let not_run = |error: ServiceError| CommandFailure::without_code(error.to_string());
     let unit = units.reserve(Label::Role("hook", name), "service").await.map_err(not_run)?;
     let since = journal::now_unix_us();
     let failure = run_unit(units, &unit, name, program, timeout, stop).await;
     units.remove(&unit).await;
-    let Some(exit) = failure.map_err(not_run)? else { return Ok(()) };
+    let Some(failure) = failure.map_err(not_run)? else { return Ok(()) };
     let last_lines = journal::last_lines(&units.names, &unit, since, journal::SYNC_AFTER_FAILURE).await;
-    Err(CommandFailure { exit, last_lines })
+    Err(CommandFailure { last_lines, ..failure })
 }
 
 /// Returns how it failed, if it did.
@@ -35,7 +35,7 @@ async fn run_unit(
     program: &Program,
     timeout: Duration,
     stop: &CancellationToken,
-) -> Result<Option<String>, ServiceError> {
+) -> Result<Option<CommandFailure>, ServiceError> {
     let description = format!("{name} of {} {}", units.names.component, program.version);
     let mut text = program::prepare(&units.names, unit, &description, program)?;
     // `mixed` kills what the command leaves behind at once, so that this cannot turn success into a timeout.
@@ -51,11 +51,15 @@ async fn run_unit(
         state.is_at_rest()
     });
     let Some(end) = stop.run_until_cancelled(end).await.transpose()? else {
-        return Ok(Some(CommandFailure::STOPPED.to_owned()));
+        return Ok(Some(CommandFailure::without_code(CommandFailure::STOPPED.to_owned())));
     };
     Ok(match end.result.as_str() {
         "success" if has_run || watch.has_gap => None,
-        "timeout" => Some(format!("it did not end within {timeout:?}")),
-        _ => Some(exit::describe(&end, program)),
+        "timeout" => Some(CommandFailure::without_code(format!("it did not end within {timeout:?}"))),
+        _ => Some(CommandFailure {
+            exit: exit::describe(&end, program),
+            code: exit::code(&end),
+            last_lines: Vec::new(),
+        }),
     })
 }
