@@ -10,6 +10,8 @@ use tokio::process::Command;
 use crate::service::tool;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const NVIDIA_TOOL: &str = "nvidia-smi";
+const DRM: &str = "/sys/class/drm";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gpu {
@@ -18,9 +20,14 @@ pub(crate) struct Gpu {
     pub(crate) millidegrees: Option<u64>,
 }
 
+/// What can be said without running a program.
+pub(crate) fn may_exist() -> bool {
+    tool::find(NVIDIA_TOOL).is_some() || !of_amd(Path::new(DRM)).is_empty()
+}
+
 pub(crate) async fn all() -> Result<Vec<Gpu>, String> {
-    let mut found = of_amd(Path::new("/sys/class/drm"));
-    if let Some(program) = tool::find("nvidia-smi") {
+    let mut found = of_amd(Path::new(DRM));
+    if let Some(program) = tool::find(NVIDIA_TOOL) {
         let query = ["--query-gpu=memory.used,memory.total,temperature.gpu", "--format=csv,noheader,nounits"];
         match tool::output(Command::new(program).args(query), TIMEOUT).await {
             Ok(text) => found.extend(of_nvidia(&text)),

@@ -12,6 +12,8 @@ const CONTAINER_FILES: [(&str, &str, &str, &str); 2] = [
     ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file "),
 ];
 
+const NO_GPU: &str = "it wants GPU memory, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
+
 fn number_after(file: &str, key: &str) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
     text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
@@ -38,6 +40,9 @@ fn wanted_mib(definition: &Definition, release_bytes: u64, instances: u16) -> Op
 }
 
 pub(super) fn check_total(definition: &Definition, release_bytes: u64, instances: u16) -> Result<(), String> {
+    if definition.resources.gpu_memory.is_some() && !gpu::may_exist() {
+        return Err(NO_GPU.to_owned());
+    }
     let total = memory_mib("MemTotal:").into_iter().chain(container_mib().map(|(limit, _)| limit)).min();
     match wanted_mib(definition, release_bytes, instances).zip(total).filter(|(wanted, total)| wanted > total)
     {
@@ -80,9 +85,7 @@ pub(super) async fn check_free(
     let total = memories().map(|(_, total)| total >> 20).sum::<u64>();
     let free = memories().map(|(used, total)| total.saturating_sub(used) >> 20).sum();
     match () {
-        () if gpus.is_empty() => {
-            Err(format!("it wants {wanted} MiB of GPU memory, and this machine has no GPU"))
-        }
+        () if gpus.is_empty() => Err(NO_GPU.to_owned()),
         // They share the machine's memory.
         () if total == 0 => Ok(()),
         () if wanted > total => {

@@ -382,8 +382,15 @@ impl Definition {
         if let (Some(model), Some(file)) = (&self.model, self.validation_file()) {
             let read = check_file(tree, file).map_err(|why| vec![why]).and_then(|()| {
                 let named = |why| format!("{}: {why}", file.display());
-                read_cases(&tree.join(file), &model.answers)
-                    .map_err(|all| all.into_iter().map(named).collect())
+                let cases = read_cases(&tree.join(file), &model.answers)
+                    .map_err(|all| all.into_iter().map(named).collect::<Vec<_>>())?;
+                let has_limit = model.validation.as_ref().is_some_and(|one| one.at_least.is_some());
+                match has_limit && cases.iter().all(|case| case.expect.is_none()) {
+                    true => Err(vec![named(
+                        "no line has `expect`, so there is no score for `at_least`".to_owned(),
+                    )]),
+                    false => Ok(()),
+                }
             });
             found.extend(read.err().into_iter().flatten().map(|why| ("model.validation".to_owned(), why)));
         }

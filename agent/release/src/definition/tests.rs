@@ -31,6 +31,19 @@ fn the_examples_of_models_and_boots_are_valid() {
 }
 
 #[test]
+fn a_least_score_needs_a_line_that_expects_something() {
+    let tree = tempfile::tempdir().unwrap();
+    std::fs::write(tree.path().join("set.jsonl"), r#"{"request": 1}"#).unwrap();
+    let parse = |more| {
+        let model = format!("[model]\npath = '/p'\nvalidation = {{ file = 'set.jsonl'{more} }}");
+        let text = format!("run = ['/bin/sh']\nports.http = 80\nready.http = '/'\n{model}");
+        Definition::parse_for(&text, Some(tree.path()))
+    };
+    parse("").unwrap();
+    assert!(format!("{:?}", parse(", at_least = '90%'").unwrap_err()).contains("no line has `expect`"));
+}
+
+#[test]
 fn a_machine_overrides_scaling_key_by_key_and_cannot_allow_what_the_release_forbids() {
     let page = include_str!("../../../../docs/scaling.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();

@@ -5,6 +5,8 @@ use std::fs::Permissions;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -121,9 +123,11 @@ fn ask(
 ) -> io::Result<String> {
     let mut connection = kept.take().map_or_else(|| TcpStream::connect(address).map(BufReader::new), Ok)?;
     let length = number.to_string().len();
-    let request = format!(
-        "POST /predict?a=1 HTTP/1.1\r\nHost: test\r\nUser: {client}\r\nContent-Length: {length}\r\n\r\n{number}"
-    );
+    let body = match number % 3 {
+        0 => format!("Content-Length: {length}\r\n\r\n{number}"),
+        _ => format!("Transfer-Encoding: chunked\r\n\r\n{length}\r\n{number}\r\n0\r\n\r\n"),
+    };
+    let request = format!("POST /predict?a=1 HTTP/1.1\r\nHost: test\r\nUser: {client}\r\n{body}");
     connection.get_mut().write_all(request.as_bytes())?;
     connection.get_ref().set_read_timeout(Some(Duration::from_secs(30)))?;
     let mut head = String::new();
@@ -214,6 +218,11 @@ async fn weights_that_do_not_fit_are_refused_before_they_are_fetched() {
     model.ports += "resources.memory = '100 TiB'\n";
     model.publish("1", "none", "");
     model.story.until_status("MiB of memory, and this machine has").await;
+    if !Path::new("/sys/class/drm").exists() && Command::new("nvidia-smi").output().is_err() {
+        model.ports = model.ports.replace("memory = '100 TiB'", "gpu_memory = '1 GiB'");
+        model.publish("2", "none", "");
+        model.story.until_status("nor AMD's driver shows a GPU").await;
+    }
     assert!(model.story.data("components/web/slots").read_dir().into_iter().flatten().next().is_none());
 }
 
@@ -278,4 +287,41 @@ async fn errors_end_a_trial_at_once_and_a_restart_skips_no_step() {
     let clients = Clients::start(model.address);
     model.story.until_history("4: it failed in the shadow").await;
     assert!(clients.seen().failures.is_empty() && clients.served_by("4").is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
+    let mut model = Model::begin().await;
+    model.story.plan = "trial_s = 2";
+    model.release("1", "detaches", "").await;
+    let worker = Path::new("/proc").join(super::read(&model.story.data("state/web/worker")).trim());
+    assert!(worker.join("cmdline").exists());
+
+    let mut socket = BufReader::new(TcpStream::connect(model.address).expect("a connection"));
+    socket.get_ref().set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+    let upgrade = b"GET /predict HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+    socket.get_mut().write_all(upgrade).expect("sent");
+    while socket.read_line(&mut String::new()).expect("a head") > 2 {}
+
+    // Three errors would fail this release.
+    model.story.plan = "trial_s = 8";
+    model.publish("2", "unlabelled", "ab = '100%'");
+    let clients = Clients::start(model.address);
+    model.story.until("its answers", async || (!clients.served_by("2").is_empty()).then_some(())).await;
+    for _ in 0..20 {
+        let mut connection = TcpStream::connect(model.address).expect("a connection");
+        let begun = b"POST /predict HTTP/1.1\r\nHost: test\r\nContent-Length: 500\r\n\r\n1";
+        connection.write_all(begun).expect("sent");
+    }
+    model.story.until_confirmed("web", "2").await;
+    model.story.until_status("its answers have nothing where `label` and `score` point").await;
+
+    let mut echo = String::new();
+    socket.get_mut().write_all(b"still here\n").expect("sent");
+    socket.read_line(&mut echo).expect("an echo");
+    assert_eq!(echo, "STILL HERE\n");
+    drop(socket);
+    let has_ended = || std::fs::read(worker.join("cmdline")).unwrap_or_default().is_empty();
+    model.story.until("the old worker's end", async || has_ended().then_some(())).await;
+    assert_eq!(clients.seen().failures, [""; 0]);
 }

@@ -66,7 +66,10 @@ impl Worker {
             return Err(format!("validation failed: {fault}"));
         }
         let Some(new) = value else {
-            return Ok(format!("{name} has answered {} requests", scoring.cases.len()));
+            return Ok(format!(
+                "{name} has answered {} requests, and has no score, since no line has `expect`",
+                scoring.cases.len()
+            ));
         };
         let Validation { by, worse_by, at_least, .. } = scoring.validation;
         let unit = if matches!(by, ValidationBy::File(_)) { Unit::Share } else { Unit::Plain };
