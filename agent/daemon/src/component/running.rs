@@ -121,7 +121,7 @@ impl Worker {
             }
         }
         if version.definition.proxied_model().is_some() {
-            why += "; it may still load, or not listen on ${SWELL_PORT_…}";
+            why += "; it may still load, not listen on ${SWELL_PORT_…}, or not speak plain HTTP";
         }
         Err(ServiceError::NotReady {
             name: format!("{} {}", self.name(), version.name),

@@ -45,6 +45,8 @@ pub(crate) struct Report {
     pub(crate) served: Served,
     pub(crate) answers: Distribution,
     pub(crate) copies: Copies,
+    /// To paths that `[model]` does not name.
+    pub(crate) other_posts: u64,
 }
 
 /// Requests for the model that its own server got.

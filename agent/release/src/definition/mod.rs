@@ -52,7 +52,9 @@ impl Definition {
             mistakes.clear();
         }
         mistakes.extend(definition.bad_values());
-        mistakes.extend(tree.into_iter().flat_map(|tree| definition.missing_files(tree)));
+        // A `label` that was left out would be blamed on every line of the validation set.
+        let of_files = tree.into_iter().flat_map(|tree| definition.missing_files(tree));
+        mistakes.extend(of_files.filter(|(key, _)| !diagnostics.has_errors() || key != "model.validation"));
         for (key, why) in mistakes {
             diagnostics.add_error(diagnostics.span_of(&key), why);
         }

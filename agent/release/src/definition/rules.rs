@@ -149,9 +149,9 @@ impl Definition {
                 "[model] needs a server in `run`, and its port in [ports]",
             ),
             (
-                self.model.is_some() && self.ready_path().is_none(),
+                self.model.is_some() && self.ready_path().is_none() && !self.is_ready_by_command(),
                 "model",
-                "[model] needs [ready] with an `http` path on the first port, which passes once the weights are loaded",
+                "[model] needs [ready] with an `http` path on the first port, or with `exec`, which passes once the weights are loaded",
             ),
             (
                 self.proxied_model().is_some() && opens(OpenedBy::Program),
@@ -188,6 +188,10 @@ impl Definition {
         let Ready::Probe { probe, .. } = &self.ready else { return None };
         let ProbeAction::Http { port, path } = &probe.action else { return None };
         (self.ports.first()?.address.port() == *port).then_some(path)
+    }
+
+    fn is_ready_by_command(&self) -> bool {
+        matches!(&self.ready, Ready::Probe { probe, .. } if matches!(probe.action, ProbeAction::Exec { .. }))
     }
 
     fn validation_by(&self) -> Option<&ValidationBy> {

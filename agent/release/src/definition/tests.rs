@@ -31,6 +31,18 @@ fn the_examples_of_models_and_boots_are_valid() {
 }
 
 #[test]
+fn a_model_without_an_old_version_beside_it_is_warned_to_set_a_least_score() {
+    let warnings = |more| {
+        let top =
+            "run = ['s', '${SWELL_PORT_HTTP}']\nswitch = 'in_turn'\nports.http = 80\nready.exec = ['up']";
+        Definition::parse(&format!("{top}\n[model]\npath = '/p'\nvalidation.file = 'set'\n{more}"))
+            .unwrap()
+            .warnings()
+    };
+    assert!(warnings("")[0].contains("at_least") && warnings("validation.at_least = '9%'").is_empty());
+}
+
+#[test]
 fn a_least_score_needs_a_line_that_expects_something() {
     let tree = tempfile::tempdir().unwrap();
     std::fs::write(tree.path().join("set.jsonl"), r#"{"request": 1}"#).unwrap();

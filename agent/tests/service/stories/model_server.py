@@ -14,11 +14,12 @@ shifted = os.environ["STATE_DIRECTORY"] + "/shifted"
 
 
 class Handler(BaseHTTPRequestHandler):
-    def answer(self, body, status=200, missing=0):
+    def answer(self, body, status=200, missing=0, pause=0):
         data = json.dumps(body).encode()
         self.send_response(status if time.monotonic() > loaded_at else 503)
         self.send_header("Content-Length", len(data) + missing)
         self.end_headers()
+        time.sleep(pause)
         self.wfile.write(data)
 
     def do_GET(self):
@@ -47,7 +48,8 @@ class Handler(BaseHTTPRequestHandler):
         time.sleep(1 if number == 999_999 else 0)
         if flaw == "unlabelled":
             return self.answer({"version": os.environ["SWELL_VERSION"]})
-        self.answer({"label": label, "score": float("nan") if is_nan else 0.9, "version": os.environ["SWELL_VERSION"]})
+        answer = {"label": label, "score": float("nan") if is_nan else 0.9, "version": os.environ["SWELL_VERSION"]}
+        self.answer(answer, pause=10 if number == 888_888 else 0)
 
     def log_message(self, *_):
         pass

@@ -19,6 +19,8 @@ use crate::fixture::signal;
 
 /// Takes long enough to be under way when its version ends.
 const SLOW: u32 = 999_999;
+/// Its body comes 10 s after its head.
+const STREAMED: u32 = 888_888;
 
 struct Model {
     story: Story,
@@ -157,7 +159,7 @@ async fn bad_models_reach_no_client_and_a_good_one_takes_over_without_a_gap() {
     model.refuse("2", "worse", VALIDATED, "2 scores 97 % in validation, and 1 scores 100 %").await;
     model.refuse("3", "nan", VALIDATED, "it answers NaN to line 8").await;
     model.refuse("4", "live-nan", "shadow = '50%'", "it failed in the shadow").await;
-    let command = r#"validation.command = ['python3', '-c', 'import os, urllib.request as u; print("hello\n", int(b"5" not in u.urlopen(os.environ["SWELL_MODEL_URL"], b"1").read()))']"#;
+    let command = r#"validation.command = ['python3', '-c', 'import os, urllib.request as u; at = os.environ["SWELL_MODEL_URL"]; print("hello\n", int(b"5" not in u.urlopen(at, b"1").read() and at.endswith(os.environ["SWELL_PORT_HTTP"])))']"#;
     model.refuse("5", "none", command, "5 scores 0 in validation, and 1 scores 1").await;
     assert!(clients.seen().versions.values().all(|all| all == &["1"]));
 
@@ -293,7 +295,15 @@ async fn errors_end_a_trial_at_once_and_a_restart_skips_no_step() {
 async fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
     let mut model = Model::begin().await;
     model.story.plan = "trial_s = 2";
+    let ask_once = r#"exec = ['python3', '-c', 'import urllib.request as u; u.urlopen("http://${SWELL_ADDRESS_HTTP}")']"#;
+    model.ports = model.ports.replace("http = '/health'", ask_once);
     model.release("1", "detaches", "").await;
+    for _ in 0..20 {
+        let mut connection = TcpStream::connect(model.address).expect("a connection");
+        connection.write_all(b"POST /other HTTP/1.0\r\nContent-Length: 1\r\n\r\n1").expect("sent");
+        connection.read_exact(&mut [0; 12]).expect("an answer");
+    }
+    model.story.until_status("clients post only to other paths").await;
     let worker = Path::new("/proc").join(super::read(&model.story.data("state/web/worker")).trim());
     assert!(worker.join("cmdline").exists());
 
@@ -302,6 +312,10 @@ async fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
     let upgrade = b"GET /predict HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
     socket.get_mut().write_all(upgrade).expect("sent");
     while socket.read_line(&mut String::new()).expect("a head") > 2 {}
+    let mut echo = String::new();
+    socket.get_mut().write_all(b"hello\n").expect("sent");
+    socket.read_line(&mut echo).expect("an echo");
+    assert_eq!(echo, "HELLO\n");
 
     // Three errors would fail this release.
     model.story.plan = "trial_s = 8";
@@ -316,12 +330,24 @@ async fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
     model.story.until_confirmed("web", "2").await;
     model.story.until_status("its answers have nothing where `label` and `score` point").await;
 
-    let mut echo = String::new();
-    socket.get_mut().write_all(b"still here\n").expect("sent");
-    socket.read_line(&mut echo).expect("an echo");
-    assert_eq!(echo, "STILL HERE\n");
-    drop(socket);
+    // It ends within the timeout, which is half of the grace.
+    assert_eq!(socket.read_line(&mut echo).expect("its end"), 0);
     let has_ended = || std::fs::read(worker.join("cmdline")).unwrap_or_default().is_empty();
     model.story.until("the old worker's end", async || has_ended().then_some(())).await;
     assert_eq!(clients.seen().failures, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_may_ask_again_after_a_stream_that_outlasts_its_version() {
+    let model = Model::begin().await;
+    model.release("1", "none", "").await;
+    let (address, mut kept) = (model.address, None);
+    ask(address, &mut kept, 0, 100).expect("an answer");
+    let client = tokio::task::spawn_blocking(move || {
+        ask(address, &mut kept, 0, STREAMED)?;
+        std::thread::sleep(Duration::from_millis(200));
+        ask(address, &mut kept, 0, 100)
+    });
+    model.story.act("web", Action::Restart).await;
+    assert_eq!(client.await.expect("no panic").expect("both answers"), "1");
 }

@@ -36,6 +36,9 @@ pub(super) struct ModelState {
     steps: Option<Steps>,
     /// Answers in a row without a label or score.
     unread: u64,
+    /// Posts to other paths, until the first request for the model.
+    astray: u64,
+    was_asked: bool,
     drift: Option<(Digest, DriftWatch)>,
     /// Of the latest validation, in words.
     scores: Option<(Digest, String)>,
@@ -65,7 +68,7 @@ pub(super) async fn behind_proxy(
     let settings = Settings {
         ports: definition.ports.iter().map(|port| port.name.clone()).collect(),
         environment: naming_a_port.filter(|(_, value)| value.contains("${SWELL_")).collect(),
-        ready_path: definition.ready_path().unwrap_or("/").to_owned(),
+        ready_path: definition.ready_path().map(str::to_owned),
         answers: model.answers.clone(),
         // The server needs some of the grace too.
         finish_within: server.grace.mul_f64(0.9),
@@ -98,6 +101,7 @@ impl Worker {
         for report in ask_all(current, &Route::default()).await {
             all.served.merge(&report.served);
             all.answers.merge(&report.answers);
+            all.other_posts = all.other_posts.saturating_add(report.other_posts);
             route.to.extend(report.address);
         }
         let mut of_old = Served::default();
@@ -108,6 +112,9 @@ impl Worker {
         let answered = all.served.requests.saturating_sub(all.served.errors);
         self.model.unread =
             if all.answers.count() > 0 { 0 } else { self.model.unread.saturating_add(answered) };
+        self.model.was_asked |= all.served.requests > 0;
+        self.model.astray =
+            if self.model.was_asked { 0 } else { self.model.astray.saturating_add(all.other_posts) };
         self.follow_errors([&all.served, &of_old]).await;
         self.follow_steps(all.copies).await;
         self.follow_drift(&all.answers).await;
@@ -124,7 +131,9 @@ impl Worker {
         let unread = (has_pointer && self.model.unread >= UNREAD_TO_SHOW).then(|| {
             "its answers have nothing where `label` and `score` point, so drift is not measured".to_owned()
         });
-        let drift = unread.or(drift);
+        let astray = (self.model.astray >= UNREAD_TO_SHOW)
+            .then(|| "clients post only to other paths than its `path`, so no answer is judged".to_owned());
+        let drift = astray.or(unread).or(drift);
         let lines = scores.map(|(_, words)| words.clone()).chain(self.describe_step()).chain(drift).collect();
         self.context
             .status

@@ -1,7 +1,5 @@
 //! Scores the new and the old version before any client reaches the new one.
 
-use std::net::SocketAddr;
-
 use groundswell_protocol::measure::{Unit, Value, words};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::{Answers, Port, Validation, ValidationBy};
@@ -14,7 +12,7 @@ use crate::component::worker::Worker;
 use crate::health::{ProbeTarget, note, read_output};
 use crate::measure::read_number;
 use crate::model::validating::{Score, score};
-use crate::service::{OWN_BINARY, ServiceError, connect_address};
+use crate::service::{OWN_BINARY, ServiceError, connect_address, port_variables};
 
 struct Scoring<'a> {
     version: &'a Version,
@@ -59,9 +57,9 @@ impl Worker {
 
     /// Returns the scores in words.
     async fn compare_versions(&self, scoring: &Scoring<'_>) -> Result<String, String> {
-        let first = |ports: &[Port]| ports.first().map(|port| connect_address(port.address));
-        let address = first(&self.supervisor.own_ports()).ok_or("it has no port to validate")?;
-        let (Score { value, fault }, name) = (self.score_at(address, scoring).await, &scoring.version.name);
+        let own_ports = self.supervisor.own_ports();
+        let (Score { value, fault }, name) =
+            (self.score_at(&own_ports, scoring).await, &scoring.version.name);
         if let Some(fault) = fault {
             return Err(format!("validation failed: {fault}"));
         }
@@ -79,18 +77,11 @@ impl Worker {
             return Err(format!("{scores}, and must reach {}", amount(least)));
         }
         let Some(previous) = self.supervisor.previous() else { return Ok(scores) };
-        // The new version has no share yet, so the port reaches the old one.
-        let address = if self.supervisor.share().is_some() {
-            first(&self.supervisor.ports())
-        } else {
-            first(&previous.ports)
-        };
+        // The new version has no share yet, so the ports reach the old one.
+        let ports =
+            if self.supervisor.share().is_some() { self.supervisor.ports() } else { previous.ports.clone() };
         let old_name = &previous.program.version;
-        let old = match address {
-            Some(address) => self.score_at(address, scoring).await.value,
-            None => None,
-        };
-        match old {
+        match self.score_at(&ports, scoring).await.value {
             Some(old) if new < old.saturating_sub(*worse_by) => Err(format!(
                 "{scores}, and {old_name} scores {}; it may be worse by {}",
                 amount(old),
@@ -102,8 +93,11 @@ impl Worker {
         }
     }
 
-    async fn score_at(&self, address: SocketAddr, scoring: &Scoring<'_>) -> Score {
+    async fn score_at(&self, ports: &[Port], scoring: &Scoring<'_>) -> Score {
         let failed = |why: String| Score { value: None, fault: Some(why) };
+        let Some(address) = ports.first().map(|port| connect_address(port.address)) else {
+            return failed("it has no port".to_owned());
+        };
         let Validation { by, timeout, .. } = scoring.validation;
         let ValidationBy::Command(command) = by else {
             let scored =
@@ -112,6 +106,7 @@ impl Worker {
             return tokio::time::timeout(*timeout, scored).await.unwrap_or_else(late);
         };
         let mut program = self.probe_program(scoring.version);
+        program.environment.extend(ports.iter().flat_map(|port| port_variables(&port.name, port.address)));
         program.environment.insert("SWELL_MODEL_URL".to_owned(), format!("http://{address}"));
         let command = scoring.version.command(command, &program.environment);
         let directory = self.context.data.join("services").join(self.name());

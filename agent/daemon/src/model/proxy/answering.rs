@@ -31,12 +31,16 @@ const COPIES_MAX: usize = 8;
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 /// A route ends with the agent that judges by it.
 const ROUTE_LASTS: Duration = Duration::from_secs(10);
+/// What passes through unread may never end by itself, so after this time its server is told to end it.
+const RELAY_FINISH_TIME: Duration = Duration::from_secs(5);
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
 pub(super) struct Proxy {
     pub(super) server: SocketAddr,
     pub(super) ending: CancellationToken,
     pub(super) work: TaskTracker,
+    /// Connections that pass through unread.
+    pub(super) relays: TaskTracker,
     answers: Answers,
     copies: Arc<Semaphore>,
     state: Mutex<State>,
@@ -46,8 +50,6 @@ pub(super) struct Proxy {
 struct State {
     route: Option<(Route, Instant)>,
     report: Report,
-    /// Grows by the shadow's share with each request, and a whole is a copy.
-    owed: i64,
     turn: usize,
 }
 
@@ -67,10 +69,9 @@ impl State {
     }
 
     fn shadow_target(&mut self) -> Option<SocketAddr> {
-        self.owed = self.owed.saturating_add(self.route()?.shadow);
-        let is_due = self.owed >= ONE;
-        self.owed %= ONE;
-        is_due.then(|| self.next_of_new_version())?
+        let share = Some(self.route()?.shadow).filter(|share| *share > 0)?;
+        // Copying every nth request would see only one kind of those that a client sends in turn.
+        (i64::from(getrandom::u32().ok()?) % ONE < share).then(|| self.next_of_new_version())?
     }
 }
 
@@ -115,8 +116,8 @@ fn request_of(head: &Parts, body: &Bytes) -> Request<Body> {
 
 impl Proxy {
     pub(super) fn new(server: SocketAddr, answers: Answers) -> Self {
-        let (ending, work, state) = Default::default();
-        Self { server, ending, work, answers, copies: Arc::new(Semaphore::new(COPIES_MAX)), state }
+        let (ending, work, relays, state) = Default::default();
+        Self { server, ending, work, relays, answers, copies: Arc::new(Semaphore::new(COPIES_MAX)), state }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -131,7 +132,9 @@ impl Proxy {
     pub(super) async fn finish(&self, within: Duration) {
         self.ending.cancel();
         self.work.close();
-        let _ = timeout(within, self.work.wait()).await;
+        self.relays.close();
+        let relays = timeout(within.min(RELAY_FINISH_TIME), self.relays.wait());
+        let _ = tokio::join!(timeout(within, self.work.wait()), relays);
     }
 
     pub(super) async fn answer_agent(self: Arc<Self>, listener: UnixListener) {
@@ -156,9 +159,13 @@ impl Proxy {
         mut request: Request<Incoming>,
         client: Option<IpAddr>,
     ) -> Response<Body> {
-        let is_for_model = self.answers.paths.iter().any(|path| path == request.uri().path())
+        let is_named = self.answers.paths.iter().any(|path| path == request.uri().path());
+        let is_validation = request.headers().contains_key(VALIDATION_HEADER);
+        self.state().report.other_posts +=
+            u64::from(!is_named && !is_validation && request.method() == Method::POST);
+        let is_for_model = is_named
             && ![Method::HEAD, Method::OPTIONS].contains(request.method())
-            && !request.headers().contains_key(VALIDATION_HEADER)
+            && !is_validation
             && !request.headers().contains_key(UPGRADE);
         let headers = request.headers_mut();
         strip_hop_headers(headers);
@@ -189,7 +196,7 @@ impl Proxy {
         };
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let server = hyper::upgrade::on(&mut response);
-            self.work.spawn(async move {
+            self.relays.spawn(async move {
                 let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
                 tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await
             });
@@ -325,6 +332,15 @@ impl Drop for Tap {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_shadow_follows_no_rhythm() {
+        let route = Route { to: vec![([127, 0, 0, 1], 1).into()], shadow: ONE / 2, ..Route::default() };
+        let mut state = State { route: Some((route, Instant::now())), ..State::default() };
+        let mut copied = [0; 2];
+        (0..4_000).for_each(|number| copied[number % 2] += u32::from(state.shadow_target().is_some()));
+        assert!(copied.iter().all(|count| (800..1_200).contains(count)), "{copied:?}");
+    }
 
     #[test]
     fn a_client_is_its_header_or_its_first_address() {

@@ -6,17 +6,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::answering::Proxy;
 
 /// When the service ends, a busy client is told with its next answer to reconnect. A connection that stays idle this
-/// long is closed; closing at once would cut off a request that is just being sent.
+/// long, after any answer under way, is closed; closing at once would cut off a request that is just being sent.
 const IDLE_TIME: Duration = Duration::from_secs(2);
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -46,10 +48,14 @@ async fn serve(proxy: Arc<Proxy>, stream: TcpStream, peer: SocketAddr, kind: Kin
     stream.set_nodelay(true)?;
     socket2::SockRef::from(&stream).set_keepalive(true)?;
     if let Kind::Other(address) = kind {
-        return relay(stream, address).await;
+        proxy.relays.spawn(relay(stream, address));
+        return Ok(());
     }
+    // A request holds a receiver until its answer is sent.
+    let busy = watch::Sender::new(());
     let mut has_idled = std::pin::pin!(async {
         proxy.ending.cancelled().await;
+        busy.closed().await;
         sleep(IDLE_TIME).await;
     });
     let mut first = [0; 3];
@@ -58,12 +64,17 @@ async fn serve(proxy: Arc<Proxy>, stream: TcpStream, peer: SocketAddr, kind: Kin
         () = &mut has_idled => return Ok(()),
     };
     if first[0] == TLS_HANDSHAKE || &first == b"PRI" {
-        return relay(stream, proxy.server).await;
+        proxy.relays.spawn(relay(stream, proxy.server));
+        return Ok(());
     }
     let client = (kind == Kind::Model).then(|| peer.ip().to_canonical());
     let answer = service_fn(|request| {
-        let proxy = Arc::clone(&proxy);
-        async move { Ok::<_, Infallible>(proxy.answer(request, client).await) }
+        let (proxy, busy) = (Arc::clone(&proxy), busy.subscribe());
+        let holding = move |frame| {
+            let _ = &busy;
+            frame
+        };
+        async move { Ok::<_, Infallible>(proxy.answer(request, client).await.map(|body| body.map_frame(holding))) }
     });
     let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), answer).with_upgrades();
     let mut connection = std::pin::pin!(connection);

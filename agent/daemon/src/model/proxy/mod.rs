@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use axum::body::Body;
 use groundswell_release::definition::Answers;
-use hyper::Request;
 use hyper::header::HOST;
+use hyper::{Request, StatusCode};
 use listenfd::ListenFd;
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, getrlimit, kill_process, kill_process_group, setrlimit,
 };
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
@@ -40,7 +40,7 @@ const SERVER_PORTS: std::ops::Range<u16> = 20_000..30_000;
 const READY_PERIOD: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(5);
 const HINT_AFTER: Duration = Duration::from_secs(10);
-/// For the error answers to requests that a server took with it.
+/// For a server's last bytes, and the error answers to requests that it took with it.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -50,7 +50,8 @@ pub(crate) struct Settings {
     pub(crate) ports: Vec<String>,
     /// The server's variables that name a port, with that not yet filled in.
     pub(crate) environment: BTreeMap<String, String>,
-    pub(crate) ready_path: String,
+    /// Without one, the server is ready when it listens.
+    pub(crate) ready_path: Option<String>,
     pub(crate) answers: Answers,
     /// How long requests may take once the service is asked to end.
     pub(crate) finish_within: Duration,
@@ -89,7 +90,7 @@ async fn serve(
     let proxy = Arc::new(Proxy::new(first, settings.answers.clone()));
     tokio::spawn(Arc::clone(&proxy).answer_agent(control));
     let accept = async {
-        wait_until_ready(first, &settings.ready_path).await;
+        wait_until_ready(first, settings.ready_path.as_deref()).await;
         proxy.set_address(direct.local_addr()?);
         connections::accept(&proxy, direct, connections::Kind::FromProxy);
         for (socket, address) in sockets.into_iter().zip(addresses) {
@@ -117,7 +118,9 @@ async fn serve(
     }
     proxy.finish(settings.finish_within).await;
     pid_of(&server).into_iter().for_each(|group| _ = kill_process_group(group, Signal::TERM));
-    server.wait().await
+    let status = server.wait().await;
+    proxy.finish(LAST_ANSWERS_TIME).await;
+    status
 }
 
 fn pid_of(server: &Child) -> Option<Pid> {
@@ -166,20 +169,22 @@ fn start_server(command: &[String], settings: &Settings, addresses: &[SocketAddr
 }
 
 /// Until then connections wait, or go to another instance.
-async fn wait_until_ready(server: SocketAddr, path: &str) {
+async fn wait_until_ready(server: SocketAddr, path: Option<&str>) {
     let mut hint_at = Some(Instant::now() + HINT_AFTER);
     loop {
         let ask = async {
+            let Some(path) = path else { return TcpStream::connect(server).await.map(|_| StatusCode::OK) };
             let request = Request::get(path).header(HOST, server.to_string()).body(Body::empty());
-            client::send(server, request.map_err(io::Error::other)?).await
+            client::send(server, request.map_err(io::Error::other)?).await.map(|answer| answer.status())
         };
         let why = match timeout(READY_TIMEOUT, ask).await.unwrap_or_else(|late| Err(late.into())) {
-            Ok(answer) if (200..400).contains(&answer.status().as_u16()) => return,
-            Ok(answer) => answer.status().to_string(),
+            Ok(status) if (200..400).contains(&status.as_u16()) => return,
+            Ok(status) => status.to_string(),
             Err(error) => error.to_string(),
         };
         if hint_at.take_if(|at| Instant::now() >= *at).is_some() {
-            print_error(&format_args!("still waiting for the server at http://{server}{path}: {why}"));
+            let path = path.unwrap_or_default();
+            print_error(&format_args!("still waiting for the server at {server}{path}: {why}"));
         }
         sleep(READY_PERIOD).await;
     }
