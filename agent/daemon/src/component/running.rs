@@ -23,6 +23,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 impl Worker {
     /// A version that it replaces keeps running, if they overlap. With `anew`, running processes are replaced too.
     pub(super) async fn run_version(&mut self, version: &Version, anew: bool) -> Result<(), WorkError> {
+        self.check_not_drained()?;
         if let Some(id) = self.record.restoring {
             return Err(WorkError::Blocked(format!("snapshot {id} is only half restored")));
         }

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use groundswell_agent::component::api::Action;
 use groundswell_agent::views::RunnerKind;
+use groundswell_protocol::trust::names::ComponentName;
 use tempfile::TempDir;
 
 use super::{Story, read};
@@ -91,6 +93,9 @@ impl Machine {
             .story
             .until("a reboot", async || Some(read(&log)).filter(|text| text.ends_with("reboot\n")))
             .await;
+        let db = ComponentName::new("db").expect("a name");
+        let refusal = self.story.fleet.client(0).act(&db, &Action::Restart).await.expect_err("it is drained");
+        assert!(format!("{refusal:?}").contains("stopped for a reboot"), "{refusal:?}");
         self.story.fleet.machine(0).kill();
         if panics {
             self.load();

@@ -16,6 +16,7 @@ use crate::component::version::Version;
 use crate::component::worker::{Job, Worker};
 
 const UNDRAIN_PAUSE: Duration = Duration::from_secs(5);
+const STOPPED_FOR_REBOOT: &str = "it is stopped for a reboot";
 pub(super) const STILL_DRAINED: &str = "the machine is still drained";
 
 fn is_at_work(status: &WorkerStatus) -> bool {
@@ -85,16 +86,20 @@ impl Worker {
 
     /// A service's side. Unlike an operator's stop, this ends with the agent.
     pub(in crate::component) async fn handle_drain(&mut self, stops: bool) {
+        self.boot.is_drained = stops;
         if stops {
             self.stop_probes();
             (self.running, self.must_start, self.shares) = (None, false, None);
             self.supervisor.stop().await;
-            self.context
-                .status
-                .send_modify(|status| status.blocked_by = Some("it is stopped for a reboot".to_owned()));
+            self.context.status.send_modify(|status| status.blocked_by = Some(STOPPED_FOR_REBOOT.to_owned()));
         } else {
             self.must_start = true;
         }
+    }
+
+    /// The core retries a service that had not come up, which must not start it under the shutdown.
+    pub(in crate::component) fn check_not_drained(&self) -> Result<(), WorkError> {
+        if self.boot.is_drained { Err(WorkError::Blocked(STOPPED_FOR_REBOOT.to_owned())) } else { Ok(()) }
     }
 
     /// Runs the `undrain` hook once the services are back, under whichever version, and until it succeeds.

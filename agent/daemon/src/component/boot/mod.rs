@@ -33,6 +33,8 @@ pub(super) struct BootState {
     /// The end of the trial.
     confirm_at: Option<Instant>,
     undrain_failed_at: Option<Instant>,
+    /// Of a service: another component has stopped it for its reboot.
+    is_drained: bool,
     /// When going back last failed, the pause until the next try, and why.
     leaving_failed: Option<(Instant, Duration, String)>,
 }
