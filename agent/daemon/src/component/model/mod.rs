@@ -36,8 +36,8 @@ pub(super) struct ModelState {
     steps: Option<Steps>,
     /// Answers in a row without a label or score.
     unread: u64,
-    /// Posts to other paths, until the first request for the model.
-    astray: u64,
+    /// Counted until the first request for the model.
+    other_posts: u64,
     was_asked: bool,
     drift: Option<(Digest, DriftWatch)>,
     /// Of the latest validation, in words.
@@ -113,8 +113,8 @@ impl Worker {
         self.model.unread =
             if all.answers.count() > 0 { 0 } else { self.model.unread.saturating_add(answered) };
         self.model.was_asked |= all.served.requests > 0;
-        self.model.astray =
-            if self.model.was_asked { 0 } else { self.model.astray.saturating_add(all.other_posts) };
+        self.model.other_posts =
+            if self.model.was_asked { 0 } else { self.model.other_posts.saturating_add(all.other_posts) };
         self.follow_errors([&all.served, &of_old]).await;
         self.follow_steps(all.copies).await;
         self.follow_drift(&all.answers).await;
@@ -131,9 +131,9 @@ impl Worker {
         let unread = (has_pointer && self.model.unread >= UNREAD_TO_SHOW).then(|| {
             "its answers have nothing where `label` and `score` point, so drift is not measured".to_owned()
         });
-        let astray = (self.model.astray >= UNREAD_TO_SHOW)
+        let wrong_path = (self.model.other_posts >= UNREAD_TO_SHOW)
             .then(|| "clients post only to other paths than its `path`, so no answer is judged".to_owned());
-        let drift = astray.or(unread).or(drift);
+        let drift = wrong_path.or(unread).or(drift);
         let lines = scores.map(|(_, words)| words.clone()).chain(self.describe_step()).chain(drift).collect();
         self.context
             .status

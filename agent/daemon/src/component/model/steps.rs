@@ -83,7 +83,8 @@ fn judge_shadow(shadow: Shadow, copies: Copies, is_time_up: bool) -> Option<Resu
 impl Worker {
     /// Divides the trial among the steps and shares. The old version stays for all of it.
     pub(in crate::component) fn plan_steps(&mut self, version: &Version, manifest: Option<&Manifest>) {
-        (self.model.steps, self.model.unread, self.model.astray, self.model.was_asked) = (None, 0, 0, false);
+        (self.model.steps, self.model.unread, self.model.other_posts, self.model.was_asked) =
+            (None, 0, 0, false);
         let Some((model, manifest)) =
             version.definition.model.as_ref().zip(manifest.filter(|one| !one.rolls_back))
         else {
