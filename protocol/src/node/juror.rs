@@ -168,7 +168,7 @@ impl Node {
 
     /// Whether a later release can proceed. One that leaves out old agents does not count, because this rollout must
     /// still finish for them.
-    fn superseded(&self, rollout: &Rollout) -> bool {
+    pub(super) fn superseded(&self, rollout: &Rollout) -> bool {
         let manifest = &rollout.manifest;
         self.rollouts.of_component(&manifest.component).any(|other| {
             other.is_for(rollout.needs)

@@ -157,6 +157,28 @@ fn a_first_install_that_fails_leaves_nothing_running() {
 }
 
 #[test]
+fn a_doubtful_release_is_tried_again_only_once_the_later_one_is_stopped() {
+    let mut fleet = Fleet::bare(1);
+    fleet.start_all();
+    fleet.run_until(MINUTE, Fleet::all_can_sign);
+    let [first, second] = [(1, "1.0"), (2, "2.0")].map(|(sequence, version)| {
+        fleet.set_unhealthy(0, version, true);
+        let mut manifest = fleet.fixtures.manifest(sequence, version);
+        manifest.plan.hold_s = 3_600;
+        let rollout = fleet.publish_manifest(manifest);
+        assert!(fleet.run_until(MINUTE, |f| f.stage(0, rollout) == Some(Stage::Failed)));
+        rollout
+    });
+    fleet.advance(MINUTE.times(4));
+    let trials = |rollout| fleet.entered(rollout, Stage::Activating).len();
+    assert_eq!((trials(first), trials(second)), (1, 3));
+
+    fleet.set_unhealthy(0, "1.0", false);
+    fleet.command(0, second, Instruction::Stop);
+    assert!(fleet.run_until(MINUTE.times(2), |f| f.all_at(first, Stage::Confirmed)));
+}
+
+#[test]
 fn nodes_that_skip_a_release_report_why_and_are_replaced() {
     let mut fleet = Fleet::bare(4);
     fleet.machines[1].components = BTreeSet::new();

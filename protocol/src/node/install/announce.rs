@@ -205,7 +205,7 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     /// Jurors then retire this rollout and no longer acknowledge its votes.
-    fn successor_is_done(&self) -> bool {
+    pub(super) fn successor_is_done(&self) -> bool {
         let manifest = &self.rollout().manifest;
         self.node.done_order(&manifest.component).is_some_and(|done| done > manifest.order)
     }

@@ -194,11 +194,17 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn consider_another_trial(&mut self) {
         // Repeated until the vote is durable.
         self.ensure_vote(VoteState::Failed(self.state().failure));
-        if self.state().is_due(self.now) && !self.rollout().is_stopped() {
-            mark!(TriesAgain);
-            self.state_mut().attempt = self.state().attempt.saturating_add(1).min(ATTEMPTS_MAX);
-            self.enter(Stage::Staged, None, "tries again");
+        if !self.state().is_due(self.now) || self.rollout().is_stopped() {
+            return;
         }
+        // The trial would delay the later release, which may be the fix. If that is stopped, this one goes on.
+        if self.node.superseded(self.rollout()) && !self.successor_is_done() {
+            self.state_mut().deadline = Some(self.now + DOUBT_BACKOFF);
+            return;
+        }
+        mark!(TriesAgain);
+        self.state_mut().attempt = self.state().attempt.saturating_add(1).min(ATTEMPTS_MAX);
+        self.enter(Stage::Staged, None, "tries again");
     }
 }
 
