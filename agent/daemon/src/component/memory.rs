@@ -5,32 +5,16 @@
 use groundswell_release::definition::Definition;
 
 use crate::gpu;
-
-/// Of the agent's container, if it runs in one: the limit, the use, and the statistic of cache that can be dropped.
-const CONTAINER_FILES: [(&str, &str, &str, &str); 2] = [
-    ("/sys/fs/cgroup", "memory.max", "memory.current", "inactive_file "),
-    ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file "),
-];
+use crate::measure::container_memory;
 
 const NO_GPU: &str = "it wants GPU memory, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
 
-fn number_after(file: &str, key: &str) -> Option<u64> {
-    let text = std::fs::read_to_string(file).ok()?;
-    text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
-}
-
 /// A line of /proc/meminfo.
 pub(super) fn memory_mib(key: &str) -> Option<u64> {
-    number_after("/proc/meminfo", key).map(|kib| kib >> 10)
-}
-
-/// Its limit, and what is free of that.
-fn container_mib() -> Option<(u64, u64)> {
-    CONTAINER_FILES.into_iter().find_map(|(folder, limit, used, cache)| {
-        let read = |name, key| number_after(&format!("{folder}/{name}"), key);
-        let (limit, used) = (read(limit, "")?, read(used, "")?.saturating_sub(read("memory.stat", cache)?));
-        Some((limit >> 20, limit.saturating_sub(used) >> 20))
-    })
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let kib: u64 =
+        text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()?;
+    Some(kib >> 10)
 }
 
 /// A model wants at least its weights.
@@ -43,7 +27,8 @@ pub(super) fn check_total(definition: &Definition, release_bytes: u64, instances
     if definition.resources.gpu_memory.is_some() && !gpu::may_exist() {
         return Err(NO_GPU.to_owned());
     }
-    let total = memory_mib("MemTotal:").into_iter().chain(container_mib().map(|(limit, _)| limit)).min();
+    let total =
+        memory_mib("MemTotal:").into_iter().chain(container_memory().map(|(limit, _)| limit >> 20)).min();
     match wanted_mib(definition, release_bytes, instances).zip(total).filter(|(wanted, total)| wanted > total)
     {
         None => Ok(()),
@@ -72,7 +57,7 @@ pub(super) async fn check_free(
         // Weights that the old version has mapped count as available, but it would have to read them again.
         let mapped = memory_mib("Mapped:").unwrap_or(0).saturating_sub(memory_mib("Shmem:").unwrap_or(0));
         let free = memory_mib("MemAvailable:").map(|free| free.saturating_sub(mapped));
-        let free = free.into_iter().chain(container_mib().map(|(_, free)| free)).min();
+        let free = free.into_iter().chain(container_memory().map(|(_, free)| free >> 20)).min();
         if let Some((wanted, free)) = wanted_mib(definition, release_bytes, instances).zip(free)
             && wanted > free
         {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_protocol::measure::{ONE, Value};
 
-use super::machine::{field, read};
+use super::kernel_files::{field, read};
 
 const MOUNT: &str = "/sys/fs/cgroup";
 /// Where processes are grouped: version 2, version 2 beside 1, and version 1.
@@ -74,6 +74,17 @@ impl Cgroup {
         limit("", "memory.max").or_else(|| limit("memory", "memory.limit_in_bytes"))
     }
 
+    /// Inactive page cache counts as free. `None` without a limit.
+    fn memory_free(&self) -> Option<u64> {
+        let used = |hierarchy, file, cache| {
+            let all: u64 = self.read(hierarchy, file).trim().parse().ok()?;
+            Some(all.saturating_sub(field(&self.read(hierarchy, "memory.stat"), cache).unwrap_or(0)))
+        };
+        let used = used("", "memory.current", "inactive_file")
+            .or_else(|| used("memory", "memory.usage_in_bytes", "total_inactive_file"));
+        Some(self.memory_max()?.saturating_sub(used.unwrap_or(0)))
+    }
+
     /// In millionths of a core.
     pub(super) fn cpu_max(&self) -> Option<Value> {
         let cores = |text: String| {
@@ -84,6 +95,12 @@ impl Cgroup {
         cores(self.read("", "cpu.max"))
             .or_else(|| cores(self.read("cpu", "cpu.cfs_quota_us") + &self.read("cpu", "cpu.cfs_period_us")))
     }
+}
+
+/// The limit and what is free of it, in bytes, if the agent itself runs in a container that has one.
+pub(crate) fn container_memory() -> Option<(u64, u64)> {
+    let root = Cgroup { mount: MOUNT.into(), path: String::new() };
+    Some((root.memory_max()?, root.memory_free()?))
 }
 
 fn subfolders(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
@@ -116,13 +133,18 @@ mod tests {
         let second = [
             ("a.service/cgroup.procs", "7\n"),
             ("a.service/worker/cgroup.procs", "8\n"),
-            ("a.service/memory.stat", "anon 100\nfile 9000\nanon_thp 50\nshmem 20\n"),
+            ("a.service/memory.stat", "anon 100\nfile 9000\nanon_thp 50\nshmem 20\ninactive_file 900\n"),
+            ("a.service/memory.current", "1000\n"),
             ("a.service/memory.max", "4096\n"),
             ("a.service/cpu.max", "50000 100000\n"),
         ];
         let first = [
             ("systemd/a.service/cgroup.procs", "7\n8\n"),
-            ("memory/a.service/memory.stat", "rss 1\ntotal_cache 9000\ntotal_rss 100\ntotal_shmem 20\n"),
+            (
+                "memory/a.service/memory.stat",
+                "rss 1\ntotal_cache 9000\ntotal_rss 100\ntotal_shmem 20\ntotal_inactive_file 900\n",
+            ),
+            ("memory/a.service/memory.usage_in_bytes", "1000\n"),
             ("memory/a.service/memory.limit_in_bytes", "4096\n"),
             ("cpu/a.service/cpu.cfs_quota_us", "50000\n"),
             ("cpu/a.service/cpu.cfs_period_us", "100000\n"),
@@ -130,11 +152,12 @@ mod tests {
         for group in [group(one.path(), &first), group(two.path(), &second)] {
             assert_eq!(group.members(), [7, 8]);
             assert_eq!((group.memory_bytes(), group.memory_max()), (Some(120), Some(4096)));
+            assert_eq!(group.memory_free(), Some(3996));
             assert_eq!(group.cpu_max(), Some(ONE / 2));
         }
         let free =
             group(two.path(), &[("a.service/memory.max", "max\n"), ("a.service/cpu.max", "max 100000\n")]);
-        assert_eq!((free.memory_max(), free.cpu_max()), (None, None));
+        assert_eq!((free.memory_max(), free.memory_free(), free.cpu_max()), (None, None, None));
     }
 
     #[test]

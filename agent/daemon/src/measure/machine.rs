@@ -1,7 +1,6 @@
 //! What all components' measuring shares: one scan of /proc for each round, and the machine's names and size.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,6 +8,8 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
+use super::cgroup::container_memory;
+use super::kernel_files::{field, read};
 use super::sockets::Sockets;
 use crate::scrape::PrometheusServer;
 use crate::service::proc;
@@ -125,22 +126,10 @@ impl Scan {
     }
 }
 
-/// Empty if it cannot be read: processes and their groups end at any time.
-pub(super) fn read(path: impl AsRef<Path>) -> String {
-    proc::read_bounded(path.as_ref()).unwrap_or_default()
-}
-
-/// The number after `key` in a file of lines like `anon 4096`.
-pub(super) fn field(text: &str, key: &str) -> Option<u64> {
-    let mut lines = text.lines().map(str::split_ascii_whitespace);
-    lines.find_map(|mut words| (words.next()? == key).then(|| words.next()?.parse().ok())?)
-}
-
 /// If the agent itself runs in a container, that is its machine.
 fn memory_bytes() -> u64 {
     let total = field(&read("/proc/meminfo"), "MemTotal:").map_or(u64::MAX, |kib| kib.saturating_mul(1024));
-    let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-    limits.into_iter().filter_map(|file| read(file).trim().parse().ok()).fold(total, u64::min)
+    container_memory().map_or(total, |(limit, _)| limit.min(total))
 }
 
 fn uptime() -> Option<Duration> {

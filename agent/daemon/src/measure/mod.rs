@@ -6,6 +6,7 @@
 //! | `source` | keeps a slow source from delaying a round |
 //! | `machine`, `sockets` | one scan of processes and sockets for all components |
 //! | `usage`, `cgroup` | memory, CPU, connections and disk |
+//! | `kernel_files` | reads /proc and /sys |
 //! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
 //! | `custom` | commands and PromQL queries |
 //! | `model` | a model's requests, drift and GPUs |
@@ -16,6 +17,7 @@
 mod cgroup;
 mod custom;
 mod endpoint;
+mod kernel_files;
 mod machine;
 mod model;
 mod served;
@@ -35,6 +37,7 @@ use tokio::time::Instant;
 
 use crate::service::runner::Program;
 
+pub(crate) use cgroup::container_memory;
 pub(crate) use custom::read_number;
 pub(crate) use machine::Machine;
 pub(crate) use model::ModelLog;
