@@ -56,6 +56,15 @@ fn a_least_score_needs_a_line_that_expects_something() {
 }
 
 #[test]
+fn a_wrong_label_is_not_blamed_on_the_lines_of_the_set() {
+    let tree = tempfile::tempdir().unwrap();
+    std::fs::write(tree.path().join("set.jsonl"), "{\"request\": 1, \"expect\": \"a\"}\n".repeat(3)).unwrap();
+    let text = "run = ['/bin/sh']\nports.http = 80\nready.http = '/'\n[model]\npath = '/p'\nlabel = 'a'\nvalidation = 'set.jsonl'";
+    let errors = Definition::parse_for(text, Some(tree.path())).unwrap_err();
+    assert!(errors.len() == 1 && !format!("{errors:?}").contains("set.jsonl: line"), "{errors:?}");
+}
+
+#[test]
 fn a_machine_overrides_scaling_key_by_key_and_cannot_allow_what_the_release_forbids() {
     let page = include_str!("../../../../docs/scaling.md");
     let example = page.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
