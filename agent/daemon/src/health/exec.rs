@@ -1,7 +1,7 @@
 //! The exec probe: runs a command in the release's tree, then kills everything it started.
 
 use super::monitor::ProbeTarget;
-use super::note::{ProbeFailure, last_line, shorten};
+use super::note::{ProbeFailure, filled_lines, note, shorten};
 use crate::service::runner::Program;
 use crate::service::{OneShotCommand, connect_address, sandbox};
 use crate::telemetry::describe::LAST_OUTPUT;
@@ -12,13 +12,13 @@ use std::time::Duration;
 use tokio::net::unix::pipe::Receiver;
 use tokio_util::sync::CancellationToken;
 
-/// Trailing output bytes kept to find the last line.
+/// Trailing output bytes kept to find the last lines.
 const TAIL_MAX: usize = 1_024;
 /// Bytes per read.
 const READ_MAX: usize = 4 * 1024;
 /// Bytes read after exit: a pipe's capacity.
 const REST_MAX: usize = 64 * 1024;
-/// Bytes of the command, and of its last line, shown in messages.
+/// Bytes of the command, and of each last line, shown in messages.
 const COMMAND_MAX: usize = 60;
 const LINE_MAX: usize = 120;
 
@@ -26,6 +26,29 @@ enum ExecOutcome {
     Ended,
     TimedOut,
     Stopped,
+}
+
+pub(crate) struct CommandFailure {
+    pub(crate) is_late: bool,
+    why: String,
+    /// Of its standard error, or else its output. They may contain secrets, so they stay on this machine.
+    last_lines: Vec<String>,
+}
+
+impl CommandFailure {
+    /// With at most this many of its last lines.
+    pub(crate) fn describe(&self, lines: usize) -> String {
+        match &self.last_lines[self.last_lines.len().saturating_sub(lines)..] {
+            [] => self.why.clone(),
+            lines => format!("{}{LAST_OUTPUT}{}", self.why, lines.join(" | ")),
+        }
+    }
+}
+
+impl From<String> for CommandFailure {
+    fn from(why: String) -> Self {
+        Self { is_late: false, why, last_lines: Vec::new() }
+    }
 }
 
 /// Passes if the command exits with 0 within `time`. All its descendants are killed before this returns. Cancelling
@@ -36,31 +59,22 @@ pub(super) async fn run(
     time: Duration,
     stop: &CancellationToken,
 ) -> Result<(), ProbeFailure> {
-    execute(command, subject, time, stop).await.map(drop).map_err(|(_, failure)| failure)
+    let outcome = read_output(command, subject, time, stop).await;
+    outcome
+        .map(drop)
+        .map_err(|mut failure| ProbeFailure { output: failure.last_lines.pop(), why: failure.why })
 }
 
-/// Runs a command like a probe, and returns the end of its standard output. An error says whether it took too long.
+/// Runs a command like a probe, and returns the end of its standard output.
 pub(crate) async fn read_output(
     command: &[String],
     subject: &ProbeTarget,
     time: Duration,
     stop: &CancellationToken,
-) -> Result<Vec<u8>, (bool, String)> {
-    execute(command, subject, time, stop).await.map_err(|(outcome, ProbeFailure { why, output })| {
-        let output = output.map(|line| format!("{LAST_OUTPUT}{line}")).unwrap_or_default();
-        (matches!(outcome, ExecOutcome::TimedOut), why + &output)
-    })
-}
-
-async fn execute(
-    command: &[String],
-    subject: &ProbeTarget,
-    time: Duration,
-    stop: &CancellationToken,
-) -> Result<Vec<u8>, (ExecOutcome, ProbeFailure)> {
+) -> Result<Vec<u8>, CommandFailure> {
     let title = shorten(&command.join(" "), COMMAND_MAX);
-    let (mut errand, [mut output, mut errors]) = start(command, subject)
-        .map_err(|error| (ExecOutcome::Ended, format!("`{title}` cannot be run: {error}").into()))?;
+    let (mut errand, [mut output, mut errors]) =
+        start(command, subject).map_err(|error| format!("`{title}` cannot be run: {error}"))?;
     let (mut tail, mut error_tail) = (Vec::new(), Vec::new());
     let outcome = tokio::select! {
         biased;
@@ -78,10 +92,18 @@ async fn execute(
         (ExecOutcome::Ended, Some(status)) => format!("`{title}` failed, {status}"),
         (ExecOutcome::Ended, None) => format!("`{title}` could not be ended"),
         (ExecOutcome::TimedOut, _) => format!("`{title}` did not end within {time:?}"),
-        (ExecOutcome::Stopped, _) => return Err((outcome, format!("`{title}` was stopped").into())),
+        (ExecOutcome::Stopped, _) => return Err(format!("`{title}` was stopped").into()),
     };
-    let line = last_line(&error_tail).or_else(|| last_line(&tail));
-    Err((outcome, ProbeFailure { why, output: line.map(|line| shorten(&line, LINE_MAX)) }))
+    let last_lines = [error_tail, tail].iter().map(|tail| shown_lines(tail)).find(|lines| !lines.is_empty());
+    let is_late = matches!(outcome, ExecOutcome::TimedOut);
+    Err(CommandFailure { is_late, why, last_lines: last_lines.unwrap_or_default() })
+}
+
+fn shown_lines(tail: &[u8]) -> Vec<String> {
+    let lines = filled_lines(tail);
+    // A first line that lost its start may begin within a secret, which is then not masked.
+    let cut = usize::from(tail.len() == TAIL_MAX && lines.len() > 1);
+    lines[cut..].iter().map(|line| shorten(&note(line), LINE_MAX)).collect()
 }
 
 /// Also returns its standard output and error.

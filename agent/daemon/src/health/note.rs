@@ -35,10 +35,11 @@ pub(super) fn shorten(text: &str, bytes: usize) -> String {
     format!("{}{ellipsis}", &text[..end])
 }
 
-/// The last line that is not blank.
-pub(super) fn last_line(bytes: &[u8]) -> Option<String> {
+/// The lines that are not blank, with secrets masked.
+pub(super) fn filled_lines(bytes: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    crate::secrets::mask::mask(&text).lines().map(str::trim).rfind(|line| !line.is_empty()).map(str::to_owned)
+    let text = crate::secrets::mask::mask(&text);
+    text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -49,8 +50,8 @@ mod tests {
     #[test]
     fn terminal_escapes_are_replaced() {
         assert_eq!(note("\u{1b}[2Jbad\n"), "\u{b7}[2Jbad\u{b7}");
-        assert_eq!(last_line(b"one\n  two \n\n"), Some("two".to_owned()));
-        assert_eq!(last_line(b" \n"), None);
+        assert_eq!(filled_lines(b"one\n  two \n\n"), ["one", "two"]);
+        assert!(filled_lines(b" \n").is_empty());
     }
 
     proptest! {

@@ -31,8 +31,11 @@ pub(super) async fn run_command(
     };
     let addresses = subject.own_ports.iter().map(|port| port.address).collect();
     let target = ProbeTarget { program, directory, addresses, service: None, shim: OWN_BINARY.into() };
-    let output = read_output(&command, &target, TIMEOUT, stop).await.map_err(|(is_late, why)| {
-        failure(if is_late { Missing::TooSlow } else { Missing::CommandFailed }, note(&why))
+    let output = read_output(&command, &target, TIMEOUT, stop).await.map_err(|failed| {
+        failure(
+            if failed.is_late { Missing::TooSlow } else { Missing::CommandFailed },
+            note(&failed.describe(1)),
+        )
     })?;
     read_number(&output).map(Sample::Level)
 }

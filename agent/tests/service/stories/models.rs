@@ -240,6 +240,23 @@ async fn a_server_that_inherits_its_socket_is_validated_without_a_proxy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_model_that_cannot_be_judged_says_why() {
+    let mut model = Model::begin().await;
+    model.release("1", "unlabelled", "").await;
+    let _clients = Clients::start(model.address);
+    let command =
+        r#"validation.command = ['sh', '-c', 'seq 1000 >&2; printf "%s missing\n>\n" key >&2; exit 1']"#;
+    model.refuse("2", "none", command, "its command gave no score").await;
+    let log = super::read(&model.story.fleet.machines()[0].log());
+    assert!(log.contains("1000 | key missing | >"), "{log}");
+
+    model.story.plan = "trial_s = 6";
+    let why = "3 stays in the shadow until 20 answers could be compared";
+    model.refuse("3", "unlabelled", "shadow = { share = '100%', agreement = '90%' }", why).await;
+    model.story.until_history("no answer has a `label` or `score` to compare").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_proxy_runs_as_the_models_user() {
     if !rustix::process::geteuid().is_root() {
         return;

@@ -34,6 +34,8 @@ pub(super) struct Steps {
     /// Its clients stay with the new version while the shares rise.
     passed_ab: Option<Ab>,
     copies: Copies,
+    /// The shadow's time is up, and too few answers could be compared.
+    is_overdue: bool,
     /// By the new version and the old one, since the switch.
     served: [Served; 2],
     failure: Option<String>,
@@ -93,9 +95,17 @@ impl Worker {
         let left: VecDeque<_> =
             model.shadow.map(Step::Shadow).into_iter().chain(model.ab.clone().map(Step::Ab)).collect();
         let shares = Shares::after_steps(&manifest.plan, left.len());
-        let (ends_at, passed_ab, copies, served, failure) = Default::default();
-        self.model.steps =
-            Some(Steps { left, each: shares.step(), ends_at, passed_ab, copies, served, failure });
+        let (ends_at, passed_ab, copies, is_overdue, served, failure) = Default::default();
+        self.model.steps = Some(Steps {
+            left,
+            each: shares.step(),
+            ends_at,
+            passed_ab,
+            copies,
+            is_overdue,
+            served,
+            failure,
+        });
         self.shares = Some(shares);
     }
 
@@ -175,6 +185,14 @@ impl Worker {
             _ => is_time_up.then_some(Ok(())),
         };
         match outcome {
+            None if is_time_up && !steps.is_overdue => {
+                steps.is_overdue = true;
+                let (copies, name) = (describe(steps.copies), self.current_name());
+                let why = format!(
+                    "{name} stays in the shadow until {COPIES_TO_COMPARE} answers could be compared: {copies}"
+                );
+                self.note(ServiceStep::Traffic, why).await;
+            }
             None => {}
             Some(Err(why)) => {
                 steps.failure = Some(why.clone());

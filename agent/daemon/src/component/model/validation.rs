@@ -14,6 +14,9 @@ use crate::measure::read_number;
 use crate::model::validating::{Score, score};
 use crate::service::{OWN_BINARY, ServiceError, connect_address, port_variables};
 
+/// Enough for the end of a stack trace, whose last line may be only a bracket.
+const LINES_TO_LOG: usize = 8;
+
 struct Scoring<'a> {
     version: &'a Version,
     validation: &'a Validation,
@@ -123,10 +126,10 @@ impl Worker {
             .map(|output| read_number(last_line(&output)))
         {
             Ok(Ok(value)) => return Score { value: Some(value), fault: None },
-            Ok(Err(failure)) => failure.why,
-            Err((_, why)) => why,
+            Ok(Err(failure)) => note(&failure.why),
+            Err(failure) => failure.describe(LINES_TO_LOG),
         };
-        tracing::warn!(component = self.name(), "The validation's command gave no score: {}.", note(&why));
+        tracing::warn!(component = self.name(), "The validation's command gave no score: {why}.");
         failed("its command gave no score: the agent's log says why".to_owned())
     }
 }
