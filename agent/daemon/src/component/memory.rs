@@ -6,15 +6,13 @@ use groundswell_release::definition::Definition;
 
 use crate::gpu;
 use crate::measure::container_memory;
+use crate::measure::kernel_files::{field, read};
 
 const NO_GPU: &str = "it wants GPU memory, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
 
 /// A line of /proc/meminfo.
 pub(super) fn memory_mib(key: &str) -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 =
-        text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()?;
-    Some(kib >> 10)
+    field(&read("/proc/meminfo"), key).map(|kib| kib >> 10)
 }
 
 /// A model wants at least its weights.

@@ -17,7 +17,7 @@
 mod cgroup;
 mod custom;
 mod endpoint;
-mod kernel_files;
+pub(crate) mod kernel_files;
 mod machine;
 mod model;
 mod served;
