@@ -1,7 +1,7 @@
 //! The exec probe: runs a command in the release's tree, then kills everything it started.
 
 use super::monitor::ProbeTarget;
-use super::note::{ProbeFailure, filled_lines, note, shorten};
+use super::note::{ProbeFailure, non_blank_lines, note, shorten};
 use crate::service::runner::Program;
 use crate::service::{OneShotCommand, connect_address, sandbox};
 use crate::telemetry::describe::LAST_OUTPUT;
@@ -100,7 +100,7 @@ pub(crate) async fn read_output(
 }
 
 fn shown_lines(tail: &[u8]) -> Vec<String> {
-    let lines = filled_lines(tail);
+    let lines = non_blank_lines(tail);
     // A first line that lost its start may begin within a secret, which is then not masked.
     let cut = usize::from(tail.len() == TAIL_MAX && lines.len() > 1);
     lines[cut..].iter().map(|line| shorten(&note(line), LINE_MAX)).collect()

@@ -35,8 +35,8 @@ pub(super) fn shorten(text: &str, bytes: usize) -> String {
     format!("{}{ellipsis}", &text[..end])
 }
 
-/// The lines that are not blank, with secrets masked.
-pub(super) fn filled_lines(bytes: &[u8]) -> Vec<String> {
+/// Trimmed, and with secrets masked.
+pub(super) fn non_blank_lines(bytes: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let text = crate::secrets::mask::mask(&text);
     text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
@@ -50,8 +50,8 @@ mod tests {
     #[test]
     fn terminal_escapes_are_replaced() {
         assert_eq!(note("\u{1b}[2Jbad\n"), "\u{b7}[2Jbad\u{b7}");
-        assert_eq!(filled_lines(b"one\n  two \n\n"), ["one", "two"]);
-        assert!(filled_lines(b" \n").is_empty());
+        assert_eq!(non_blank_lines(b"one\n  two \n\n"), ["one", "two"]);
+        assert!(non_blank_lines(b" \n").is_empty());
     }
 
     proptest! {
