@@ -104,7 +104,7 @@ _machine_boot() {
             echo $BASHPID >"$parent/$name/cgroup.procs"
         done
     fi
-    # By default /tmp gets a tenth of the memory, and each agent of a test puts a copy of the debug build there.
+    # By default /tmp gets a tenth of the memory, and each model's unit keeps a copy of the debug build there.
     exec systemd-nspawn --directory "$1/root" --machine "$name" --register=no --private-network --link-journal=no \
         --tmpfs /tmp:mode=1777,size=50% --console=read-only --boot "${options[@]}" "${@:2}"
 }
