@@ -23,6 +23,8 @@ impl AgentVersion {
     pub const FIRST: Self = Self::new(0, 1, 0);
     /// The first agents that read extensions.
     pub const EXTENSIBLE: Self = Self::new(0, 2, 0);
+    /// The first agents that keep a release for each audience.
+    pub const AUDIENCES: Self = Self::new(0, 3, 0);
     /// This build.
     pub const OWN: Self = Self::new(
         number(env!("CARGO_PKG_VERSION_MAJOR")),
@@ -112,6 +114,6 @@ mod tests {
         assert!(AgentVersion::new(0, 10, 0) > AgentVersion::new(0, 9, 9));
         assert_eq!(AgentVersion::new(1, 2, 3).to_string(), "1.2.3");
         assert!(AgentVersion::FIRST < AgentVersion::EXTENSIBLE);
-        assert!(AgentVersion::EXTENSIBLE <= AgentVersion::OWN);
+        assert!(AgentVersion::AUDIENCES <= AgentVersion::OWN);
     }
 }

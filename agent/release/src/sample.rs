@@ -52,6 +52,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         kind: ComponentKind::Service,
         version: format!("1.{sequence}.0"),
         order: ReleaseOrder { epoch: 0, sequence },
+        select: Default::default(),
         note: String::new(),
         bytes: 20_000_000,
         ending: None,

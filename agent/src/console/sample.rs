@@ -129,6 +129,7 @@ impl SampleFleet {
             kind: ComponentKind::Service,
             version: version.to_owned(),
             order,
+            select: Default::default(),
             note: "faster start".into(),
             bytes: 21_400_000,
             ending: None,

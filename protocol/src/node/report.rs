@@ -229,6 +229,7 @@ impl Node {
             kind: manifest.kind,
             version: manifest.version.clone(),
             order: manifest.order,
+            select: manifest.select.clone(),
             note: manifest.note.clone(),
             bytes: manifest.bytes,
             ending,

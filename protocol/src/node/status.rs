@@ -20,7 +20,7 @@ pub use crate::rollout::quorum::Quorum;
 pub use crate::rollout::view::Tally;
 use crate::trust::census::Enrolment;
 use crate::trust::kill::Kill;
-use crate::trust::manifest::{ComponentKind, ReleaseOrder};
+use crate::trust::manifest::{ComponentKind, ReleaseOrder, Select};
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
 use crate::version::AgentVersion;
@@ -134,6 +134,9 @@ pub struct RolloutStatus {
     pub kind: ComponentKind,
     pub version: String,
     pub order: ReleaseOrder,
+    /// Its audience. Agents before 0.3.0 do not report it.
+    #[serde(default, skip_serializing_if = "Select::is_everybody")]
+    pub select: Select,
     pub note: String,
     /// Size of the tree.
     pub bytes: u64,

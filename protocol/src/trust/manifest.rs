@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
+pub use super::audience::Select;
 use super::bundle::Bundle;
-use super::census::{Census, Labels, Member};
 use super::left_out::LeftOut;
 use super::names::{ComponentName, is_label, is_note};
 use super::plan::{BadPlan, Plan};
@@ -64,32 +64,6 @@ pub struct DeltaOffer {
 pub struct Requirement {
     pub component: ComponentName,
     pub min_sequence: u64,
-}
-
-/// Which members of the census a rollout is for; an empty list stands for all.
-#[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Select {
-    pub zones: Vec<String>,
-    pub rings: Vec<String>,
-    pub classes: Vec<String>,
-}
-
-impl Select {
-    pub fn matches(&self, labels: &Labels) -> bool {
-        [(&self.zones, &labels.zone), (&self.rings, &labels.ring), (&self.classes, &labels.class)]
-            .iter()
-            .all(|(wanted, label)| wanted.is_empty() || wanted.contains(label))
-    }
-
-    pub fn includes(&self, census: &Census, member: &Member) -> bool {
-        let passes = |wanted: &[String], labels: &[String], index: u16| {
-            wanted.is_empty() || labels.get(usize::from(index)).is_some_and(|label| wanted.contains(label))
-        };
-        passes(&self.zones, &census.zones, member.zone)
-            && passes(&self.rings, &census.rings, member.ring)
-            && passes(&self.classes, &census.classes, member.class)
-    }
 }
 
 /// The order of a component's releases: epoch first, then sequence.

@@ -5,6 +5,7 @@
 //! This module checks each in isolation; `node/accept.rs` checks
 //! signatures and references.
 
+pub mod audience;
 pub mod bundle;
 pub mod census;
 pub mod command;

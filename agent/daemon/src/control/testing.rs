@@ -105,6 +105,7 @@ pub fn rollout() -> RolloutStatus {
         kind: ComponentKind::Service,
         version: "1.0".into(),
         order: ReleaseOrder { epoch: 1, sequence: 1 },
+        select: Default::default(),
         note: String::new(),
         bytes: 1,
         ending: None,

@@ -86,7 +86,7 @@ pub(super) fn known_releases(
 /// Rejects an older agent that does not know every release its members run. Relying on it could reuse a sequence, and
 /// two releases with one sequence stop each other. Current agents also report releases that they are too old for.
 pub(super) fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), CliError> {
-    if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::OWN) {
+    if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::EXTENSIBLE) {
         return Ok(());
     }
     let node = &agent.node;
