@@ -166,6 +166,8 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let count = members_of(members, &request.select, &left_out);
     let policy = request.fleet.newest_policy();
     limits::check_plan(policy, request.kind, &request.plan, count, "cannot build the release")?;
+    let definition = request.definition.map(|source| &source.definition);
+    limits::check_contents(policy, definition, &request.plan, "cannot build the release")?;
     rules::check_controls(&request.plan, count, "cannot build the release")?;
     check_ring_programs(&request.plan, request.tree)?;
     reject_release_as_tree(request.tree)?;

@@ -5,6 +5,7 @@ use std::path::Path;
 use groundswell_protocol::bounds::{
     APPROVALS_MAX, KINDS_MAX, LIMITED_USERS_MAX, ROLE_KEYS_MAX, SIGNATURES_MAX,
 };
+use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
@@ -12,8 +13,10 @@ use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::is_label;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::Policy;
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use toml::Table;
 
+use crate::definition::{Definition, Ready};
 use crate::disk::read_bounded;
 use crate::plan_file::{check_fields, check_ladder_fields, one_line};
 use crate::problem::Problem;
@@ -142,7 +145,82 @@ pub(crate) fn check_approvers(policy: &Policy, what: &str) -> Result<(), Problem
 /// Checks a release against the policy's limits. Jurors never open a release that violates them.
 pub fn check(policy: &Policy, manifest: &Manifest, census: &Census, what: &str) -> Result<(), Problem> {
     let members = members_of(census, &manifest.select, &manifest.left_out);
-    check_plan(policy, manifest.kind, &manifest.plan, members, what)
+    check_plan(policy, manifest.kind, &manifest.plan, members, what)?;
+    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+    check_contents(policy, definition.as_ref(), &manifest.plan, what)
+}
+
+/// Checks what a release does against the policy's `kinds`.
+pub(crate) fn check_contents(
+    policy: &Policy,
+    definition: Option<&Definition>,
+    plan: &Plan,
+    what: &str,
+) -> Result<(), Problem> {
+    let Some(limits) = &policy.limits else { return Ok(()) };
+    check_kinds(limits, definition, plan_has_commands(plan)).map_err(|why| {
+        Problem::refused(
+            what,
+            format!("it is outside the limits of policy {}: {why}", policy.version),
+            "take that out, or have the root key add the kind with `swell fleet rotate --limits`",
+        )
+    })
+}
+
+fn is_command(probe: &Probe) -> bool {
+    matches!(probe.action, ProbeAction::Exec { .. })
+}
+
+/// Whether a machine runs anything for this plan: a probe, a metric's command or a ring's check.
+pub fn plan_has_commands(plan: &Plan) -> bool {
+    plan.probes.iter().any(is_command)
+        || plan.rules.iter().any(|rule| matches!(rule.metric, Metric::Command { .. }))
+        || plan.rings.iter().any(|ring| ring.check.is_some())
+}
+
+/// Whether a machine runs anything for this definition.
+pub fn runs_programs(definition: &Definition) -> bool {
+    definition.has_process()
+        || !definition.packages.is_empty()
+        || !definition.hooks.commands.is_empty()
+        || definition.boot.is_some()
+        || definition.model.is_some()
+        || definition.live.as_ref().is_some_and(is_command)
+        || matches!(&definition.ready, Ready::Probe { probe, .. } if is_command(probe))
+}
+
+/// A release's signer chooses its label, so `kinds` also goes by what it does. `runs_more` says that something outside
+/// the definition runs programs of it.
+pub fn check_kinds(
+    limits: &ReleaseLimits,
+    definition: Option<&Definition>,
+    runs_more: bool,
+) -> Result<(), String> {
+    use ComponentKind::{AiModel, Application, Config, Kernel, SecurityPatch, Service};
+    let does = |holds: fn(&Definition) -> bool| definition.is_some_and(holds);
+    let needs: [(bool, &str, &[ComponentKind]); 6] = [
+        (does(|it| it.boot.is_some()), "changes what boots, as a kernel does", &[Kernel]),
+        (does(|it| it.model.is_some()), "serves a model, as an ai-model does", &[AiModel]),
+        (does(|it| it.has_process() && it.model.is_none()), "runs a service", &[Service, SecurityPatch]),
+        (
+            does(|it| !it.packages.is_empty() && it.boot.is_none()),
+            "installs packages, as a service or an application does",
+            &[Service, Application, SecurityPatch],
+        ),
+        (does(Definition::is_settings), "brings settings, as a config does", &[Config]),
+        (
+            runs_more || does(runs_programs),
+            "runs programs, as a service or an application does",
+            &[Service, Application, AiModel, Kernel, SecurityPatch],
+        ),
+    ];
+    let is_allowed = |kinds: &[ComponentKind]| {
+        limits.kinds.is_empty() || kinds.iter().any(|kind| limits.kinds.contains(kind))
+    };
+    match needs.iter().find(|(applies, _, kinds)| *applies && !is_allowed(kinds)) {
+        Some((_, what, _)) => Err(format!("it {what}, and the policy allows no releases of that kind")),
+        None => Ok(()),
+    }
 }
 
 /// Rejects a critical release in a fleet that has nobody to sign it.
@@ -194,6 +272,25 @@ mod tests {
             (limits.trial_s, limits.bake_s, &limits.kinds[..]),
             (60, 0, &[ComponentKind::AiModel][..])
         );
+    }
+
+    #[test]
+    fn kinds_go_by_what_a_release_does() {
+        let limits = |kinds: &str| parse(&format!("kinds = [{kinds}]")).expect("parses");
+        for (text, forbids, why, allows) in [
+            ("kind = 'config'\nrun = 's'", "'config', 'application'", "runs a service", "'service'"),
+            ("kind = 'ai-model'\nimage = 'a.tar'", "'ai-model'", "runs a service", "'security-patch'"),
+            ("packages = ['a.deb']", "'config', 'ai-model'", "installs packages", "'application'"),
+            ("boot.kernel = 'vmlinuz'", "'service', 'security-patch'", "what boots", "'kernel'"),
+            ("kind = 'config'", "'service'", "brings settings", "'config'"),
+            ("hooks.before_switch = ['./x']", "'config'", "runs programs", "'application'"),
+        ] {
+            let definition = Definition::parse(text).expect(text);
+            assert!(check_kinds(&limits(forbids), Some(&definition), false).expect_err(text).contains(why));
+            assert_eq!(check_kinds(&limits(allows), Some(&definition), false), Ok(()));
+        }
+        assert!(check_kinds(&limits("'config'"), None, true).is_err());
+        assert_eq!(check_kinds(&limits("'config'"), None, false), Ok(()));
     }
 
     #[test]

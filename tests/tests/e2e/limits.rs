@@ -97,8 +97,7 @@ async fn a_component_whose_user_is_not_allowed_is_not_updated() {
         .wait_until("the canary reports why it waits", async || {
             for index in cluster.all_nodes() {
                 let Some(status) = cluster.status(index).await else { continue };
-                let mut waits = status.services.iter().filter_map(|service| service.waits.as_deref());
-                if waits.any(|why| why.contains("policy allows somebody-else")) {
+                if format!("{:?}", status.node).contains("policy allows somebody-else") {
                     return true;
                 }
             }

@@ -141,6 +141,9 @@ impl Worker {
                 _ => ActionError::Failed(error.to_string()),
             })?;
         }
+        if self.is_running() {
+            version.check_snapshot_permitted()?;
+        }
         self.stop_probes();
         let made = self.snapshot_and_restore(version, restore).await;
         let started = self.start_again().await;

@@ -12,7 +12,7 @@ use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
 use super::record::{ComponentRecord, StoppedBy};
 use super::status::Statuses;
 use super::version::{choose_runner, parse};
-use super::{boot, memory};
+use super::{boot, memory, permission};
 use crate::config::ComponentConfig;
 use crate::service::package;
 use crate::snapshots::Snapshots;
@@ -24,7 +24,8 @@ pub(crate) fn admit(
     statuses: &Statuses,
     data: &Path,
 ) -> Result<(), String> {
-    let definition = check_allowed(manifest, config)?;
+    permission::check_release(manifest, config, &node.release_limits().cloned().unwrap_or_default())?;
+    let definition = check_fits(manifest, config)?;
     let name = &manifest.component;
     if statuses.get(name).is_some_and(|status| status.borrow().stopped == Some(StoppedBy::Operator)) {
         return Err(format!("an operator stopped it here: run `swell component start {name}`"));
@@ -77,7 +78,7 @@ fn covers(wide: &Select, narrow: &Select) -> bool {
 }
 
 /// Returns the definition that applies here. Checked again at the switch, since `agent.toml` may have changed.
-pub(super) fn check_allowed(manifest: &Manifest, config: &ComponentConfig) -> Result<Definition, String> {
+pub(super) fn check_fits(manifest: &Manifest, config: &ComponentConfig) -> Result<Definition, String> {
     let released = parse(manifest.definition.as_deref())?;
     released.iter().try_for_each(|released| config.check_allowed(released))?;
     choose_runner(config, released.as_ref())?;

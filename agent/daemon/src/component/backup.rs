@@ -60,6 +60,7 @@ impl Worker {
         if let Some(id) = self.record.restoring {
             return Err(WorkError::Blocked(format!("snapshot {id} is only half restored")));
         }
+        version.check_snapshot_permitted()?;
         let has_process = version.definition.has_process();
         let uses_hook = version.has_hook(Hook::Backup) && (self.is_running() || !has_process);
         let must_stop = has_process && !uses_hook && self.record.stopped.is_none();

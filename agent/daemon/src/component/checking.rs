@@ -7,14 +7,12 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::trust::rings::{Check, CheckResult};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::error::WorkError;
-use super::switching::check_user;
 use super::version::Version;
 use super::worker::{Report, Worker};
 use crate::service::connect_address;
@@ -27,7 +25,6 @@ pub(crate) struct CheckRequest {
     pub(crate) rollout: RolloutId,
     pub(crate) tree: Digest,
     pub(crate) check: Check,
-    pub(crate) limits: ReleaseLimits,
 }
 
 pub(super) struct Checked {
@@ -104,10 +101,6 @@ impl Worker {
             return Err(WorkError::Failed("another version runs here now".to_owned()));
         }
         let version = self.load(request.tree).await?;
-        if let Some(released) = self.released(request.tree) {
-            self.context.config.check_allowed(&released).map_err(WorkError::Blocked)?;
-        }
-        check_user(&version, &request.limits).await?;
         version.prepare_folders().await?;
         let mut environment = self.probe_program(&version).environment;
         if let Some(address) = self.supervisor.own_ports().first().map(|port| connect_address(port.address)) {

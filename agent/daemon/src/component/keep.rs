@@ -132,6 +132,7 @@ mod tests {
             snapshot: None,
             labels: None,
             baseline: None,
+            displaced: None,
         }
     }
 

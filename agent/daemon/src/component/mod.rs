@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `admission`, `memory`, `needs` | what this machine refuses before it fetches; what starts first |
+//! | `permission` | what a release may do here, at every start |
 //! | `worker` | the task, its jobs and timers |
 //! | `version` | turns a definition into programs |
 //! | `switching`, `state` | the steps from one version to another: snapshot, hooks, restore |
@@ -33,6 +34,7 @@ mod memory;
 mod model;
 mod needs;
 mod own_agent;
+mod permission;
 mod probing;
 pub mod record;
 mod reporting;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthReport};
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::version::AgentVersion;
 
 use super::error::{WorkError, blocking};
@@ -35,8 +34,8 @@ impl Worker {
     pub(super) async fn work_as_agent(&mut self, job: &Job) -> bool {
         let Some(launched) = self.context.launched.clone() else { return false };
         let (release, step) = match job {
-            Job::Activate { release, limits } if release.is_trial => {
-                (Some(release), self.try_agent(&launched, release, limits).await)
+            Job::Activate { release } if release.is_trial => {
+                (Some(release), self.try_agent(&launched, release).await)
             }
             Job::Activate { release, .. } => {
                 (Some(release), self.run_agent(&launched, Some(release.tree), false).await)
@@ -69,12 +68,7 @@ impl Worker {
         true
     }
 
-    async fn try_agent(
-        &mut self,
-        launched: &Arc<Launched>,
-        release: &Release,
-        limits: &ReleaseLimits,
-    ) -> Result<Step, WorkError> {
+    async fn try_agent(&mut self, launched: &Arc<Launched>, release: &Release) -> Result<Step, WorkError> {
         if launched.tree() == Some(release.tree) {
             // The trial begins with the first contact, however short the plan makes it. The launcher limits the wait.
             while !(launched.was_connected()
@@ -88,8 +82,7 @@ impl Worker {
         if let Some(why) = launched.failure_of(release.tree) {
             return Err(WorkError::Failed(why));
         }
-        self.learn(release);
-        self.check_release(release, limits).await?;
+        self.check_release(release).await?;
         let program = self.agent_program(release.tree).await?;
         let fallback_version =
             launched.fallback_version().unwrap_or(AgentVersion::OWN).min(AgentVersion::OWN);

@@ -144,7 +144,8 @@ impl Worker {
     /// Folder, user and environment of exec probes and of the commands of metrics.
     pub(super) fn probe_program(&self, version: &Version) -> Program {
         let own = self.supervisor.own_ports();
-        let Program { slot, account, secrets, secret_variables, mut environment, .. } = version.base.clone();
+        let Program { slot, account, secrets, secret_variables, mut environment, forbidden, .. } =
+            version.base.clone();
         if version.is_released {
             environment.extend(own.iter().flat_map(|port| port_variables(&port.name, port.address)));
         } else {
@@ -152,14 +153,15 @@ impl Worker {
                 !version.definition.environment.contains_key(name) || name.ends_with("_DIRECTORY")
             });
         }
-        Program { slot, account, secrets, secret_variables, environment, ..Program::default() }
+        Program { slot, account, secrets, secret_variables, environment, forbidden, ..Program::default() }
     }
 
     /// The probes reach this version alone, even while another one has most of the traffic. A readiness probe is not
     /// measured, since it fails at every start.
     pub(super) fn monitor(&self, version: &Version, mut probes: Vec<Probe>, is_measured: bool) -> Probes {
         let (public, own) = (self.supervisor.ports(), self.supervisor.own_ports());
-        let program = self.probe_program(version);
+        let mut program = self.probe_program(version);
+        program.forbidden.take_if(|_| version.has_only_own_commands(&probes));
         // The launcher watches the agent's process.
         probes.retain(|probe| self.context.launched.is_none() || probe.action != ProbeAction::Process);
         for probe in &mut probes {

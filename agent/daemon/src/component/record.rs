@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Keep;
 use groundswell_release::disk::write_atomic;
@@ -138,6 +139,25 @@ pub struct VersionRecord {
     /// What a model's drift is measured against; empty while it learns its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub baseline: Option<Distribution>,
+    /// Name and definition of the release that had these files before, if its definition was another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub displaced: Option<(String, Option<String>)>,
+}
+
+impl VersionRecord {
+    /// Becomes the record of this release of its files. Going back may come without the manifest.
+    pub(super) fn adopt(&mut self, name: &str, manifest: Option<&Manifest>) {
+        let before = std::mem::replace(&mut self.version, name.to_owned());
+        let definition = match manifest {
+            Some(manifest) => Some(manifest.definition.clone()),
+            None => self.displaced.take_if(|(of, _)| of == name && before != name).map(|(_, text)| text),
+        };
+        self.bytes = manifest.map_or(self.bytes, |manifest| manifest.bytes);
+        if let Some(definition) = definition.filter(|new| *new != self.definition) {
+            let displaced = std::mem::replace(&mut self.definition, definition);
+            self.displaced = (!before.is_empty()).then_some((before, displaced));
+        }
+    }
 }
 
 impl ComponentRecord {

@@ -24,7 +24,11 @@ const DEFAULT_KEEP: Keep =
     Keep { versions: 3, age: Some(Duration::from_secs(30 * 86_400)), bytes: Some(2_000_000_000) };
 
 impl Worker {
+    /// Releases with the same files share a record, so one that is refused must leave no trace in it.
     pub(super) fn learn(&mut self, release: &Release) {
+        if release.is_trial && self.check_permission(release).is_err() {
+            return;
+        }
         let versions = &mut self.record.versions;
         let known = versions
             .iter()
@@ -40,14 +44,12 @@ impl Worker {
             snapshot: None,
             labels: None,
             baseline: None,
+            displaced: None,
         });
         if release.is_trial || version.labels.is_none() {
             version.labels = self.context.keyring.labels();
         }
-        version.version.clone_from(&release.version);
-        if let Some(manifest) = &release.manifest {
-            (version.bytes, version.definition) = (manifest.bytes, manifest.definition.clone());
-        }
+        version.adopt(&release.version, release.manifest.as_deref());
         let is_gone = |version: &VersionRecord| !self.slots.has(&version.tree);
         let surplus =
             versions.iter().filter(|version| is_gone(version)).count().saturating_sub(GONE_VERSIONS_MAX);
@@ -99,8 +101,10 @@ impl Worker {
         let (current, config) = (self.current(), &self.context.config);
         let released = current.and_then(|tree| self.released(tree));
         let definition = config.resolve(released.as_ref());
-        let forbidden = released.as_ref().and_then(|released| config.check_allowed(released).err());
-        let forbidden = forbidden.map(|why| format!("this version would be refused now: {why}"));
+        let forbidden = self.permission_remark().or_else(|| {
+            let why = config.check_allowed(released.as_ref()?).err()?;
+            Some(format!("this version would be refused now: {why}"))
+        });
         self.record.keep = config.keep.or(released.map(|_| DEFAULT_KEEP)).unwrap_or_default();
         let own = self.supervisor.current().filter(|service| service.runner == RunnerKind::Agent);
         let remark = self

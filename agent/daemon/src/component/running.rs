@@ -27,6 +27,10 @@ impl Worker {
         if let Some(id) = self.record.restoring {
             return Err(WorkError::Blocked(format!("snapshot {id} is only half restored")));
         }
+        let starts = version.definition.has_process() && self.record.stopped.is_none();
+        if let Some(why) = version.base.forbidden.as_ref().filter(|_| starts) {
+            return self.keep_or_refuse(version, why, anew).await;
+        }
         self.running = Some(version.clone());
         let service = match self.record.stopped {
             None => version.service(self.name(), &self.context.data).await?,
@@ -78,7 +82,7 @@ impl Worker {
     }
 
     /// The same files and settings under another version's name need no restart.
-    fn keep_label(&self, service: Service) -> Service {
+    pub(super) fn keep_label(&self, service: Service) -> Service {
         let Some(current) = self.supervisor.current() else { return service };
         let mut relabelled = service.clone();
         relabelled.program.version.clone_from(&current.program.version);

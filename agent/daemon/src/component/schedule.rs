@@ -45,6 +45,7 @@ impl Worker {
             return;
         }
         let version = version.clone();
+        let must_stop = must_stop && version.base.forbidden.is_none();
         if must_stop {
             self.stop_probes();
             self.supervisor.pause().await;
@@ -94,6 +95,7 @@ impl Worker {
     }
 
     async fn snapshot_on_schedule(&mut self, version: &Version) -> Result<(), WorkError> {
+        version.check_snapshot_permitted()?;
         self.run_backup_hook(version).await?;
         let (snapshots, folders, name) = (self.snapshots(), version.state_folders(), version.name.clone());
         let made = blocking(move || {

@@ -98,7 +98,9 @@ impl Worker {
         version: &Version,
         next: Digest,
     ) -> Result<(), WorkError> {
-        if version.has_hook(Hook::Backup) && (self.is_running() || !version.definition.has_process()) {
+        // A version that may run nothing must not keep its successor away.
+        let has_hook = version.has_hook(Hook::Backup) && version.base.forbidden.is_none();
+        if has_hook && (self.is_running() || !version.definition.has_process()) {
             return self.run_hook(version, Hook::Backup, Some(version.tree), next).await;
         }
         self.supervisor.pause().await;

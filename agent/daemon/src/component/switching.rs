@@ -9,12 +9,11 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::traffic::TrafficBy;
 use groundswell_release::definition::Hook;
 use tokio_util::sync::CancellationToken;
 
-use super::admission::check_allowed;
+use super::admission::check_fits;
 use super::error::WorkError;
 use super::healing::Healing;
 use super::memory;
@@ -24,18 +23,16 @@ use super::version::Version;
 use super::worker::{Release, Worker};
 use crate::clock::unix_ms;
 use crate::service::runner::Program;
-use crate::service::{RunAs, ServiceError, package};
+use crate::service::{ServiceError, package};
 use crate::slots::Component;
 
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 impl Worker {
     /// Checks all that can be checked while the old version serves.
-    pub(super) async fn check_release(
-        &mut self,
-        release: &Release,
-        limits: &ReleaseLimits,
-    ) -> Result<Version, WorkError> {
+    pub(super) async fn check_release(&mut self, release: &Release) -> Result<Version, WorkError> {
+        self.check_permission(release).map_err(WorkError::Blocked)?;
+        self.learn(release);
         let version = self.load(release.tree).await?;
         if self.current() == Some(release.tree) && self.running.is_none() {
             // A trial that an earlier agent began.
@@ -46,9 +43,8 @@ impl Worker {
             return Err(WorkError::Blocked("an operator stopped it here".to_owned()));
         }
         if let Some(manifest) = &release.manifest {
-            check_allowed(manifest, &self.context.config).map_err(WorkError::Blocked)?;
+            check_fits(manifest, &self.context.config).map_err(WorkError::Blocked)?;
         }
-        check_user(&version, limits).await?;
         if !version.definition.packages.is_empty() {
             package::check(&version.packages()).await.map_err(WorkError::Failed)?;
         }
@@ -411,12 +407,13 @@ impl Worker {
         if version.definition.packages.is_empty() {
             return Ok(());
         }
-        let Program { version: name, slot, grace, .. } = version.base.clone();
+        let Program { version: name, slot, grace, forbidden, .. } = version.base.clone();
         let program = Program {
             command: package::install_command(&version.packages()),
             version: name,
             slot,
             grace,
+            forbidden,
             ..Program::default()
         };
         self.run_command(version, "install", program, INSTALL_TIMEOUT).await
@@ -459,24 +456,4 @@ impl Worker {
 
 fn plain_switch(to: Digest) -> SwitchRecord {
     SwitchRecord { from: None, to, direction: None, restore: None, is_revert: false, next: SwitchStep::Done }
-}
-
-/// Checks that the policy allows the component's user. Applies without a service too, because of exec probes.
-pub(super) async fn check_user(version: &Version, limits: &ReleaseLimits) -> Result<(), WorkError> {
-    if limits.users.is_empty() {
-        return Ok(());
-    }
-    // A package's scripts run as the agent's user.
-    let user = match version.base.account.clone().filter(|_| version.definition.packages.is_empty()) {
-        Some(account) => account,
-        None => RunAs::AGENT.look_up().await?,
-    };
-    if limits.allow_user(user.name()) {
-        return Ok(());
-    }
-    Err(WorkError::Blocked(format!(
-        "its programs run as {}, and the fleet's policy allows {}: change `user` of the component",
-        user.name(),
-        limits.users.join(", ")
-    )))
 }

@@ -9,11 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_release::definition::{Definition, Hook, Ready, SwitchMode, variable_name};
 use groundswell_release::placeholders::secret_names;
 
 use super::error::{WorkError, blocking};
 use super::model::behind_proxy;
+use super::permission::check_version;
 use super::record::ComponentRecord;
 use super::settings::{files_link, secrets_link};
 use crate::access;
@@ -66,6 +68,7 @@ impl Version {
         slot: Slot,
         record: &ComponentRecord,
         config: &ComponentConfig,
+        limits: &ReleaseLimits,
         data: &Path,
     ) -> Result<Self, WorkError> {
         let text = record.version(slot.tree).and_then(|version| version.definition.as_deref());
@@ -79,6 +82,7 @@ impl Version {
             resources: definition.resources,
             secrets: config.secrets.clone(),
             grace: definition.grace(),
+            forbidden: check_version(released.as_ref(), true, config, limits).err(),
             ..Program::default()
         };
         let wanted = definition.all_secrets();
@@ -200,6 +204,8 @@ impl Version {
                 .filter(|heal| !heal.then.is_empty())
                 .map(|heal| heal.restarts),
             nonblocking: switch_mode == SwitchMode::Overlap,
+            // It is compared with the one that runs. `run_version` starts none of a forbidden version.
+            forbidden: None,
             ..self.base.clone()
         };
         if let Some(archive) = &definition.image {

@@ -71,7 +71,6 @@ pub(crate) struct Release {
 pub(crate) enum Job {
     Activate {
         release: Release,
-        limits: ReleaseLimits,
     },
     Revert(Option<Release>),
     Confirm {
@@ -147,6 +146,8 @@ pub(crate) struct Context {
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) flags: Arc<Flags>,
     pub(crate) demand: watch::Receiver<Demand>,
+    /// Of the newest policy.
+    pub(crate) limits: watch::Receiver<ReleaseLimits>,
 }
 
 impl Context {
@@ -254,7 +255,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
 
 impl Worker {
     async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
-        let mut service = self.supervisor.status();
+        let (mut service, mut limits) = (self.supervisor.status(), self.context.limits.clone());
         let mut look_at = Instant::now();
         self.publish();
         loop {
@@ -270,7 +271,11 @@ impl Worker {
                     Some(job) => self.work(job, &queue).await,
                     None => return,
                 },
-                Ok(()) = service.changed() => self.heal().await,
+                Ok(()) = limits.changed() => self.apply_settings().await,
+                Ok(()) = service.changed() => {
+                    self.stop_if_forbidden_and_ended().await;
+                    self.heal().await;
+                }
                 report = next_report(&mut self.probing.health) => self.handle_health(report).await,
                 report = next_report(&mut self.probing.liveness) => self.handle_liveness(&report),
                 (tree, outcome) = self.healing.repaired() => self.handle_repaired(tree, outcome).await,
@@ -303,10 +308,10 @@ impl Worker {
             return;
         }
         match job {
-            Job::Activate { release, limits } => {
+            Job::Activate { release } => {
                 self.learn(&release);
                 let outcome = match release.is_trial {
-                    true => self.try_release(&release, &limits, queue).await,
+                    true => self.try_release(&release, queue).await,
                     false => self.resume(&release).await,
                 };
                 self.report_activation(Some(release.tree), outcome).await;
@@ -349,9 +354,7 @@ impl Worker {
             Job::Check(request) => self.start_check(request).await,
             Job::Configure(config) => {
                 self.context.config = *config;
-                self.must_start |= self.running.is_some();
-                self.look().await;
-                self.publish();
+                self.apply_settings().await;
             }
             Job::Drain { stops, done } => {
                 self.handle_drain(stops).await;
@@ -362,16 +365,18 @@ impl Worker {
         }
     }
 
+    /// After a change of `agent.toml`, or of the policy's limits.
+    async fn apply_settings(&mut self) {
+        self.must_start |= self.running.is_some();
+        self.look().await;
+        self.publish();
+    }
+
     /// Waits for what the machine lacks before anything is touched. A new job ends the wait: it may be a revert.
-    async fn try_release(
-        &mut self,
-        release: &Release,
-        limits: &ReleaseLimits,
-        queue: &mpsc::Receiver<Job>,
-    ) -> Result<(), WorkError> {
+    async fn try_release(&mut self, release: &Release, queue: &mpsc::Receiver<Job>) -> Result<(), WorkError> {
         let deadline = Instant::now() + BLOCKED_TIMEOUT;
         let checked = loop {
-            match self.check_release(release, limits).await {
+            match self.check_release(release).await {
                 Err(error)
                     if error.is_blocked()
                         && Instant::now() < deadline
@@ -508,8 +513,9 @@ impl Worker {
     pub(super) async fn load(&self, tree: Digest) -> Result<Version, WorkError> {
         let slot = self.slots.slots().into_iter().find(|slot| slot.tree == tree);
         let slot = slot.ok_or_else(|| SlotError::NotHere { component: self.name().to_owned(), tree })?;
-        Version::load(self.decrypted(slot).await?, &self.record, &self.context.config, &self.context.data)
-            .await
+        let slot = self.decrypted(slot).await?;
+        let limits = self.context.limits.borrow().clone();
+        Version::load(slot, &self.record, &self.context.config, &limits, &self.context.data).await
     }
 
     pub(super) async fn on_slots<T: Send + 'static>(

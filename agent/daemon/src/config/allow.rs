@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use groundswell_release::definition::Definition;
 use groundswell_release::definition::values::{Capability, unit_name};
+use groundswell_release::limits::runs_programs;
 use serde::Deserialize;
 
 use super::ComponentConfig;
@@ -41,12 +42,30 @@ impl TryFrom<toml::Value> for PortRange {
 }
 
 impl ComponentConfig {
-    /// What this machine overrides is not checked.
-    pub fn check_allowed(&self, released: &Definition) -> Result<(), String> {
-        let all = self.resolve(Some(released));
-        if let Some((what, key)) = self.first_forbidden(released, &all) {
-            return Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow"));
+    /// Whether `allow` covers a release. What this machine overrides is not checked. `runs_more` says that commands run
+    /// besides those of the definition.
+    pub(crate) fn check_permitted(
+        &self,
+        released: Option<&Definition>,
+        runs_more: bool,
+    ) -> Result<(), String> {
+        match self.first_forbidden(released, runs_more) {
+            Some((what, key)) => {
+                Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow"))
+            }
+            None => Ok(()),
         }
+    }
+
+    /// Whether the user of `all`, a resolved definition, gets to run or own anything.
+    pub(crate) fn uses_account(&self, all: &Definition, runs_more: bool) -> bool {
+        runs_more || self.agent || runs_programs(all) || all.user.is_some() || all.group.is_some()
+    }
+
+    /// Whether the definition is permitted here, and fits this machine's settings.
+    pub fn check_allowed(&self, released: &Definition) -> Result<(), String> {
+        self.check_permitted(Some(released), false)?;
+        let all = self.resolve(Some(released));
         let mut missing = all.all_secrets().into_iter().filter(|name| !self.secrets.contains_key(*name));
         if let Some(name) = missing.next().filter(|_| all.config.is_empty()) {
             return Err(format!(
@@ -72,8 +91,12 @@ impl ComponentConfig {
             .map_or(Ok(()), |(_, why)| Err(format!("with the settings of agent.toml, {why}")))
     }
 
-    fn first_forbidden(&self, released: &Definition, all: &Definition) -> Option<(String, &'static str)> {
-        let allow = &self.allow;
+    fn first_forbidden(
+        &self,
+        released: Option<&Definition>,
+        runs_more: bool,
+    ) -> Option<(String, &'static str)> {
+        let (allow, all) = (&self.allow, &self.resolve(released));
         let asked = all
             .ports
             .iter()
@@ -82,7 +105,7 @@ impl ComponentConfig {
             allow.ports.as_ref().is_some_and(|ranges| !ranges.iter().any(|range| range.0.contains(port)))
         };
         let port = asked.map(|port| port.address.port()).find(is_closed);
-        let writable = released.sandbox.writable.iter().filter(|_| self.writable.is_none());
+        let writable = all.sandbox.writable.iter().filter(|_| self.writable.is_none());
         let mut paths = writable.chain(all.state.iter().flat_map(|state| &state.folders));
         let path = paths
             .find(|path| path.is_absolute() && !allow.paths.iter().any(|allowed| path.starts_with(allowed)));
@@ -94,7 +117,7 @@ impl ComponentConfig {
             all.unit.as_ref().filter(|unit| allow.units.iter().all(|allowed| unit_name(allowed) != **unit));
         [
             (port.map(|port| format!("port {port}")), "ports"),
-            (self.forbidden_account(all), "users"),
+            (self.forbidden_account(all).filter(|_| self.uses_account(all, runs_more)), "users"),
             (path.map(|path| path.display().to_string()), "paths"),
             (capability.cloned(), "capabilities"),
             (unit.cloned(), "units"),
@@ -108,14 +131,7 @@ impl ComponentConfig {
 
     fn forbidden_account(&self, all: &Definition) -> Option<String> {
         let users = self.allow.users.as_ref().filter(|_| self.user.is_none())?;
-        let own = || {
-            nix::unistd::User::from_uid(nix::unistd::geteuid())
-                .ok()
-                .flatten()
-                .map(|user| user.name)
-                .unwrap_or_default()
-        };
-        let user = all.user.clone().unwrap_or_else(own);
+        let user = all.user.clone().unwrap_or_else(own_user);
         match &all.group {
             _ if !users.contains(&user) => Some(format!("the user {user}")),
             Some(group) if self.group.is_none() && !users.contains(group) => {
@@ -125,6 +141,12 @@ impl ComponentConfig {
                 .then(|| "new privileges".to_owned()),
         }
     }
+}
+
+/// The name of the agent's user.
+pub(crate) fn own_user() -> String {
+    let id = nix::unistd::geteuid();
+    nix::unistd::User::from_uid(id).ok().flatten().map_or_else(|| id.to_string(), |user| user.name)
 }
 
 #[cfg(test)]

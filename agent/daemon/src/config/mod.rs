@@ -3,7 +3,7 @@
 //! The entry point is [`Config::read`]. Paths are relative to the file. Unknown fields are rejected with a suggestion,
 //! and all errors are reported together. Nothing here opens a socket or creates a directory.
 
-mod allow;
+pub(crate) mod allow;
 mod component;
 mod hints;
 mod keys;

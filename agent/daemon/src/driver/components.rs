@@ -9,6 +9,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{DriverError, Node, Work};
+use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -70,6 +71,7 @@ pub(super) struct Shared {
     pub(super) machine: Arc<Machine>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) flags: Arc<Flags>,
+    pub(super) limits: watch::Sender<ReleaseLimits>,
 }
 
 /// All configured components.
@@ -117,6 +119,7 @@ impl Components {
                 keyring: Arc::clone(&shared.keyring),
                 flags: Arc::clone(&shared.flags),
                 demand: demand.subscribe(),
+                limits: shared.limits.subscribe(),
             };
             tokio::spawn(worker::run(context, queue));
             handles
@@ -136,13 +139,13 @@ impl Components {
     }
 
     pub(super) fn activate(&mut self, node: &Node, component: &ComponentName, tree: Digest) {
-        let limits = node.release_limits().cloned().unwrap_or_default();
+        self.update_limits(node);
         let release = release(node, component, tree, true);
         if let Some(trial) = node.installed(component).and_then(|installed| installed.trial.as_ref()) {
             self.trials.insert(component.clone(), (trial.rollout, release.stopped.clone()));
         }
         self.update_demand(node, component);
-        self.enqueue(component, Job::Activate { release, limits });
+        self.enqueue(component, Job::Activate { release });
     }
 
     /// Tells the component's tasks what the core wants measured, and whether a trial runs.
@@ -157,6 +160,11 @@ impl Components {
             .is_some_and(|trial| node.standing(trial.rollout).is_none_or(|own| own.stage == Stage::Stuck));
         let demand = Demand { wanted, required, is_on_trial: trial.is_some(), is_stuck };
         handle.demand.send_if_modified(|known| std::mem::replace(known, demand) != *known);
+    }
+
+    pub(super) fn update_limits(&self, node: &Node) {
+        let limits = node.release_limits().cloned().unwrap_or_default();
+        self.shared.limits.send_if_modified(|known| std::mem::replace(known, limits) != *known);
     }
 
     pub(super) fn update_demands(&self, node: &Node) {

@@ -66,8 +66,7 @@ impl Agent {
                 },
                 Effect::RunCheck { .. } if self.is_drill => {}
                 Effect::RunCheck { rollout, component, tree, check } => {
-                    let limits = self.node.release_limits().cloned().unwrap_or_default();
-                    self.components.check(&component, CheckRequest { rollout, tree, check, limits });
+                    self.components.check(&component, CheckRequest { rollout, tree, check });
                 }
                 Effect::Stage(work) => self.stage(work),
                 Effect::Cancel(rollout) => {
@@ -141,6 +140,7 @@ impl Agent {
         self.follow_membership(&event);
         if matches!(event, Event::Killed { .. } | Event::Policy { .. }) {
             self.components.shared.flags.set_kills(self.node.kills());
+            self.components.update_limits(&self.node);
         }
         if cleaning::may_leave_garbage(&event) {
             self.fetcher.clean_up.schedule();

@@ -208,6 +208,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
             machine: Arc::new(Machine::new(key.public().to_string(), config.prometheus.clone())),
             keyring: Arc::clone(&membership.keyring),
             flags: Arc::new(Flags::new(config.flags)),
+            limits: tokio::sync::watch::Sender::new(node.release_limits().cloned().unwrap_or_default()),
         },
     );
     components.shared.flags.set_kills(node.kills());

@@ -52,6 +52,15 @@ pub struct Program {
     /// It alone gets SIGTERM, and passes that on to its server when the requests are answered.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_proxy: bool,
+    /// Why the machine or the fleet's policy does not let it start.
+    #[serde(skip)]
+    pub forbidden: Option<String>,
+}
+
+impl Program {
+    pub(super) fn check_permitted(&self) -> Result<(), ServiceError> {
+        self.forbidden.clone().map_or(Ok(()), |what| Err(ServiceError::Account { what }))
+    }
 }
 
 /// Which socket to open.

@@ -4,6 +4,7 @@ mod boot;
 mod checks;
 mod definitions;
 mod healing;
+mod limits;
 mod maintenance;
 mod many;
 mod measuring;

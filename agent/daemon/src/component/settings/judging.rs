@@ -13,7 +13,8 @@ use crate::component::worker::Worker;
 use crate::health::{ProbeTarget, note};
 use crate::measure::Subject;
 use crate::service::ServiceState;
-use crate::service::expand;
+use crate::service::runner::Program;
+use crate::service::{expand, port_variables};
 
 /// How long a confirmed version is watched after going back to it, which decides who is blamed.
 const WATCH_AFTER_REVERT: Duration = Duration::from_secs(60);
@@ -90,7 +91,8 @@ impl Worker {
                 failure_threshold: 3,
                 ..own.clone()
             };
-            (target.program, *probes) = (subject.program.clone(), vec![quick]);
+            // The reader's own probe, which runs for as long as the reader does.
+            (target.program, *probes) = (Program { forbidden: None, ..subject.program.clone() }, vec![quick]);
             if let ProbeAction::Exec { command } = &mut probes[0].action {
                 command.iter_mut().for_each(|word| *word = expand(word, &subject.program.environment));
             }
@@ -126,6 +128,10 @@ impl Worker {
         let restarts = self.settings.watched.as_ref().and_then(|all| all.get(&name).copied());
         subject.reader = Some((name, restarts.unwrap_or_else(|| reader.service().restarts)));
         subject.definition.scaling = None;
+        // The commands come from the plan of the settings, so they get none of the reader's rights or secrets.
+        (subject.program, subject.is_released) = (own.program.clone(), own.is_released);
+        let ports = subject.own_ports.iter().flat_map(|port| port_variables(&port.name, port.address));
+        subject.program.environment.extend(ports);
         let generation = own.generation | (subject.generation + 1) << 32;
         Some(Subject { generation, tree: own.tree, version: own.version.clone(), ..subject })
     }

@@ -51,6 +51,7 @@ pub fn keeper_command(
     program: &Program,
     state_directory: &Path,
 ) -> Result<Command, ServiceError> {
+    program.check_permitted()?;
     let refused = |what: String| ServiceError::Settings { what };
     let (name, arguments) =
         program.command.split_first().ok_or_else(|| refused("`run` must name a program".to_owned()))?;

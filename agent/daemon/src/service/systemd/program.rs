@@ -24,6 +24,7 @@ pub(super) fn prepare(
     description: &str,
     program: &Program,
 ) -> Result<UnitText, ServiceError> {
+    program.check_permitted()?;
     // Any user could read `Environment=`.
     let variables = private_folder(unit).join("environment");
     let mut all = environment(program);
