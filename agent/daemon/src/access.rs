@@ -8,23 +8,28 @@ use std::path::{Path, PathBuf};
 
 /// Write permissions of the group and of others.
 const OTHERS_WRITE: u32 = 0o022;
-/// Folders managed by the agent. Services' own folders and sockets keep their permissions.
+/// Folders managed by the agent. Sockets keep their permissions.
 const AGENT_FOLDERS: [&str; 3] = ["blobs", "components", "services"];
 /// Folders that programs must traverse to reach their versions and their own data.
 const COMPONENT_FOLDERS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
+/// Each has a folder for each component, which its programs write to.
+const PROGRAMS_FOLDERS: [&str; 3] = ["state", "cache", "logs"];
 /// The copy of `swell` that programs of any user start with.
 pub(crate) const OWN_COPY: &str = "swell-for-units";
 /// All permissions of the group and of others, and the right of others to enter a folder.
 const OTHERS_ALL: u32 = 0o077;
 const OTHERS_ENTER: u32 = 0o001;
 
-/// Creates the data folder, or removes others' write permissions from an existing one.
+/// Creates the data folder, or closes what others could write, and read of components, in an existing one.
 pub(crate) fn ensure_data_folder(data: &Path) -> io::Result<()> {
     if let Some(parent) = data.parent() {
         fs::create_dir_all(parent)?;
     }
     match DirBuilder::new().mode(0o700).create(data) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && data.is_dir() => {
+            let outputs = entries(&data.join("services")).into_iter().map(|folder| folder.join("output"));
+            let of_programs = PROGRAMS_FOLDERS.into_iter().flat_map(|name| entries(&data.join(name)));
+            of_programs.chain(outputs).for_each(|folder| close_to_others(&folder));
             // Down to the folders of versions and the records of processes.
             let mut level = AGENT_FOLDERS.map(|name| data.join(name)).to_vec();
             let mut inside = entries(data);
@@ -47,22 +52,41 @@ pub(crate) fn ensure_data_folder(data: &Path) -> io::Result<()> {
     }
 }
 
+/// Creates a folder for its owner alone, or closes one that is there.
+pub(crate) fn create_private(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(groundswell_release::disk::parent(folder))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    close_to_others(folder);
+    Ok(())
+}
+
+/// Closes a folder that all may list, as earlier agents made them. Any other mode was chosen on purpose, and stays.
+fn close_to_others(folder: &Path) {
+    // An administrator may have moved it to another disk.
+    let Ok(real) = folder.canonicalize() else { return };
+    let Ok(found) = real.metadata() else { return };
+    if !found.is_dir() || found.mode() & 0o006 != 0o004 {
+        return;
+    }
+    // A program that runs as root may have given a folder in it to its workers, who must still reach that.
+    let is_of_a_worker =
+        |path: &PathBuf| path.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() != 0);
+    let passage = if found.uid() == 0 && entries(&real).iter().any(is_of_a_worker) { 0o011 } else { 0 };
+    change_mode(&real, |mode| mode & (!OTHERS_ALL | passage));
+}
+
 /// Lets other users traverse to a component's folders, and denies them everything else.
 pub(crate) fn let_others_enter(data: &Path, component: &str) {
     // Created later, the umask might lock others out. A failure is reported when the folder is needed.
-    for folder in COMPONENT_FOLDERS
-        .map(|name| data.join(name))
-        .iter()
-        .chain([&data.join("services").join(component).join("output")])
-    {
-        let _ = fs::create_dir_all(folder);
+    for folder in COMPONENT_FOLDERS {
+        let _ = fs::create_dir_all(data.join(folder));
     }
+    let _ = create_private(&data.join("services").join(component).join("output"));
     let is_of_components = |path: &&PathBuf| COMPONENT_FOLDERS.iter().any(|name| data.join(name) == **path);
     let (passages, rest): (Vec<PathBuf>, Vec<PathBuf>) =
         entries(data).into_iter().partition(|path| is_of_components(&path));
     let private = rest.iter().filter(|path| !path.ends_with(OWN_COPY));
     private.for_each(|path| change_mode(path, |mode| mode & !OTHERS_ALL));
-    change_mode(&data.join("services").join(component).join("output"), |mode| mode & !OTHERS_ALL);
     let slots = data.join("components").join(component);
     let own = [slots.join("slots"), slots, data.join("services").join(component), data.to_owned()];
     passages.iter().chain(&own).for_each(|path| change_mode(path, |mode| mode | OTHERS_ENTER));
@@ -124,7 +148,13 @@ mod tests {
         let data = dir.path().join("var/data");
         ensure_data_folder(&data).expect("made");
         assert_eq!(mode(&data), 0o700);
-        for (name, open) in [("components/web", 0o777), ("state/web", 0o775)] {
+        for (name, open) in [
+            ("components/web", 0o777),
+            ("state/web", 0o755),
+            ("cache/web", 0o775),
+            ("services/db/output", 0o755),
+            ("logs/web", 0o750),
+        ] {
             fs::create_dir_all(data.join(name)).expect("made");
             fs::set_permissions(data.join(name), Permissions::from_mode(open)).expect("opened");
         }
@@ -132,7 +162,10 @@ mod tests {
         ensure_data_folder(&data).expect("it is there");
         assert_eq!(mode(&data), 0o755);
         assert_eq!(mode(&data.join("components/web")), 0o755);
-        assert_eq!(mode(&data.join("state/web")), 0o775, "a service's own folder");
+        for closed in ["state/web", "cache/web", "services/db/output"] {
+            assert_eq!(mode(&data.join(closed)), 0o700, "{closed}");
+        }
+        assert_eq!(mode(&data.join("logs/web")), 0o750, "shared with a group");
     }
 
     #[test]

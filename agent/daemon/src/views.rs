@@ -56,4 +56,7 @@ pub struct Snapshot {
     /// The maintenance job that made it, and that will remove it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
+    /// The first entry that could not be saved, and why. Only a switch and a restore go on without it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<String>,
 }

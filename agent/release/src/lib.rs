@@ -9,6 +9,7 @@
 //! The crate is offline and blocking, prints nothing and reads no environment variable but `TZDIR`. It starts threads for deltas
 //! and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
 
+pub mod acl;
 pub mod build;
 pub mod bundle;
 pub mod census;

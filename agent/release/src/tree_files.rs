@@ -188,10 +188,12 @@ fn kind_of(directory: &OwnedFd, name: &std::ffi::CStr) -> io::Result<(ListedKind
         Err(io::Error::new(io::ErrorKind::InvalidInput, reason))
     };
     match FileType::from_raw_mode(found.st_mode) {
-        FileType::Directory => Ok((ListedKind::Directory, Private::of_directory(mode_of(&found)))),
+        FileType::Directory => {
+            Ok((ListedKind::Directory, Private::of_directory(released_mode(directory, name, &found))))
+        }
         FileType::RegularFile => {
             let kind = ListedKind::File { executable: is_executable(mode_of(&found)) };
-            Ok((kind, Private::of_file(mode_of(&found))))
+            Ok((kind, Private::of_file(released_mode(directory, name, &found))))
         }
         FileType::Symlink => {
             let target = readlinkat(directory.as_fd(), name, Vec::new())?;
@@ -220,6 +222,18 @@ fn with_path(path: &Path, error: io::Error) -> io::Error {
 struct ErrorWithPath {
     path: PathBuf,
     error: io::Error,
+}
+
+/// The mode of an entry, without the access that an agent gave to a service's user.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "agents run on Linux"))]
+pub fn released_mode(directory: &OwnedFd, name: &std::ffi::CStr, found: &rustix::fs::Stat) -> u32 {
+    let mode = mode_of(found);
+    #[cfg(target_os = "linux")]
+    if Private::of_file(mode).is_some() {
+        let folder = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(directory));
+        return crate::acl::own_mode(&Path::new(&folder).join(OsStr::from_bytes(name.to_bytes())), mode);
+    }
+    mode
 }
 
 #[allow(clippy::useless_conversion, reason = "it has 16 bits on macOS")]

@@ -1,9 +1,10 @@
 //! Tests services and probes that run as a different user than the agent. They need root.
 
-use super::fixture::{Fixture, read_when_there, switch};
+use super::fixture::{DEADLINE, Fixture, read_when_there, switch};
 use super::probes::{RunningProbe, in_slot, shell};
 use groundswell_agent::service::{Account, Folders, RunAs, ServiceError, check_access};
 use groundswell_protocol::facts::health::Health;
+use groundswell_release::tree_files::Directory;
 use rustix::process::geteuid;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -75,4 +76,35 @@ async fn an_exec_probe_runs_as_the_services_user() {
     let mut watched =
         RunningProbe::start(shell("test $(id -un) = nobody && echo fine >/dev/stderr"), subject);
     watched.until(Health::Healthy).await;
+}
+
+#[tokio::test]
+async fn a_user_reads_only_its_own_state_and_changes_nothing_of_its_version() {
+    let Some(account) = nobody().await else { return };
+    let fixture = Fixture::with_keepers();
+    let (data, slot) = (fixture.directory.path(), fixture.version("1", "").program.slot);
+    set_mode(data, 0o711);
+    fs::create_dir(slot.join("keys")).expect("a folder");
+    fs::write(slot.join("keys/key"), "xyz").expect("a private file");
+    set_mode(&slot.join("keys/key"), 0o600);
+    set_mode(&slot.join("keys"), 0o700);
+    let scan = || groundswell_delta::scan(&Directory::open(&slot).expect("a slot")).expect("a tree");
+    let released = scan();
+    // As an earlier agent left it.
+    std::os::unix::fs::chown(slot.join("keys"), Some(65_534), None).expect("an owner");
+    let (own, other) = (Folders::of(data, "web"), Folders::of(data, "db"));
+    other.prepare(None, &slot, &[]).expect("folders");
+    fs::write(other.state.join("orders"), "").expect("written");
+    fs::create_dir_all(own.cache.join("d/".repeat(300))).expect("deep folders");
+    own.prepare(Some(&account), &slot, &[]).expect("folders");
+    assert_eq!(scan(), released);
+
+    let script = format!(
+        "grep xyz keys/key && ! (echo >> keys/key) && ! chmod 666 keys/key && ! touch keys/new && ! cat {}/orders",
+        other.state.display()
+    );
+    let mut service = fixture.script("1", &script);
+    service.program.account = Some(account);
+    let runner = fixture.open().await.runner(service.runner);
+    assert_eq!(runner.run_once("backup", service.program, DEADLINE).await, Ok(()));
 }

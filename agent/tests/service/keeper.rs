@@ -125,3 +125,27 @@ async fn output_stays_bounded_while_no_agent_runs() {
     }
     fixture.open().await.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn writing_to_dev_stderr_erases_nothing_with_or_without_an_agent() {
+    let fixture = Fixture::with_keepers();
+    let script = "echo 1; echo 2 > /dev/stderr; until test -e go; do sleep 0.05; done; echo 3 > /dev/stdout; \
+                  echo 4 >&2; exec sleep 600";
+    let service = fixture.script("1", script);
+    let mut supervisor = fixture.open().await;
+    switch(&mut supervisor, &service).await.expect("start");
+    drop(supervisor);
+    std::fs::write(service.program.slot.join("go"), "").expect("written");
+    let (log, begun) = (fixture.state().join("output/000001.log"), std::time::Instant::now());
+    while !read_when_there(&log).await.contains('4') && begun.elapsed() < DEADLINE {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(read_when_there(&log).await, "1\n2\n3\n4\n");
+
+    let mut supervisor = fixture.open().await;
+    let hook = fixture.script("1", "echo a; echo b > /dev/stderr; exit 1").program;
+    let failure =
+        supervisor.runner(service.runner).run_once("backup", hook, DEADLINE).await.expect_err("exit 1");
+    assert_eq!(failure.last_lines, ["a", "b"]);
+    supervisor.stop().await;
+}

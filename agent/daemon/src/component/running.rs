@@ -9,13 +9,14 @@ use groundswell_protocol::trust::probe::Probe;
 use groundswell_release::definition::{Hook, Instances, Ready};
 use tokio::time::sleep;
 
-use super::error::WorkError;
+use super::decrypting::plain_files;
+use super::error::{WorkError, blocking};
 use super::needs::wait_until_up;
 use super::probing::next_report;
 use super::record::SwitchStep;
 use super::version::Version;
 use super::worker::Worker;
-use crate::service::{RunAs, Service, ServiceError, ServiceState, Sockets};
+use crate::service::{RunAs, Service, ServiceError, ServiceState, Sockets, share_version};
 
 /// How long shutdown waits for a version to become ready.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +32,9 @@ impl Worker {
         if let Some(why) = version.base.forbidden.as_ref().filter(|_| starts) {
             return self.keep_or_refuse(version, why, anew).await;
         }
-        self.running = Some(version.clone());
+        if self.running.replace(version.clone()).is_none() {
+            self.take_back_versions(version).await;
+        }
         let service = match self.record.stopped {
             None => version.service(self.name(), &self.context.data).await?,
             Some(_) => None,
@@ -70,6 +73,20 @@ impl Worker {
             self.healing.forget_restarts();
         }
         Ok(())
+    }
+
+    /// Earlier agents gave a version's private files to its user, whose process may still run.
+    async fn take_back_versions(&self, version: &Version) {
+        let Some(account) = version.base.account.clone() else { return };
+        let slots = self.slots.slots();
+        let _ = blocking(move || {
+            for slot in slots.iter().filter_map(plain_files) {
+                if let Err(error) = share_version(&slot, &account) {
+                    tracing::warn!("{} may still be changed by {}: {error}.", slot.display(), account.name());
+                }
+            }
+        })
+        .await;
     }
 
     /// Starts the current version and its probes, outside a job of the core.

@@ -83,11 +83,10 @@ impl Worker {
                 tracing::warn!("Old snapshots were not removed: {error}.");
             }
         });
-        if restore.is_none()
-            && to.definition.restores_state()
-            && let Ok(made) = self.snapshots().get(id)
-        {
-            check_room_to_restore(&folders, made.bytes.saturating_sub(made.reflinked_bytes))?;
+        if restore.is_none() && to.definition.restores_state() {
+            let snapshots = self.snapshots();
+            let bytes = blocking(move || snapshots.bytes_to_restore(id)).await?;
+            check_room_to_restore(&folders, bytes.unwrap_or(0))?;
         }
         Ok(Some(id))
     }
@@ -121,6 +120,9 @@ impl Worker {
             format!("saved the state of {} as snapshot {}", made.version, made.id),
         )
         .await;
+        if let Some(what) = made.left_out {
+            self.warn(format!("snapshot {} is not whole: it lacks {what}", made.id)).await;
+        }
         Ok(made.id)
     }
 
@@ -158,17 +160,13 @@ impl Worker {
 }
 
 /// A restore unpacks beside the present state. Without room for that, a migration could not be undone.
-fn check_room_to_restore(folders: &[PathBuf], bytes: u64) -> Result<(), WorkError> {
+fn check_room_to_restore(folders: &[PathBuf], needed: u64) -> Result<(), WorkError> {
     let disks: BTreeMap<u64, StatVfs> = folders
         .iter()
         .filter_map(|folder| Some((folder.metadata().ok()?.dev(), statvfs(folder).ok()?)))
         .collect();
-    let sum = |blocks: fn(&StatVfs) -> u64| {
-        disks.values().map(|disk| blocks(disk).saturating_mul(disk.f_frsize)).fold(0, u64::saturating_add)
-    };
-    // Sparse files take less than their length.
-    let (needed, free) =
-        (bytes.min(sum(|disk| disk.f_blocks.saturating_sub(disk.f_bfree))), sum(|disk| disk.f_bavail));
+    let free =
+        disks.values().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)).fold(0, u64::saturating_add);
     if needed <= free {
         return Ok(());
     }

@@ -250,9 +250,15 @@ impl Version {
 
     /// Hands the folders to this version's user.
     pub(super) async fn prepare_folders(&self) -> Result<(), WorkError> {
-        let (folders, base) = (self.folders.clone(), self.base.clone());
-        Ok(blocking(move || folders.prepare(base.account.as_ref(), &base.slot, &base.sandbox.writable))
-            .await??)
+        let (folders, base, mut new_state) = (self.folders.clone(), self.base.clone(), self.state_folders());
+        new_state.retain(|folder| !folder.starts_with(&folders.state) && !folder.exists());
+        let prepared = blocking(move || {
+            folders.prepare(base.account.as_ref(), &base.slot, &base.sandbox.writable)?;
+            new_state.into_iter().try_for_each(|path| {
+                access::create_private(&path).map_err(|source| ServiceError::StateDirectory { path, source })
+            })
+        });
+        Ok(prepared.await??)
     }
 
     pub(super) fn command(&self, words: &[String], variables: &BTreeMap<String, String>) -> Vec<String> {

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use super::account::Account;
 use super::error::ServiceError;
-use super::ownership::{chown_folder, chown_private_files};
+use super::ownership::{chown_folder, share_version};
+use crate::access::create_private;
 
 /// Only restoring a snapshot removes anything from these.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,22 +29,23 @@ impl Folders {
         Self { state: folder("state"), cache: folder("cache"), logs: folder("logs") }
     }
 
-    /// Creates missing folders, makes the account their owner, and lets it read the version in `slot`. Of the `extra`
-    /// paths, those that exist keep their owner.
+    /// Creates missing folders, gives them to the account alone, and lets it read the version in `slot`. Of the `extra`
+    /// paths, those that exist keep their owner, and none is closed to others.
     pub fn prepare(
         &self,
         account: Option<&Account>,
         slot: &Path,
         extra: &[PathBuf],
     ) -> Result<(), ServiceError> {
-        let missing = extra.iter().filter(|path| !path.exists());
-        for folder in [&self.state, &self.cache, &self.logs].into_iter().chain(missing) {
-            fs::create_dir_all(folder)
+        let (own, missing) =
+            ([&self.state, &self.cache, &self.logs], extra.iter().filter(|path| !path.exists()));
+        for folder in own.into_iter().chain(missing) {
+            if own.contains(&folder) { create_private(folder) } else { fs::create_dir_all(folder) }
                 .and_then(|()| account.map_or(Ok(()), |account| chown_folder(folder, account)))
                 .map_err(|source| ServiceError::StateDirectory { path: folder.clone(), source })?;
         }
         let Some(account) = account else { return Ok(()) };
-        chown_private_files(slot, account)
+        share_version(slot, account)
             .map_err(|source| ServiceError::StateDirectory { path: slot.to_owned(), source })
     }
 

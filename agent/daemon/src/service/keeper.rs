@@ -3,11 +3,11 @@
 //! It is a subreaper, so even a process that daemonises (`setsid`, fork and exit) stays its descendant. It exits only
 //! when no descendant is left, so its exit means that ports and locks are free.
 //!
-//! It also receives the service's sd_notify(3) messages, holds its sockets and secrets, and watches its limits, so all
-//! of that survives agent restarts.
+//! It also writes the service's output, receives its sd_notify(3) messages, holds its sockets and secrets, and watches
+//! its limits, so all of that survives agent restarts.
 
 use super::account::Rights;
-use super::output::rotate_own_output;
+use super::output::{Relay, rotate_own_output};
 use super::readiness::{NotifySocket, is_ready_message};
 use super::record::record_self;
 use super::sandbox::Confinement;
@@ -152,6 +152,7 @@ async fn supervise(
     let mut command = shim_command(program);
     command.envs(notify.as_ref().map(|socket| ("NOTIFY_SOCKET", socket.path())));
     let _secrets = provide_secrets(confinement, &mut command)?;
+    let mut relay = Relay::attach(&mut command)?;
     let (main, exec_pipe) = start(command)?;
     let mut limits = Limits::new(confinement);
     let mut begun = false;
@@ -165,8 +166,10 @@ async fn supervise(
     loop {
         tokio::select! {
             _ = output_checks.tick() => rotate_own_output(),
+            () = Relay::pass_on(&mut relay) => {}
             _ = children.recv() => {
                 let Reaped { main: status, childless } = reap(main);
+                relay.iter_mut().for_each(Relay::flush);
                 if let Some(status) = status {
                     // After SIGTERM the remaining processes are already shutting down, unless only a proxy got it.
                     let left = if is_terminating && !confinement.is_proxy { 0 } else { proc::descendants(getpid()).len() };

@@ -47,6 +47,7 @@ pub use keeper::KILL_NOW;
 pub(crate) use one_shot::OneShotCommand;
 pub(crate) use output::rotate as rotate_output;
 pub(crate) use own_copy::own_copy;
+pub(crate) use ownership::share_version;
 pub(crate) use port_owner::{listening_addresses, parse_ip};
 pub use proc::resident_bytes;
 pub use shim::print_error;

@@ -1,16 +1,19 @@
 //! Size-limited output files, one per service process. Their last lines appear in error reports.
 //!
-//! The process writes to the file directly, because a pipe would break when the agent exits. An oversized file is
+//! The process's keeper writes the file, so that no output depends on the agent: see [`Relay`]. An oversized file is
 //! rotated by copying its tail aside and truncating it, which may lose lines written in that instant. While no agent
 //! runs the keeper does this, at a higher limit.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::fd::AsFd;
+use std::io::{self, PipeWriter, Read, Seek, SeekFrom, Write};
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe::Receiver;
 use tokio::task::JoinHandle;
 
 /// The agent rotates a file above this size.
@@ -31,6 +34,10 @@ const TAIL_BYTES: u64 = 4 * 1024;
 /// How many last lines are reported, and how many characters of each.
 pub(super) const TAIL_LINES: usize = 10;
 const TAIL_LINE_CHARACTERS: usize = 200;
+/// Bytes per read of a [`Relay`]: what a pipe holds by default.
+const RELAY_BYTES: usize = 64 * 1024;
+/// Reads that empty the largest pipe that a program can ask for. More would follow a process that still writes.
+const FLUSH_READS_MAX: usize = 16;
 
 /// The directory of one component's output files.
 #[derive(Debug)]
@@ -43,7 +50,7 @@ impl OutputDirectory {
     /// Creates the directory if it is missing.
     pub(super) fn open(state_directory: &Path) -> io::Result<Self> {
         let path = state_directory.join("output");
-        fs::create_dir_all(&path)?;
+        crate::access::create_private(&path)?;
         Ok(Self { path, in_use: Mutex::default() })
     }
 
@@ -51,7 +58,7 @@ impl OutputDirectory {
     /// runtime.
     pub(super) fn create_next(&self, is_restart: bool) -> io::Result<Output> {
         // The folder may have been deleted to free space.
-        fs::create_dir_all(&self.path)?;
+        crate::access::create_private(&self.path)?;
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         in_use.retain(|(_, file)| file.strong_count() > 0);
         let mut files = self.files()?;
@@ -174,6 +181,53 @@ async fn rotate_periodically(path: PathBuf, file: Weak<File>) {
                 tracing::warn!(%error, "could not rotate a service's output");
             }
         }
+    }
+}
+
+/// Stands between a program and its keeper's output file. Opening `/dev/stderr` opens anew what is behind it, and a
+/// shell's `>` would empty a file.
+pub(super) struct Relay {
+    pipe: Receiver,
+    /// Held so that the pipe never ends.
+    _writer: PipeWriter,
+    file: File,
+    buffer: Vec<u8>,
+}
+
+impl Relay {
+    /// Takes both outputs of `command`, in one pipe to keep their order. `None` unless the keeper writes to a file.
+    pub(super) fn attach(command: &mut Command) -> io::Result<Option<Self>> {
+        let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        if !file.metadata()?.is_file() {
+            return Ok(None);
+        }
+        let (reader, writer) = io::pipe()?;
+        command.stdout(writer.try_clone()?).stderr(writer.try_clone()?);
+        let pipe = Receiver::from_owned_fd(OwnedFd::from(reader))?;
+        Ok(Some(Self { pipe, _writer: writer, file, buffer: vec![0; RELAY_BYTES] }))
+    }
+
+    /// Waits for output, and writes it. Cancel-safe.
+    pub(super) async fn pass_on(relay: &mut Option<Self>) {
+        if let Some(relay) = relay
+            && let Ok(length) = relay.pipe.read(&mut relay.buffer).await
+        {
+            return relay.write(length);
+        }
+        std::future::pending().await
+    }
+
+    /// Writes what waits in the pipe.
+    pub(super) fn flush(&mut self) {
+        for _ in 0..FLUSH_READS_MAX {
+            let Ok(length) = rustix::io::read(&self.pipe, &mut self.buffer[..]) else { return };
+            self.write(length);
+        }
+    }
+
+    fn write(&mut self, length: usize) {
+        // On a full disk the service goes on without its log.
+        let _ = self.file.write_all(&self.buffer[..length]);
     }
 }
 

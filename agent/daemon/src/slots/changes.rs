@@ -13,7 +13,7 @@ use std::time::UNIX_EPOCH;
 
 use blake3::Hash;
 use groundswell_delta::{Entry, EntryKind, Private, ReadTree, Reading, Tree, TreePath};
-use groundswell_release::tree_files::mode_of;
+use groundswell_release::tree_files::released_mode;
 use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 
 use crate::store::is_out_of_resources;
@@ -158,7 +158,8 @@ pub(super) fn find_changes(
                 changes.add(slot, below.join(std::ffi::OsStr::from_bytes(name.to_bytes())));
                 continue;
             };
-            is_intact[at] = scanner.is_intact(at, entry, &directory, &found, checks)?;
+            let mode = released_mode(&directory, name, &found);
+            is_intact[at] = scanner.is_intact(at, entry, &directory, (&found, mode), checks)?;
             if is_intact[at] && entry.kind == EntryKind::Directory {
                 unread.push(Some(entry.path.clone()));
             }
@@ -190,14 +191,14 @@ impl SlotScanner<'_> {
         at: usize,
         entry: &Entry,
         directory: &OwnedFd,
-        found: &Stat,
+        (found, mode): (&Stat, u32),
         checks: &mut HashChecks,
     ) -> io::Result<bool> {
         let file_type = FileType::from_raw_mode(found.st_mode);
         Ok(match &entry.kind {
             EntryKind::Directory => {
                 file_type == FileType::Directory
-                    && is_still_private(entry.private, Private::of_directory(mode_of(found)))
+                    && is_still_private(entry.private, Private::of_directory(mode))
             }
             EntryKind::Symlink { target } => {
                 file_type == FileType::Symlink
@@ -206,8 +207,8 @@ impl SlotScanner<'_> {
             }
             EntryKind::File { executable, bytes, digest, .. } => {
                 file_type == FileType::RegularFile
-                    && is_executable(mode_of(found)) == *executable
-                    && is_still_private(entry.private, Private::of_file(mode_of(found)))
+                    && is_executable(mode) == *executable
+                    && is_still_private(entry.private, Private::of_file(mode))
                     && u64::try_from(found.st_size) == Ok(*bytes)
                     && self.has_content(at, entry, *digest, found, checks)?
             }

@@ -14,6 +14,8 @@ use wincode::{SchemaRead, SchemaWrite};
 
 /// The kernel's limit for a value, and for the list of names.
 const XATTR_MAX: usize = 64 * 1024;
+/// Of one entry, so that its record fits into the index.
+const EXTENDED_BYTES_MAX: usize = 3 << 20;
 
 #[derive(SchemaRead, SchemaWrite)]
 pub(super) struct Attributes {
@@ -36,6 +38,16 @@ impl Attributes {
         }
         let mtime = [found.mtime(), found.mtime_nsec()];
         Ok(Self { user: found.uid(), group: found.gid(), mode: found.mode(), mtime, extended })
+    }
+
+    /// Drops users' extended attributes if there are too many, and says so.
+    pub(super) fn limit(&mut self) -> Result<(), String> {
+        let bytes: usize = self.extended.iter().map(|(name, value)| name.len() + value.len()).sum();
+        if bytes <= EXTENDED_BYTES_MAX {
+            return Ok(());
+        }
+        self.extended.retain(|(name, _)| !name.starts_with(b"user."));
+        Err(format!("its extended attributes exceed {EXTENDED_BYTES_MAX} bytes; remove some"))
     }
 
     /// Nobody else may be able to replace what is at `path`.

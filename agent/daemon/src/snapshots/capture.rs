@@ -15,18 +15,17 @@ use super::attributes::Attributes;
 use super::content::{Content, next_data};
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
-use super::folder::{Handle, names};
+use super::folder::{Handle, check_length, names};
 use super::index::{self, Kind, Part, Record, Stamp, to_bytes};
-use super::{Snapshot, Snapshots};
+use super::{Reason, Snapshot, Snapshots};
 
 /// Larger than a release's chunks, since each is a file to create while the service is down.
 const CHUNK_MIN: usize = 64 * 1024;
 const CHUNK_AVERAGE: usize = 256 * 1024;
 const CHUNK_MAX: usize = 1024 * 1024;
 const BUFFER: usize = 4 * CHUNK_MAX;
-const DEPTH_MAX: usize = 128;
-/// Leaves room for a prefix within the kernel's limit.
-const PATH_MAX: usize = 4000;
+/// Of a path in a message.
+const SHOWN_MAX: usize = 120;
 /// ext4, XFS and btrfs, by their magic numbers. On others, such as tmpfs, a mapped file can change under its ctime.
 const RELIABLE_CTIME: [i128; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
 
@@ -51,7 +50,7 @@ pub(super) fn capture(
         root: PathBuf::new(),
         links: HashMap::new(),
     };
-    for root in distinct_roots(folders)? {
+    for root in distinct_roots(folders, capture.snapshot)? {
         capture.add_root(root)?;
     }
     capture.flush.add(capture.index.finish()?);
@@ -64,12 +63,29 @@ struct Root {
     handle: Option<Handle>,
 }
 
+/// What a service has put into its state must not keep the next version away. Other snapshots are whole, or fail.
+fn leave_out(snapshot: &mut Snapshot, path: &Path, why: String) -> Result<(), SnapshotError> {
+    if !matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore) {
+        return Err(io::Error::other(why)).at(path);
+    }
+    let shown = format!("{path:?}");
+    let more = if shown.chars().count() > SHOWN_MAX { "…" } else { "" };
+    snapshot.left_out.get_or_insert_with(|| format!("{shown:.SHOWN_MAX$}{more}: {why}"));
+    Ok(())
+}
+
 /// Leaves out folders that are part of another.
-fn distinct_roots(folders: &[PathBuf]) -> Result<Vec<Root>, SnapshotError> {
+fn distinct_roots(folders: &[PathBuf], snapshot: &mut Snapshot) -> Result<Vec<Root>, SnapshotError> {
     let mut roots = Vec::new();
     for folder in folders {
         let named = std::path::absolute(folder).at(folder)?;
-        let handle = Handle::resolve(&named, false).at(folder)?;
+        let handle = match Handle::resolve(&named, false) {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
+                leave_out(snapshot, folder, error.to_string())?;
+                continue;
+            }
+            handle => handle.at(folder)?,
+        };
         let real = handle.as_ref().map_or_else(|| Ok(named.clone()), Handle::real_path).at(folder)?;
         // A link inside another state folder may be absent in the middle of a restore.
         let is_inner = folders.iter().any(|outer| outer != folder && folder.starts_with(outer));
@@ -123,8 +139,11 @@ impl Capture<'_> {
         let path = to_bytes(named.strip_prefix(&self.snapshots.data).unwrap_or(&named));
         let Some(folder) = handle else { return self.index.push(&Record::Root { path, attributes: None }) };
         folder.check_replaceable(&self.snapshots.root).at(&named)?;
-        let attributes = folder.metadata().and_then(|found| Attributes::read(&folder.at("."), &found));
-        self.index.push(&Record::Root { path, attributes: Some(attributes.at(&named)?) })?;
+        let found = folder.metadata().at(&named)?;
+        let _unlocked = folder.unlock(&found);
+        let mut attributes = Attributes::read(&folder.at("."), &found).at(&named)?;
+        attributes.limit().or_else(|why| leave_out(self.snapshot, &named, why))?;
+        self.index.push(&Record::Root { path, attributes: Some(attributes) })?;
         self.root = named;
         self.links.clear();
         folder
@@ -137,14 +156,15 @@ impl Capture<'_> {
     fn add(&mut self, folder: &Handle, above: &Path, name: &OsStr) -> Result<(), SnapshotError> {
         let path = above.join(name);
         let shown = self.root.join(&path);
-        if path.as_os_str().len() > PATH_MAX || path.iter().count() > DEPTH_MAX {
-            let why = format!("a path may have {DEPTH_MAX} levels and {PATH_MAX} bytes; move it higher up");
-            return Err(io::Error::other(why)).at(&shown);
+        if let Err(why) = check_length(&path) {
+            return leave_out(self.snapshot, &shown, why);
         }
         let Some(entry) = optional(folder.child(name)).at(&shown)? else { return Ok(()) };
         let found = entry.metadata().at(&shown)?;
+        let _unlocked = entry.unlock(&found);
         let attributes = optional(Attributes::read(&folder.at(name), &found)).at(&shown)?;
-        let Some(attributes) = attributes else { return Ok(()) };
+        let Some(mut attributes) = attributes else { return Ok(()) };
+        attributes.limit().or_else(|why| leave_out(self.snapshot, &shown, why))?;
         let Some(kind) = self.kind(&entry, &found, &path).at(&shown)? else { return Ok(()) };
         let has_content = matches!(kind, Kind::File { .. });
         self.index.push(&Record::Entry { path: to_bytes(&path), attributes, kind })?;

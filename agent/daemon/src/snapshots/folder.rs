@@ -15,6 +15,9 @@ use super::index::{to_bytes, to_path};
 
 /// Where a restore is unpacked. It is inside the state folder, which may be a mount point.
 pub(super) const STAGE: &str = ".groundswell-restore";
+const DEPTH_MAX: usize = 128;
+/// Leaves room for a prefix within the kernel's limit.
+const PATH_MAX: usize = 4000;
 const LINKS_MAX: u32 = 16;
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
@@ -38,7 +41,8 @@ impl Handle {
                 found if found.is_dir() => next,
                 found if found.is_symlink() => self.follow(&next, links)?,
                 _ => {
-                    return Err(io::Error::other(format!("{name:?} is not a folder; [state] names folders")));
+                    let why = format!("{name:?} is not a folder; [state] names folders");
+                    return Err(io::Error::new(io::ErrorKind::NotADirectory, why));
                 }
             };
         }
@@ -51,11 +55,12 @@ impl Handle {
         // A folder's owner can move root's link in it, which changes the meaning of a relative one.
         let is_fixed = is_trusted(self.metadata()?.uid()) || target.is_absolute() && found.nlink() == 1;
         if !is_trusted(found.uid()) || !is_fixed {
-            return Err(io::Error::other(format!(
+            let why = format!(
                 "{:?} is a symbolic link that the service may have put there; if it is yours, make it again as root, \
                  with an absolute target",
                 link.real_path()?
-            )));
+            );
+            return Err(io::Error::new(io::ErrorKind::NotADirectory, why));
         }
         let links = links.checked_sub(1).ok_or(rustix::io::Errno::LOOP)?;
         // Not an empty folder: restoring that would delete the data once the disk is back.
@@ -103,6 +108,49 @@ impl Handle {
         fs::read_link(self.path())
     }
 
+    /// An agent that is not root shares its user with its services, whose modes must not lock it out.
+    pub(super) fn unlock(&self, found: &fs::Metadata) -> Option<Unlocked<'_>> {
+        let needed = if found.is_dir() { 0o500 } else { 0o400 };
+        let is_locked = found.mode() & needed != needed && (found.is_dir() || found.is_file());
+        (is_locked && !geteuid().is_root()).then_some(())?;
+        fs::set_permissions(self.path(), Permissions::from_mode(found.mode() | needed)).ok()?;
+        Some(Unlocked(self, found.permissions()))
+    }
+
+    /// Removes the stage of a restore. What no snapshot can hold stays in the state, as `unsaved-N`.
+    pub(super) fn remove_stage(&self) -> io::Result<()> {
+        let Some(stage) = optional(self.child(STAGE.as_ref()))? else { return Ok(()) };
+        if !stage.metadata()?.is_dir() {
+            return fs::remove_file(self.at(STAGE));
+        }
+        stage.open_to_owner();
+        names(&stage.path())?.iter().try_for_each(|name| stage.remove(name, Path::new(""), self))?;
+        fs::remove_dir(self.at(STAGE))
+    }
+
+    /// `path` is that of the entry in a snapshot.
+    fn remove(&self, name: &OsStr, path: &Path, state: &Self) -> io::Result<()> {
+        let entry = self.child(name)?;
+        if check_length(path).is_err() {
+            let places = (1..=u32::MAX).map(|number| state.at(format!("unsaved-{number}")));
+            let free = places.into_iter().find(|place| place.symlink_metadata().is_err());
+            return rename(&self.at(name), &free.ok_or(io::ErrorKind::AlreadyExists)?);
+        }
+        if !entry.metadata()?.is_dir() {
+            return fs::remove_file(self.at(name));
+        }
+        entry.open_to_owner();
+        names(&entry.path())?.iter().try_for_each(|inner| entry.remove(inner, &path.join(inner), state))?;
+        fs::remove_dir(self.at(name))
+    }
+
+    fn open_to_owner(&self) {
+        if !geteuid().is_root() {
+            // If it is needed and fails, so does the next step.
+            let _ = fs::set_permissions(self.path(), Permissions::from_mode(0o700));
+        }
+    }
+
     /// The entries of a state folder that are the service's.
     pub(super) fn state_names(&self) -> io::Result<Vec<OsString>> {
         Ok(names(&self.path())?.into_iter().filter(|name| name != STAGE && name != "lost+found").collect())
@@ -121,6 +169,24 @@ impl Handle {
             None => Ok(()),
         }
     }
+}
+
+/// Gives an entry its mode back.
+pub(super) struct Unlocked<'a>(&'a Handle, Permissions);
+
+impl Drop for Unlocked<'_> {
+    fn drop(&mut self) {
+        // At worst its owner can read it.
+        let _ = fs::set_permissions(self.0.path(), self.1.clone());
+    }
+}
+
+/// Whether a snapshot can hold this path below a state folder.
+pub(super) fn check_length(path: &Path) -> Result<(), String> {
+    if path.as_os_str().len() > PATH_MAX || path.iter().count() > DEPTH_MAX {
+        return Err(format!("a path may have {DEPTH_MAX} levels and {PATH_MAX} bytes; move it higher up"));
+    }
+    Ok(())
 }
 
 pub(super) fn mount_below<'a>(mountinfo: &'a [u8], folder: &Path) -> Option<&'a Path> {
@@ -146,22 +212,6 @@ pub(super) fn names(folder: &Path) -> io::Result<Vec<OsString>> {
 /// Read-only folders are in the way of an agent that is not root. Its services run as its own user.
 fn is_denied_to_owner(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied && !geteuid().is_root()
-}
-
-/// Removes whatever is at `path`.
-pub(super) fn remove(path: &Path) -> io::Result<()> {
-    let Some(found) = optional(path.symlink_metadata())? else { return Ok(()) };
-    if !found.is_dir() {
-        return fs::remove_file(path);
-    }
-    match fs::remove_dir_all(path) {
-        Err(error) if is_denied_to_owner(&error) => {
-            fs::set_permissions(path, Permissions::from_mode(0o700))?;
-            names(path)?.iter().try_for_each(|name| remove(&path.join(name)))?;
-            fs::remove_dir(path)
-        }
-        outcome => outcome,
-    }
 }
 
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {

@@ -126,6 +126,14 @@ impl Snapshots {
         Ok(folders)
     }
 
+    /// What a restore writes: neither holes nor reflinks take room.
+    pub(crate) fn bytes_to_restore(&self, id: u64) -> Result<u64, SnapshotError> {
+        index::read(self, id)?.try_fold(0_u64, |sum, record| match record? {
+            Record::Part(Part::Chunk { length, .. }) => Ok(sum.saturating_add(length)),
+            _ => Ok(sum),
+        })
+    }
+
     /// Reads all of a snapshot and compares it with its digests.
     pub fn verify(&self, id: u64) -> Result<(), SnapshotError> {
         let checked = self.check_parts(id, |_| true);

@@ -90,8 +90,8 @@ struct Stage {
 
 impl Stage {
     fn begin(folder: Handle, shown: &Path, attributes: Option<Attributes>) -> io::Result<Self> {
-        folder::remove(&folder.at(STAGE))?;
-        let private = create_private(&folder).inspect_err(|_| drop(folder::remove(&folder.at(STAGE))))?;
+        folder.remove_stage()?;
+        let private = create_private(&folder).inspect_err(|_| drop(folder.remove_stage()))?;
         let (shown, flush) = (shown.to_owned(), Flush::default());
         Ok(Self { shown, folder, attributes, private, unfinished: Vec::new(), file: None, flush })
     }
@@ -151,7 +151,7 @@ impl Stage {
     }
 
     fn remove(&self) -> io::Result<()> {
-        folder::remove(&self.folder.at(STAGE))
+        self.folder.remove_stage()
     }
 
     fn finish(&self) -> io::Result<()> {

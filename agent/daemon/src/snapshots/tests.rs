@@ -98,7 +98,9 @@ fn every_kind_of_entry_comes_back_as_it_was() {
     assert_eq!(fs::read(outside).unwrap(), b"after");
     assert!(at("sparse").metadata().unwrap().blocks() < 8_192);
     assert_eq!(machine.snapshots.root.metadata().unwrap().mode() & 0o077, 0);
-    folder::remove(&machine.state).unwrap();
+    // Its read-only folders would outlast a user who is not root.
+    fs::rename(&machine.state, machine.data.path().join(folder::STAGE)).unwrap();
+    folder::Handle::resolve(machine.data.path(), false).unwrap().unwrap().remove_stage().unwrap();
 }
 
 #[test]
@@ -170,13 +172,34 @@ fn a_failed_or_interrupted_snapshot_leaves_nothing() {
     let machine = Machine::new();
     machine.write("a/file", "content");
     machine.write("z/".repeat(130) + "file", "too deep");
-    assert!(machine.create(&[""]).is_err());
+    assert!(machine.snapshots.create(std::slice::from_ref(&machine.state), "1.0", Reason::Manual).is_err());
     assert_eq!((machine.chunks(), machine.snapshots.ids().unwrap()), (0, vec![]));
 
     // As after a power cut: no summary, and a chunk of the right length that never reached the disk.
     fs::remove_file(machine.snapshots.folder(machine.create(&["a"]).unwrap().id).join(SUMMARY)).unwrap();
     fs::write(picture(&machine.snapshots.chunks()).pop_first().unwrap().0, [0; 7]).unwrap();
     machine.snapshots.verify(machine.create(&["a"]).unwrap().id).unwrap();
+}
+
+#[test]
+fn nothing_that_a_service_leaves_fails_a_switch_or_is_lost_in_a_restore() {
+    let machine = Machine::new();
+    machine.write("z/".repeat(130) + "file", "too deep");
+    machine.write("not-a-folder", "");
+    File::create(machine.state.join("sparse")).unwrap().set_len(1 << 40).unwrap();
+    let locked = machine.write("locked/file", "kept");
+    for path in [&locked, parent(&locked)] {
+        fs::set_permissions(path, Permissions::from_mode(0o000)).unwrap();
+    }
+    assert!(machine.create(&["not-a-folder"]).unwrap().left_out.unwrap().contains("not a folder"));
+    let snapshot = machine.snapshot();
+    assert!(snapshot.left_out.unwrap().contains("128 levels"));
+    assert_eq!(machine.snapshots.bytes_to_restore(snapshot.id).unwrap(), 4);
+    machine.snapshots.restore(snapshot.id).unwrap();
+    assert_eq!(fs::read(machine.state.join("unsaved-1/z/file")).unwrap(), b"too deep");
+    assert_eq!(parent(&locked).metadata().unwrap().permissions().mode() & 0o777, 0);
+    fs::set_permissions(parent(&locked), Permissions::from_mode(0o700)).unwrap();
+    assert_eq!(locked.metadata().unwrap().len(), 4);
 }
 
 #[test]
@@ -213,7 +236,8 @@ fn only_an_administrators_link_is_followed() {
     assert!(file.exists() && link.is_symlink());
     if geteuid().is_root() {
         lchown(&link, Some(1234), None).unwrap();
-        assert!(machine.create(&["db"]).unwrap_err().to_string().contains("symbolic link"));
+        let without = machine.create(&["db"]).unwrap();
+        assert!(without.files == 0 && without.left_out.unwrap().contains("symbolic link"));
         assert!(machine.snapshots.restore(id).is_err());
     }
 }

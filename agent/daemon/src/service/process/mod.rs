@@ -3,7 +3,7 @@
 //! - **All descendants of a process exit with it**, even those that left its group or session.
 //! - **No unrelated process is signalled.** Signals go through pidfds, and an earlier agent's processes are identified
 //!   by pid, start time and boot id.
-//! - **A service survives the agent.** Its output goes straight to a file, and the next agent duplicates the keeper's
+//! - **A service survives the agent.** Its keeper writes its output, and the next agent duplicates the keeper's
 //!   sockets. If the kernel refuses that, the service is stopped gracefully and started again.
 
 mod child;
