@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-use groundswell_agent::service::package::{check, install_command};
+use groundswell_agent::service::package::{self, find_replaced, install_command};
 use groundswell_agent::service::runner::Program;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
@@ -24,7 +24,8 @@ impl Root {
         Some(Self(root))
     }
 
-    /// It writes its version to `/opt/NAME` and the conffile `/etc/NAME`.
+    /// It writes its version to `/opt/NAME` and the conffile `/etc/NAME`. With the script `# takes OTHER` it also has
+    /// `/opt/OTHER`.
     fn package(&self, name: &str, version: &str, fields: &str, postinst: &str) -> PathBuf {
         let tree = self.0.join(format!("{name} {version}"));
         let architecture = if fields.contains("Architecture") { "" } else { "Architecture: all\n" };
@@ -36,19 +37,30 @@ impl Root {
         write(&tree.join("DEBIAN/conffiles"), &format!("/etc/{name}\n"));
         write(&tree.join("etc").join(name), version);
         write(&tree.join("opt").join(name), version);
+        if let Some(other) = postinst.strip_prefix("# takes ") {
+            write(&tree.join("opt").join(other), name);
+        }
         let built = Command::new("dpkg-deb").arg("--build").arg(&tree).output().expect("dpkg-deb");
         assert!(built.status.success(), "{built:?}");
         tree.with_added_extension("deb")
     }
 
     fn install(&self, files: &[PathBuf]) -> Keeper {
+        self.switch(&[], files)
+    }
+
+    fn switch(&self, leaving: &[PathBuf], files: &[PathBuf]) -> Keeper {
         let mut program =
-            Program { slot: self.0.clone(), command: install_command(files), ..Program::default() };
+            Program { slot: self.0.clone(), command: install_command(files, leaving), ..Program::default() };
         program.command[0] = SWELL.to_owned();
         program.environment.insert("DPKG_ROOT".into(), self.0.display().to_string());
         program.environment.insert("DPKG_FORCE".into(), "script-chrootless".into());
         Keeper::start(&program)
     }
+}
+
+async fn check(files: &[PathBuf]) -> Result<(), String> {
+    package::check(files, &[]).await
 }
 
 #[test]
@@ -113,5 +125,50 @@ async fn check_names_what_would_fail() {
     for length in [0, bytes.len() - 40] {
         fs::write(&good[0], &bytes[..length]).expect("cut");
         assert_contains(&check(&good).await.expect_err("cut"), "no valid Debian package");
+    }
+}
+
+#[tokio::test]
+async fn no_other_package_is_broken_removed_or_robbed() {
+    let Some(root) = Root::new() else { return };
+    let other = root.package("other", "1", "Provides: mta\nBreaks: app (>= 9)", "");
+    root.install(&[other]).finish().expect("installed");
+    let before = read(&root.0.join("var/lib/dpkg/status"));
+    for (version, fields, script, expected) in [
+        ("1", "Breaks: other (<< 2)", "", "app 1 breaks other 1"),
+        ("2", "Conflicts: mta\nReplaces: mta", "", "app 2 conflicts with other 1"),
+        ("3", "Replaces: other", "# takes other", "app would take /opt/other from the installed other"),
+        ("9", "", "", "other 1 breaks app 9"),
+    ] {
+        let files = [root.package("app", version, fields, script)];
+        assert_contains(&check(&files).await.expect_err(expected), expected);
+        assert_contains(&root.install(&files).finish().expect_err(expected), expected);
+    }
+    assert_eq!(read(&root.0.join("var/lib/dpkg/status")), before);
+    let harmless = root.package("app", "4", "Breaks: other (<< 1), mta (<< 5)\nReplaces: other", "");
+    assert_eq!(check(&[harmless]).await, Ok(()));
+    let together = [root.package("app", "5", "Breaks: other (<< 2)", ""), root.package("other", "2", "", "")];
+    assert_eq!(check(&together).await, Ok(()));
+    root.install(&together).finish().expect("both at once");
+}
+
+#[tokio::test]
+async fn a_renamed_or_split_package_goes_forward_and_back_and_a_replaced_one_is_noticed() {
+    let Some(root) = Root::new() else { return };
+    let old = [root.package("app", "1", "", "# takes data")];
+    let renamed = vec![root.package("shop", "2", "Conflicts: app\nReplaces: app", "")];
+    let split = vec![
+        root.package("data", "2", "Breaks: app (<< 2)\nReplaces: app (<< 2)", ""),
+        root.package("app", "2", "Depends: data", ""),
+    ];
+    root.install(&old).finish().expect("installed");
+    for (new, expected) in [(renamed, "app 1 was removed"), (split, "app 1 was replaced by 2")] {
+        assert_eq!(package::check(&new, &old).await, Ok(()));
+        root.switch(&old, &new).finish().expect("forward");
+        assert_contains(&find_replaced(&old).await.expect("compared").expect(expected), expected);
+        root.switch(&new, &old).finish().expect("back");
+        assert_eq!(find_replaced(&old).await, Ok(None));
+        assert_eq!(read(&root.0.join("opt/data")), "app");
+        assert_eq!(read(&root.0.join("var/lib/dpkg/status")).matches(" installed").count(), 1);
     }
 }

@@ -11,7 +11,7 @@
 //! | `running` | starts a version and waits until it is ready |
 //! | `shares` | raises a new version's share of traffic |
 //! | `model`, `boot` | what `[model]` and `[boot]` add to a switch |
-//! | `probing`, `healing` | watches the running version, and puts it right |
+//! | `probing`, `healing`, `packages` | watches the running version, and puts it right |
 //! | `checking`, `backup` | runs a ring's check; saves the state for a maintenance job |
 //! | `measuring`, `scaler`, `scaling` | has it measured, and fits the number of instances to its load |
 //! | `actions`, `status`, [`api`] | an operator's commands and views |
@@ -34,6 +34,7 @@ mod memory;
 mod model;
 mod needs;
 mod own_agent;
+mod packages;
 mod permission;
 mod probing;
 pub mod record;

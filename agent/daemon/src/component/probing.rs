@@ -80,6 +80,7 @@ impl Worker {
     /// A trial does not pass before the version has had all traffic.
     pub(super) async fn handle_health(&mut self, mut report: HealthReport) {
         self.judge_agent(&mut report);
+        self.judge_packages(&mut report);
         self.judge_by_readers(&mut report);
         self.judge_boot(&mut report).await;
         let failing = (report.health == Health::Unhealthy).then(|| report.note.clone());

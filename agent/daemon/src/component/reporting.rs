@@ -11,6 +11,7 @@ use super::api::HistoryEntry;
 use super::error::{WorkError, blocking};
 use super::record::VersionRecord;
 use super::schedule;
+use super::version::old_systemd_remark;
 use super::worker::{Release, Report, Worker};
 use crate::clock::unix_ms;
 use crate::service::runner::RunnerKind;
@@ -110,8 +111,10 @@ impl Worker {
         let remark = self
             .describe_replacement()
             .or(forbidden)
+            .or_else(|| self.packages_remark())
             .or_else(|| self.record.warning.clone())
             .or_else(|| self.settings_remark())
+            .or_else(|| old_systemd_remark(config, self.running.as_ref()?))
             .or_else(|| sandbox::unenforced(&own?.program));
         self.context.status.send_modify(|status| {
             status.is_open = true;

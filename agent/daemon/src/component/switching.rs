@@ -46,7 +46,9 @@ impl Worker {
             check_fits(manifest, &self.context.config).map_err(WorkError::Blocked)?;
         }
         if !version.definition.packages.is_empty() {
-            package::check(&version.packages()).await.map_err(WorkError::Failed)?;
+            package::check(&version.packages(), &self.packages_of(self.current()).await)
+                .await
+                .map_err(WorkError::Failed)?;
         }
         if !self.slots.has_pending_repair(&version.tree) {
             version.check_program()?;
@@ -407,9 +409,10 @@ impl Worker {
         if version.definition.packages.is_empty() {
             return Ok(());
         }
+        let leaving = self.packages_of(self.record.switch.and_then(|switch| switch.from)).await;
         let Program { version: name, slot, grace, forbidden, .. } = version.base.clone();
         let program = Program {
-            command: package::install_command(&version.packages()),
+            command: package::install_command(&version.packages(), &leaving),
             version: name,
             slot,
             grace,

@@ -55,12 +55,33 @@ pub(super) fn choose_runner(
 ) -> Result<RunnerKind, String> {
     let steers_a_unit = released.is_some() && config.resolve(released).unit.is_some();
     if steers_a_unit || config.runner == Some(RunnerKind::Systemd) {
-        return systemd::is_available()
-            .map(|()| RunnerKind::Systemd)
-            .map_err(|why| format!("it needs systemd: {why}"));
+        systemd::is_available().map_err(|why| format!("it needs systemd: {why}"))?;
+        // An existing unit has none of our settings.
+        if !steers_a_unit {
+            check_systemd(config, released)
+                .map_err(|why| format!("{why}: upgrade it, or write runner = \"agent\" in agent.toml"))?;
+        }
+        return Ok(RunnerKind::Systemd);
     }
-    let prefers_systemd = config.runner.is_none() && released.is_some() && systemd::is_available().is_ok();
+    let prefers_systemd = config.runner.is_none()
+        && released.is_some()
+        && systemd::is_available().is_ok()
+        && check_systemd(config, released).is_ok();
     Ok(if prefers_systemd { RunnerKind::Systemd } else { RunnerKind::Agent })
+}
+
+fn check_systemd(config: &ComponentConfig, released: Option<&Definition>) -> Result<(), String> {
+    let has_secrets =
+        released.map_or(!config.secrets.is_empty(), |_| !config.resolve(released).all_secrets().is_empty());
+    systemd::check_version(has_secrets)
+}
+
+/// Why a service has no unit, although this machine has systemd.
+pub(super) fn old_systemd_remark(config: &ComponentConfig, version: &Version) -> Option<String> {
+    let is_default = config.runner.is_none() && version.is_released && version.definition.has_process();
+    (is_default && version.runner == RunnerKind::Agent && systemd::is_available().is_ok()).then_some(())?;
+    let why = check_systemd(config, Some(&version.definition)).err()?;
+    Some(format!("the agent's own supervisor runs it: {why}"))
 }
 
 impl Version {

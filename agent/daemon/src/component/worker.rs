@@ -33,6 +33,7 @@ use super::healing::Healing;
 use super::keep::retained;
 use super::measuring::Measuring;
 use super::model::ModelState;
+use super::packages::PackageWatch;
 use super::probing::{Probing, next_report};
 use super::record::ComponentRecord;
 use super::scaling::ScalingState;
@@ -199,6 +200,7 @@ pub(super) struct Worker {
     pub(super) settings: SettingsState,
     pub(super) model: ModelState,
     pub(super) boot: BootState,
+    pub(super) packages: PackageWatch,
     pub(super) snapshot_at: Option<Instant>,
 }
 
@@ -248,6 +250,7 @@ pub(crate) async fn run(mut context: Context, mut queue: mpsc::Receiver<Job>) {
         settings: SettingsState::default(),
         model: ModelState::default(),
         boot: BootState::default(),
+        packages: PackageWatch::default(),
         snapshot_at: None,
     };
     worker.run(queue).await;
@@ -286,6 +289,7 @@ impl Worker {
                 () = sleep_until(look_at) => {
                     self.undrain_if_due().await;
                     self.look().await;
+                    self.watch_packages().await;
                     self.snapshot_if_due().await;
                     look_at = Instant::now() + RETRY_INTERVAL;
                 }

@@ -6,18 +6,21 @@ use tokio::process::Command;
 
 use crate::service::tool::{self, QUICK};
 
-const FORMAT: &str = "--showformat=${Package}\t${Version}\t${Architecture}\t${Status}\t${Pre-Depends}\t${Depends}\t${Provides}\n";
+const FORMAT: &str = "--showformat=${Package}\t${Version}\t${Architecture}\t${Status}\t${Pre-Depends}\t${Depends}\t${Provides}\t${Breaks}\t${Conflicts}\t${Replaces}\n";
 
 #[derive(Debug)]
 pub(super) struct Package {
     pub(super) name: String,
-    version: String,
+    pub(super) version: String,
     pub(super) architecture: String,
     /// Such as "install ok installed".
     status: String,
     pub(super) pre_depends: String,
     depends: String,
     provides: String,
+    pub(super) breaks: String,
+    pub(super) conflicts: String,
+    replaces: String,
 }
 
 /// One alternative of a dependency, such as `libc6:any (>= 2.36)`. The architecture is left for dpkg to judge.
@@ -50,8 +53,40 @@ pub(super) fn invalid(file: &Path, why: &str) -> String {
 impl Package {
     fn parse(line: &str) -> Option<Self> {
         let fields: Vec<String> = line.split('\t').map(|field| field.trim().to_owned()).collect();
-        let [name, version, architecture, status, pre_depends, depends, provides] = fields.try_into().ok()?;
-        Some(Self { name, version, architecture, status, pre_depends, depends, provides })
+        let [
+            name,
+            version,
+            architecture,
+            status,
+            pre_depends,
+            depends,
+            provides,
+            breaks,
+            conflicts,
+            replaces,
+        ] = fields.try_into().ok()?;
+        Some(Self {
+            name,
+            version,
+            architecture,
+            status,
+            pre_depends,
+            depends,
+            provides,
+            breaks,
+            conflicts,
+            replaces,
+        })
+    }
+
+    /// Names it alone, on dpkg's command line.
+    pub(super) fn qualified_name(&self) -> String {
+        format!("{}:{}", self.name, self.architecture)
+    }
+
+    /// Whether dpkg lets it overwrite files of `other`.
+    pub(super) async fn replaces(&self, other: &Self) -> bool {
+        is_satisfied(&self.replaces, &[other]).await
     }
 
     /// Whether one of `others` is this package, in any version.
@@ -70,6 +105,11 @@ impl Package {
     /// All its files are there.
     pub(super) fn is_unpacked(&self) -> bool {
         self.status.ends_with(" installed") || self.status.contains(" triggers-") || self.is_unconfigured()
+    }
+
+    /// Some of its files may be there.
+    pub(super) fn is_present(&self) -> bool {
+        self.is_unpacked() || self.status.ends_with(" half-installed")
     }
 
     pub(super) fn is_unconfigured(&self) -> bool {

@@ -6,30 +6,42 @@ use std::io;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::SystemTime;
 
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::process::{FlockType, fcntl_getlk};
 
 use super::control::{self, Package, mentions};
+use super::{LEAVING, neighbours};
 use crate::service::print_error;
 use crate::service::tool::SYSTEM_PATH;
 
 /// Maintainer scripts start and stop daemons through these.
 const STARTERS: [&str; 2] = ["invoke-rc.d", "deb-systemd-invoke"];
+/// Packages that arrive together may break each other's old versions. `make_way` has seen that no other is broken.
+const INSTALL: [&str; 2] = ["--install", "--auto-deconfigure"];
 
-pub(crate) async fn install(files: &[PathBuf]) -> io::Result<()> {
+/// `words` are from [`super::install_command`].
+pub(crate) async fn install(words: &[PathBuf]) -> io::Result<()> {
+    let mut lists = words.split(|word| word.as_os_str() == LEAVING);
+    let (files, leaving) = (lists.next().unwrap_or_default(), lists.next().unwrap_or_default());
+    // Without them, nothing may be removed.
+    let leaving = control::read_files(leaving).await.unwrap_or_default();
     let arriving = control::read_files(files).await.map_err(io::Error::other)?;
     let database = database_folder();
     let _frontend = lock(&database.join("lock-frontend"))?;
     // A dpkg whose front end was killed holds only this one.
     drop(lock(&database.join("lock"))?);
     finish_interrupted(&arriving).await?;
+    // Again under the lock: the machine may have changed since the check, and the way back has none.
+    let known = control::read_database().await.map_err(io::Error::other)?;
+    let removed = neighbours::make_way(files, &arriving, &leaving, &known).await.map_err(io::Error::other)?;
 
     // Beside the maintainer scripts, since /run and /tmp may be mounted noexec.
     let starters = database.join("groundswell.tmp");
     write_idle_starters(&starters)?;
     let path = format!("{}:{SYSTEM_PATH}", starters.display());
-    let installed = install_in_order(files, &arriving, &path);
+    let installed = remove(&removed, &path).and_then(|()| install_in_order(files, &arriving, &path));
     let _ = fs::remove_dir_all(starters);
     installed
 }
@@ -39,6 +51,11 @@ pub fn is_busy() -> bool {
     let is_locked =
         |file: File| fcntl_getlk(file, &FlockType::WriteLock.into()).is_ok_and(|held| held.is_some());
     File::open(database_folder().join("lock-frontend")).is_ok_and(is_locked)
+}
+
+/// When dpkg last changed the state of any package.
+pub(crate) fn database_changed_at() -> Option<SystemTime> {
+    database_folder().join("status").metadata().and_then(|found| found.modified()).ok()
 }
 
 /// By the rules of dpkg(1).
@@ -70,12 +87,12 @@ async fn finish_interrupted(arriving: &[Package]) -> io::Result<()> {
     while let Some(dependency) = open.pop() {
         for package in unfinished.extract_if(.., |package| mentions(dependency, package)) {
             open.extend(package.dependencies());
-            needed.push(format!("{}:{}", package.name, package.architecture));
+            needed.push(package.qualified_name());
         }
     }
     if !needed.is_empty() {
         // An alternative may do. If not, the installation says so.
-        let _ = dpkg("--configure", &needed, SYSTEM_PATH);
+        let _ = dpkg(&["--configure"], &needed, SYSTEM_PATH);
     }
     Ok(())
 }
@@ -92,25 +109,40 @@ fn write_idle_starters(folder: &Path) -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("cannot write {}: {error}", folder.display())))
 }
 
+/// Their settings stay. Only packages that are replaced next still depend on them.
+fn remove(packages: &[&Package], path: &str) -> io::Result<()> {
+    let names: Vec<String> = packages.iter().map(|package| package.qualified_name()).collect();
+    if names.is_empty() {
+        Ok(())
+    } else {
+        dpkg(&["--remove", "--force-depends,remove-reinstreq"], &names, path)
+    }
+}
+
 /// One run of dpkg sorts out `Depends`, but `Pre-Depends` must be installed by an earlier run.
 fn install_in_order(files: &[PathBuf], arriving: &[Package], path: &str) -> io::Result<()> {
     let mut first = 0;
     for (position, package) in arriving.iter().enumerate() {
         if arriving[first..position].iter().any(|earlier| mentions(&package.pre_depends, earlier)) {
-            dpkg("--install", &files[first..position], path)?;
+            dpkg(&INSTALL, &files[first..position], path)?;
             first = position;
         }
     }
-    dpkg("--install", &files[first..], path)
+    dpkg(&INSTALL, &files[first..], path)
 }
 
-fn dpkg(action: &str, subjects: &[impl AsRef<OsStr>], path: &str) -> io::Result<()> {
+fn dpkg(action: &[&str], subjects: &[impl AsRef<OsStr>], path: &str) -> io::Result<()> {
     let status = Command::new("dpkg")
-        .args(["--force-confdef,confold,downgrade", "--auto-deconfigure", action, "--"])
+        .arg("--force-confdef,confold,downgrade")
+        .args(action)
+        .arg("--")
         .args(subjects)
         .envs([("PATH", path), ("DPKG_FRONTEND_LOCKED", "1")])
         .envs([("DEBIAN_FRONTEND", "noninteractive"), ("UCF_FORCE_CONFFOLD", "1")])
         .stdin(Stdio::null())
         .status()?;
-    status.success().then_some(()).ok_or_else(|| io::Error::other(format!("dpkg {action} failed ({status})")))
+    status
+        .success()
+        .then_some(())
+        .ok_or_else(|| io::Error::other(format!("dpkg {} failed ({status})", action[0])))
 }

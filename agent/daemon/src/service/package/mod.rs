@@ -2,6 +2,7 @@
 
 mod control;
 mod install;
+mod neighbours;
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -10,12 +11,16 @@ use tokio::process::Command;
 
 use super::shim::{INSTALL_FLAG, own_command};
 use super::tool::{self, QUICK, SLOW};
-use control::{Package, is_satisfied, mentions};
+use control::{Package, is_satisfied};
+pub(crate) use install::database_changed_at;
 pub(super) use install::install;
 pub use install::is_busy;
 
-/// Whether this machine can install these files together. Changes nothing.
-pub async fn check(files: &[PathBuf]) -> Result<(), String> {
+/// On the command line, the files of the leaving version follow this.
+const LEAVING: &str = "--leaving";
+
+/// Whether this machine can install these files together, in place of those of the `leaving` version. Changes nothing.
+pub async fn check(files: &[PathBuf], leaving: &[PathBuf]) -> Result<(), String> {
     if files.is_empty() {
         return Ok(());
     }
@@ -31,19 +36,39 @@ pub async fn check(files: &[PathBuf]) -> Result<(), String> {
     let printable = |why: String| why.replace(char::is_control, " ");
     check_architectures(&arriving).await.map_err(printable)?;
     check_names(&arriving, &known).map_err(printable)?;
-    check_dependencies(&arriving, &known).await.map_err(printable)?;
     for file in files {
         let mut unpack = Command::new("dpkg-deb");
         unpack.args(["--fsys-tarfile", "--"]).arg(file).stdout(Stdio::null());
         tool::run(&mut unpack, SLOW).await.map_err(|why| control::invalid(file, &why))?;
     }
-    Ok(())
+    let leaving = control::read_files(leaving).await.unwrap_or_default();
+    let removed = neighbours::make_way(files, &arriving, &leaving, &known).await.map_err(printable)?;
+    check_dependencies(&arriving, &known, &removed).await.map_err(printable)
+}
+
+/// Says so if the machine no longer has one of these packages as it was released, as after `apt upgrade`.
+pub async fn find_replaced(files: &[PathBuf]) -> Result<Option<String>, String> {
+    let (released, known) = (control::read_files(files).await?, control::read_database().await?);
+    Ok(released.iter().find_map(|package| {
+        let (name, version) = (&package.name, &package.version);
+        let present =
+            known.iter().find(|other| other.is_unpacked() && other.is_among(std::slice::from_ref(package)));
+        match present {
+            Some(present) if present.version == *version => None,
+            Some(present) => {
+                Some(format!("the released {name} {version} was replaced by {}", present.version))
+            }
+            None => Some(format!("the released {name} {version} was removed")),
+        }
+    }))
 }
 
 /// The command line that installs these files, whether they are newer or older than what is there. It needs root.
 #[must_use]
-pub fn install_command(files: &[PathBuf]) -> Vec<String> {
-    own_command(INSTALL_FLAG, files.iter().map(|file| file.to_string_lossy().into_owned()))
+pub fn install_command(files: &[PathBuf], leaving: &[PathBuf]) -> Vec<String> {
+    let words =
+        |files: &[PathBuf]| files.iter().map(|file| file.to_string_lossy().into_owned()).collect::<Vec<_>>();
+    own_command(INSTALL_FLAG, [words(files), vec![LEAVING.to_owned()], words(leaving)].concat())
 }
 
 async fn check_architectures(arriving: &[Package]) -> Result<(), String> {
@@ -73,26 +98,20 @@ fn check_names(arriving: &[Package], known: &[Package]) -> Result<(), String> {
     Ok(())
 }
 
-async fn check_dependencies(arriving: &[Package], known: &[Package]) -> Result<(), String> {
-    let before: Vec<&Package> = known.iter().filter(|package| package.is_unpacked()).collect();
-    let staying: Vec<&Package> = before.iter().copied().filter(|old| !old.is_among(arriving)).collect();
-    let after: Vec<&Package> = staying.iter().copied().chain(arriving).collect();
+async fn check_dependencies(
+    arriving: &[Package],
+    known: &[Package],
+    removed: &[&Package],
+) -> Result<(), String> {
+    let stays = |old: &&Package| {
+        old.is_unpacked() && !old.is_among(arriving) && !removed.iter().any(|gone| std::ptr::eq(*gone, *old))
+    };
+    let after: Vec<&Package> = known.iter().filter(stays).chain(arriving).collect();
     let mut missing = Vec::new();
     for package in arriving {
         for dependency in package.dependencies() {
             if !is_satisfied(dependency, &after).await {
                 missing.push(format!("{} needs {dependency}", package.name));
-            }
-        }
-    }
-    // dpkg itself would break these without a word.
-    for package in staying {
-        for dependency in package.dependencies() {
-            if arriving.iter().any(|new| mentions(dependency, new))
-                && !is_satisfied(dependency, &after).await
-                && is_satisfied(dependency, &before).await
-            {
-                missing.push(format!("the installed {} needs {dependency}", package.name));
             }
         }
     }

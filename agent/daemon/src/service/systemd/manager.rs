@@ -136,7 +136,7 @@ impl Manager {
         let call = Message::method_call(PATH, "Get").interface(PROPERTIES).build(&(INTERFACE, "Version"))?;
         let body = self.send(call).await?.body();
         let Variant::Str(text) = body.deserialize()? else { return Ok(0) };
-        Ok(text.as_str().split(|c: char| !c.is_ascii_digit()).find_map(|part| part.parse().ok()).unwrap_or(0))
+        Ok(super::version::parse(text.as_str()).unwrap_or(0))
     }
 }
 

@@ -19,6 +19,7 @@ mod sockets;
 mod syntax;
 pub(crate) mod timers;
 mod units;
+mod version;
 mod watch;
 
 use std::path::Path;
@@ -34,6 +35,7 @@ use self::instance::Followed;
 use self::names::{Label, Names};
 use self::runs::Runs;
 use self::units::{UNIT_FOLDER, Units};
+pub use self::version::check_version;
 use self::watch::{UnitState, UnitWatch};
 use super::ServiceError;
 use super::runner::{CommandFailure, Instance, Program, Runner, Socket, SocketSpec};
