@@ -86,12 +86,14 @@ pub const REPORTS_MISSED_MAX: u64 = 3;
 pub const TRAIL_MAX: usize = 120;
 /// Deltas, requirements and label choices in a manifest, each.
 pub const MANIFEST_LIST_MAX: usize = 32;
-/// Trials that a node makes of one rollout.
+/// Trials that a node makes of a rollout that is not done. Votes count no further.
 pub const ATTEMPTS_MAX: u8 = 3;
 /// Agent starts inside one trial before the trial counts as failed.
 pub const TRIAL_BOOTS_MAX: u8 = 2;
 /// Rollouts named in a beacon.
 pub const BEACON_ACTIVE_MAX: usize = 16;
+/// Releases for which a beacon says why its author lacks them.
+pub const BEACON_BEHIND_MAX: usize = 6;
 pub const ADDRESSES_MAX: usize = 4;
 pub const ADDRESS_BYTES_MAX: usize = 128;
 /// How far above the newest done sequence a sequence may lie before jurors ignore it.
@@ -186,6 +188,14 @@ pub const SAMPLES_KEPT: Span = Span::seconds(60);
 pub const REPORT_EVERY: Span = Span::seconds(30);
 /// Pause before the next trial after a doubtful failure.
 pub const DOUBT_BACKOFF: Span = Span::seconds(60);
+/// For a done release that pause doubles, up to this while no other version works here.
+pub const RETRY_PAUSE_DOWN_MAX: Span = Span::seconds(5 * 60);
+/// The same while the old version is well, since each trial disturbs it.
+pub const RETRY_PAUSE_MAX: Span = Span::seconds(3600);
+/// The first and the longest pause where a trial restarts the agent or the machine.
+pub const RETRY_PAUSES_OF_RESTARTS: (Span, Span) = (Span::seconds(15 * 60), Span::seconds(24 * 3600));
+/// The least extension of a trial whose probes fail, but not yet often enough for a verdict.
+pub const VERDICT_EXTENSION_MIN: Span = Span::seconds(60);
 /// A pass over due work visits every rollout. A node with more than this many lets inputs share a pass.
 pub const FEW_ROLLOUTS_MAX: usize = 16;
 /// It then rests for a millisecond for every so many rollouts, up to `PASS_PAUSE_MAX`.

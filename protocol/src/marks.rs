@@ -184,7 +184,7 @@ marks! {
     /// The old version fails too.
     OldVersionFailsToo in "node/install/revert.rs";
     /// A doubtful failure is tried again.
-    TriesAgain in "node/install/revert.rs";
+    TriesAgain in "node/install/retry.rs";
 }
 
 #[cfg(feature = "marks")]

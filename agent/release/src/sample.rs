@@ -154,6 +154,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         needs_agent: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),
+        behind: Vec::new(),
         clock: Default::default(),
     }
 }

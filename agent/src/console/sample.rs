@@ -89,6 +89,7 @@ impl SampleFleet {
             needs_agent: Vec::new(),
             pins: Vec::new(),
             kills: Vec::new(),
+            behind: Vec::new(),
             clock: Default::default(),
         };
         let mut fleet = Self { status, bad: BTreeMap::new(), steps: 0 };

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::extension::{
-    BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, Extension, LANE, LEAST_AGENT, LEFT_OUT, LIMITS,
-    READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, min_agent_extension,
+    BEHIND, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, Extension, LANE, LEAST_AGENT, LEFT_OUT,
+    LIMITS, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, min_agent_extension,
     min_agent_of,
 };
 use super::fact::{BadFact, Statement};
+use super::statements::BeaconBehind;
 use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
 use crate::wire::codec::{self, Malformed};
@@ -80,7 +81,15 @@ impl Statement {
         let extension = |(number, value): (u16, Option<Vec<u8>>)| {
             Some(Extension { number, needs: Some(AgentVersion::EXTENSIBLE), value: value? })
         };
-        min_agent_extension(needs).into_iter().chain(values.into_iter().filter_map(extension)).collect()
+        let mut all: Vec<_> =
+            min_agent_extension(needs).into_iter().chain(values.into_iter().filter_map(extension)).collect();
+        if let Self::Beacon(x) = self
+            && !x.behind.is_empty()
+        {
+            all.push(Extension { number: BEHIND, needs: None, value: codec::encode(&x.behind) });
+            all.sort_by_key(|extension| extension.number);
+        }
+        all
     }
 
     /// Minimum agent version.
@@ -91,6 +100,11 @@ impl Statement {
 
     pub(super) fn extend(&mut self, extensions: &[Extension]) -> Result<(), BadFact> {
         for Extension { number, needs, value } in extensions {
+            // Agents that ignore it accept the statement, so a bad value must not make others refuse it.
+            if let (BEHIND, Self::Beacon(beacon)) = (*number, &mut *self) {
+                let all = codec::decode::<Vec<BeaconBehind>>(value).ok();
+                beacon.behind = all.filter(|all| BeaconBehind::are_valid(all)).unwrap_or_default();
+            }
             let Some(needs) = *needs else { continue };
             if *number == LEAST_AGENT && value.is_empty() {
                 self.set_min_agent(needs);

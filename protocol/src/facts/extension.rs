@@ -24,6 +24,7 @@
 //! | 15 | policy | [`EMERGENCY`]: the role that signs critical releases | 0.2.0 |
 //! | 16 | vote | [`CHECK`]: the result of its ring's check | 0.2.0 |
 //! | 17 | beacon | [`CLOCK`]: the author's wall clock | 0.2.0 |
+//! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `extending.rs`. An
@@ -52,6 +53,7 @@ pub const BUNDLE: u16 = 14;
 pub const EMERGENCY: u16 = 15;
 pub const CHECK: u16 = 16;
 pub const CLOCK: u16 = 17;
+pub const BEHIND: u16 = 40;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

@@ -28,7 +28,7 @@ pub struct HealthNumbers {
     pub passed: u32,
     /// Tries that failed since the activation.
     pub failed: u32,
-    /// Failures in a row of the probe that failed most recently.
+    /// The most failures in a row of any probe; 0 once all pass again.
     pub failed_in_a_row: u32,
     /// Times that the process ended by itself since the activation.
     pub restarts: u32,

@@ -18,8 +18,8 @@ pub use key::Key;
 pub use registers::Registers;
 pub use relayed::RelayWindow;
 pub use statements::{
-    Ballot, BallotKind, BallotValue, Beacon, BeaconActive, BeaconInstalled, Failure, Heads, Propose,
-    RolloutId, SkipReason, StopReason, Vote, VoteState,
+    Ballot, BallotKind, BallotValue, Beacon, BeaconActive, BeaconBehind, BeaconInstalled, BehindReason,
+    Failure, Heads, Propose, RolloutId, SkipReason, StopReason, Vote, VoteState,
 };
 
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::health::HealthNumbers;
-use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, ATTEMPTS_MAX, BEACON_ACTIVE_MAX};
+use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, ATTEMPTS_MAX, BEACON_ACTIVE_MAX, BEACON_BEHIND_MAX};
 use crate::identity::NodeId;
 use crate::measure::Readings;
 use crate::time::UnixSeconds;
@@ -223,6 +223,43 @@ pub struct BeaconInstalled {
     pub healthy: bool,
 }
 
+/// Why a machine lacks the newest done release that is for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BehindReason {
+    /// It fetches or tries the release.
+    UnderWay,
+    /// The trial failed.
+    Failed,
+    /// It refuses the release, or cannot fetch or build it.
+    Blocked,
+    Pinned,
+    /// The release's windows are closed.
+    Window,
+    /// Another component must go first.
+    Waiting,
+    /// It is not heard from.
+    Silent,
+    /// The release leaves it out.
+    AgentTooOld,
+    /// It does not say.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+pub struct BeaconBehind {
+    /// The release that the author lacks.
+    pub rollout: RolloutId,
+    pub reason: BehindReason,
+    pub note: String,
+}
+
+impl BeaconBehind {
+    pub(super) fn are_valid(all: &[Self]) -> bool {
+        all.len() <= BEACON_BEHIND_MAX && all.iter().all(|one| is_note(&one.note))
+    }
+}
+
 /// A summary of the author's state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Heads {
@@ -256,6 +293,10 @@ pub struct Beacon {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock: Option<UnixSeconds>,
+    /// For people only. Never in a beacon for the first agents.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub behind: Vec<BeaconBehind>,
 }
 
 impl Beacon {

@@ -7,8 +7,8 @@ use super::event::Event;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use crate::bounds::{
-    BEACON_ACTIVE_MAX, BEACON_BYSTANDER, BEACON_IDLE, BEACON_ON_DEMAND_EVERY, FAST_BEACONS_AFTER_VOTE,
-    FREEZE_AFTER,
+    BEACON_ACTIVE_MAX, BEACON_BEHIND_MAX, BEACON_BYSTANDER, BEACON_IDLE, BEACON_ON_DEMAND_EVERY,
+    FAST_BEACONS_AFTER_VOTE, FREEZE_AFTER,
 };
 use crate::facts::health::Health;
 use crate::facts::{Beacon, BeaconActive, BeaconInstalled, Fact, Heads, SignedFact, Statement};
@@ -217,6 +217,9 @@ impl Node {
             // A node about to switch must learn of every stop, even a settled one.
             live.sort_by_key(|rollout| !rollout.is_stopped());
         }
+        // Even without the reasons, this tells a machine that lacks a release from one that has no such component.
+        live.extend(self.lacking().filter(|rollout| rollout.needs <= agent && rollout.settled_at.is_some()));
+        let behind = self.lacking().filter(|_| !agent.is_first()).take(BEACON_BEHIND_MAX);
         let active = live.into_iter().map(|rollout| BeaconActive {
             rollout: rollout.id,
             open: rollout.derived.open,
@@ -240,6 +243,7 @@ impl Node {
             addresses: self.addresses.clone(),
             needs_agent: agent,
             clock: self.clocks.own(now).filter(|_| self.rollouts.iter().any(has_schedule)),
+            behind: behind.map(|rollout| self.why_lacking(rollout, now)).collect(),
         }
     }
 

@@ -115,4 +115,6 @@ pub enum Input<'a> {
     Measured { component: ComponentName, tree: Digest, measurement: Measurement },
     /// A `run_check` ended.
     Checked { rollout: RolloutId, result: CheckResult },
+    /// An operator ends the pause before the next try of this component's done release.
+    Retry(ComponentName),
 }

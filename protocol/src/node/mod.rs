@@ -16,6 +16,7 @@
 //! | `install` | stage, activate, try, confirm and revert on this machine |
 //! | `measured` | measurements on this machine, and the state of its rules |
 //! | `beacons`, `installed` | heartbeats, and the component lists in them |
+//! | `behind` | which machines lack a done release, and why |
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
 //! | `versions`, `large_fleet` | mixed agent versions; drawn juries |
 //! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
@@ -25,6 +26,7 @@
 
 mod accept;
 mod beacons;
+mod behind;
 mod bundles;
 mod clocks;
 mod deferring;
@@ -265,6 +267,7 @@ impl Node {
                     .into_iter()
                     .for_each(|one| one.install.handle_checked(&result));
             }
+            Input::Retry(component) => self.retry_now(&component, now),
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
             Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
         }

@@ -73,6 +73,7 @@ impl Node {
             pins: self.pin_statuses(now),
             kills: self.kill_statuses(),
             clock: self.clock_status(now),
+            behind: self.behind(now),
         }
     }
 

@@ -10,7 +10,7 @@ use super::record::{Ending, Installed};
 use super::signers::SignedBy;
 use super::versions::NewerDocument;
 use crate::facts::health::{HealthNumbers, HealthReport};
-use crate::facts::{BeaconInstalled, RolloutId, StopReason, VoteState};
+use crate::facts::{BeaconInstalled, BehindReason, RolloutId, StopReason, VoteState};
 use crate::identity::NodeId;
 use crate::identity::PublicKey;
 use crate::measure::Readings;
@@ -63,6 +63,25 @@ pub struct Status {
     pub kills: Vec<KillStatus>,
     #[serde(default)]
     pub clock: ClockStatus,
+    /// By machine and component. With more electors than a jury has seats, only this machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub behind: Vec<BehindStatus>,
+}
+
+/// A machine that lacks the newest done release that is for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BehindStatus {
+    pub node: NodeId,
+    pub component: ComponentName,
+    /// Of the release that it lacks.
+    pub version: String,
+    pub rollout: RolloutId,
+    pub reason: BehindReason,
+    /// The machine's own words, if any.
+    pub note: String,
+    /// Milliseconds until the next try; known for this machine only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_in_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,6 +30,7 @@
 //! | revert retry | `REVERT_RETRY` | A failed revert is repeated. |
 //! | reprobe | `REPROBE` | With no verdict on the old version, the failure counts as doubtful. |
 //! | next attempt | `DOUBT_BACKOFF` | A doubtful failure gets another trial. |
+//! | retry | doubling, to `RETRY_PAUSE*` | A done release that failed here gets another trial. |
 //! | **Passive: never wake the node** | | |
 //! | freeze check | `BEACON_IDLE` | The node warns if it has heard from too few electors. |
 //! | retire | `RETIRE_AFTER` | A rollout that later ones have displaced is dropped. |

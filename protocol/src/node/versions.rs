@@ -323,6 +323,8 @@ impl Node {
         if due.is_empty() || self.beacons.last_compatible_at().is_none_or(|at| now >= at + BEACON_IDLE) {
             due.push(AgentVersion::FIRST);
         }
+        // Only a later beacon can say why this machine is behind.
+        due.extend(self.lacking().next().and(self.later_versions().min()));
         due.sort_unstable();
         due.dedup();
         due.retain(|version| self.is_beacon_needed(*version, now));

@@ -39,6 +39,7 @@ pub fn describe_input(input: &Input<'_>) -> String {
             let note = &report.note;
             format!("probed {component} at {}: {:?} {note}", tree.short(), report.health)
         }
+        Input::Retry(component) => format!("an operator has {component} tried again"),
         Input::Checked { rollout, result } => {
             format!("has checked {}: {}", rollout.0.short(), if result.passed { "passed" } else { "failed" })
         }

@@ -167,7 +167,7 @@ fn a_node_that_crashes_while_probing_the_old_version_still_votes() {
 }
 
 #[test]
-fn a_release_that_failed_here_is_not_tried_again_after_a_restart() {
+fn a_release_that_failed_here_is_not_tried_as_if_new_after_a_restart() {
     let mut fleet = ready(4);
     let rollout = fleet.publish(0, 1, "1.0");
     let canary = fleet.rank_order(rollout)[0];
@@ -177,9 +177,11 @@ fn a_release_that_failed_here_is_not_tried_again_after_a_restart() {
     fleet.advance(Span::seconds(1));
     fleet.crash(canary);
     fleet.start(canary);
-    fleet.advance(MINUTE.times(5));
+    fleet.advance(MINUTE);
     assert_eq!(fleet.stage(canary, rollout), Some(Stage::Failed));
     assert_eq!(runs(&fleet, canary), Some(tree(FIRST)));
+    // The others have completed it.
+    assert!(fleet.run_until(MINUTE.times(4), |f| f.all_at(rollout, Stage::Confirmed)));
 }
 
 /// S5 across a restart: a stopped release does not start again, even if it was active.

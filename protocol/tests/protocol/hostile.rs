@@ -210,6 +210,7 @@ fn invalid_facts_are_refused_with_the_right_reason_and_blame() {
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
         clock: None,
+        behind: Vec::new(),
     };
     let beacon = Fact::sign(fixtures.fleet, Statement::Beacon(beacon), &[&outsider]).signed;
     assert_eq!(refusal(&mut fleet, beacon), Refusal::NotAMember);

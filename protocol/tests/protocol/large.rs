@@ -171,5 +171,6 @@ fn beacon(node: NodeId, count: u32) -> Beacon {
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
         clock: None,
+        behind: Vec::new(),
     }
 }

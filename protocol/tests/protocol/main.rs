@@ -3,6 +3,7 @@
 
 mod budgets;
 mod bundles;
+mod catching_up;
 mod commands;
 mod convergence;
 mod faults;

@@ -90,6 +90,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         addresses: vec!["/ip4/127.0.0.1/udp/7946/quic-v1".into()],
         needs_agent: AgentVersion::FIRST,
         clock: None,
+        behind: Vec::new(),
     };
     let later_beacon = Beacon { needs_agent: AgentVersion::EXTENSIBLE, ..beacon.clone() };
     let command = Command {

@@ -152,6 +152,7 @@ async fn an_unenrolled_peer_gets_no_link_and_no_facts() {
         addresses: Vec::new(),
         needs_agent: AgentVersion::FIRST,
         clock: None,
+        behind: Vec::new(),
     };
     let fleet = cluster.fleet.directory().read_bundle().expect("a bundle").fleet();
     let fact = Fact::sign(fleet, Statement::Beacon(beacon), &[&key]);

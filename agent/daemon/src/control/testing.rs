@@ -94,6 +94,7 @@ pub fn status() -> Status {
         needs_agent: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),
+        behind: Vec::new(),
         clock: Default::default(),
     }
 }

@@ -19,7 +19,6 @@ use crate::node::syncing::send_facts;
 use crate::rollout::quorum::Quorum;
 use crate::sorted::SortedMultimap;
 use crate::time::Time;
-use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
 
@@ -31,6 +30,7 @@ impl<O: Outbox> Installer<'_, O> {
             && node.blocking_trials(rollout).is_none()
             && node.is_ready(rollout, self.now)
             && node.higher_lane(rollout, self.now).is_none()
+            && node.awaited_settings(rollout, self.now).is_none()
     }
 
     pub(super) fn may_still_switch(&self) -> bool {
@@ -189,7 +189,8 @@ impl<O: Outbox> Installer<'_, O> {
     /// The beat of this attempt's `Trying` vote: even while announced, odd once retracted.
     fn announced_beat(&self) -> Option<u32> {
         let vote = self.my_vote()?;
-        (vote.state == VoteState::Trying && vote.attempt == self.state().attempt).then_some(vote.beat)
+        (vote.state == VoteState::Trying && vote.attempt == self.state().attempt_in_votes())
+            .then_some(vote.beat)
     }
 
     /// Two nodes that announce at once both back off; unless retracted, their votes would block each other.
@@ -279,7 +280,7 @@ impl Node {
                 .is_none_or(|slot| manifest.order.is_upgrade_from(slot.order))
             && rollout.wave_admits_me()
             && self.may_switch(rollout, now)
-            && self.requirements_confirmed(manifest)
+            && self.unconfirmed_requirement(rollout, now).is_none()
             && self.missing_part(rollout, now).is_none()
             && self.done_order(&manifest.component).is_none_or(|done| !done.supersedes(manifest.order))
     }
@@ -291,18 +292,6 @@ impl Node {
             && !rollout.pause_blocks_switch()
             && !self.is_outside_own_window(rollout, now)
             && self.own_pin(rollout, now).is_none()
-    }
-
-    /// Requirements on components that are not configured here are ignored.
-    fn requirements_confirmed(&self, manifest: &Manifest) -> bool {
-        manifest.requires.iter().all(|requirement| match self.components.get(&requirement.component) {
-            Some(component) => component
-                .installed
-                .anchor
-                .as_ref()
-                .is_some_and(|slot| slot.order.sequence >= requirement.min_sequence),
-            None => true,
-        })
     }
 
     /// How many fewer jurors must answer because some are electors no more. A done release must outlive its jury, or no new

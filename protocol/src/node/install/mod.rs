@@ -8,13 +8,16 @@
 //! | `revert` | `Reverting → Reprobing → Failed`, or `Reverted` or `Stuck` |
 //!
 //! `resume` restores the stage after a restart, `readings` applies rules and reports numbers, `check` runs a ring's
-//! check, and `sharing` decides which trials may run at once.
+//! check, `sharing` decides which trials may run at once, `pairing` ties a service to its settings, and `retry` times
+//! further trials.
 
 mod announce;
 mod check;
+mod pairing;
 mod readings;
 mod recipes;
 mod resume;
+mod retry;
 mod revert;
 mod sharing;
 mod staging;
@@ -174,11 +177,12 @@ impl Install {
         self.is_in_progress() || self.stage == Stage::Healthy && now < bakes_until
     }
 
-    /// Nothing more happens without new facts.
+    /// Nothing more happens without new facts, except a retry.
     fn is_settled(&self, stopped: bool) -> bool {
         match self.stage {
-            Stage::NotMine | Stage::Reverted | Stage::Confirmed | Stage::Stuck => true,
-            Stage::Skipped | Stage::Failed => self.deadline.is_none() || stopped,
+            // A machine that fails for months must not keep its beacons fast between its trials.
+            Stage::NotMine | Stage::Reverted | Stage::Confirmed | Stage::Stuck | Stage::Failed => true,
+            Stage::Skipped => self.deadline.is_none() || stopped,
             Stage::Known | Stage::Fetching | Stage::Staging | Stage::Staged => stopped,
             _ => false,
         }
@@ -355,7 +359,8 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.has_drawn_jury() && !is_needed {
             return true;
         }
-        let Install { attempt, voted, numbers, .. } = rollout.install;
+        let Install { voted, numbers, .. } = rollout.install;
+        let attempt = rollout.install.attempt_in_votes();
         let rank = Vote::rank_of(attempt, state, beat);
         if voted >= rank {
             return true;

@@ -1,13 +1,14 @@
 //! Restarts components when the agent starts, and continues or reverts interrupted trials.
 
 use super::{Installer, Node};
-use crate::bounds::{ATTEMPTS_MAX, REPROBE, START_RETRY, TRIAL_BOOTS_MAX};
+use crate::bounds::{REPROBE, START_RETRY, TRIAL_BOOTS_MAX};
 use crate::digest::Digest;
 use crate::facts::{Failure, Vote, VoteState};
 use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::node::event::Stage;
 use crate::node::outbox::Outbox;
+use crate::node::record::SlotRecord;
 use crate::node::writes::AfterWrite;
 use crate::time::Time;
 use crate::trust::names::ComponentName;
@@ -68,8 +69,13 @@ impl<O: Outbox> Installer<'_, O> {
     fn restore_failure(&mut self) {
         let Some(&Vote { attempt, state, .. }) = self.my_vote() else { return };
         self.state_mut().attempt = attempt;
-        let VoteState::Failed(failure) = state else { return };
+        let (VoteState::Failed(failure), true) = (state, self.voted_failed()) else { return };
         mark!(FailureRecalled);
+        self.state_mut().note = self.my_vote().map(|vote| vote.note.clone()).unwrap_or_default();
+        if let Some(component) = self.component().filter(|_| self.rollout().is_done()) {
+            // Votes count only the first trials, and the pauses must go on growing.
+            self.state_mut().attempt = attempt.max(component.installed.attempts);
+        }
         self.state_mut().failed_here = true;
         if failure == Failure::Unknown && self.active_slot().is_some() && !self.is_active() {
             // The old version has yet to start.
@@ -79,8 +85,17 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
+    /// A vote of failure may outrank those of a retry, so the slots say whether one has begun or passed since.
     fn voted_failed(&self) -> bool {
-        self.my_vote().is_some_and(|vote| matches!(vote.state, VoteState::Failed(_)))
+        let is_this =
+            |slot: &Option<SlotRecord>| slot.as_ref().is_some_and(|slot| slot.rollout == self.rollout().id);
+        let is_outdated = |vote: &Vote| {
+            self.component().map(|component| &component.installed).is_some_and(|slots| {
+                is_this(&slots.anchor)
+                    || is_this(&slots.trial) && slots.attempts > vote.attempt && self.rollout().is_done()
+            })
+        };
+        self.my_vote().is_some_and(|vote| matches!(vote.state, VoteState::Failed(_)) && !is_outdated(vote))
     }
 
     fn resume_active(&mut self, name: &ComponentName, tree: Digest) {
@@ -99,7 +114,7 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     fn resume_trial(&mut self, attempt: u8, boots: u8) {
-        self.state_mut().attempt = attempt.clamp(1, ATTEMPTS_MAX);
+        self.state_mut().attempt = attempt.max(1);
         if self.rollout().is_stopped() {
             mark!(StopFoundInResume);
             return self.revert_after_stop();

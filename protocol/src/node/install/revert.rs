@@ -1,9 +1,7 @@
 //! Reverts a release that failed here or was stopped, and decides whether a failure was the release's fault.
 
 use super::{Installer, Node};
-use crate::bounds::{
-    ATTEMPTS_MAX, DOUBT_BACKOFF, REMEASURE, REPROBE, REVERT_RETRY, START_RETRY, SWITCH_TIMEOUT,
-};
+use crate::bounds::{REMEASURE, REPROBE, REVERT_RETRY, START_RETRY, SWITCH_TIMEOUT};
 use crate::digest::Digest;
 use crate::facts::health::{Health, HealthReport};
 use crate::facts::{Failure, RolloutId, VoteState};
@@ -26,6 +24,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let note = report.map(|report| report.note).filter(|note| !note.is_empty());
         let note = note.unwrap_or_else(|| reason.to_owned());
+        self.fail_partners(&note);
         self.revert(true, &note);
         self.state_mut().note = note;
         self.ensure_vote(VoteState::Failed(Failure::Unknown));
@@ -187,24 +186,7 @@ impl<O: Outbox> Installer<'_, O> {
 
     pub(super) fn conclude(&mut self, failure: Failure, note: &str) {
         self.state_mut().failure = failure;
-        let retries = failure == Failure::Doubt && self.state().attempt < ATTEMPTS_MAX;
-        self.enter(Stage::Failed, retries.then(|| self.now + DOUBT_BACKOFF), note);
-    }
-
-    pub(super) fn consider_another_trial(&mut self) {
-        // Repeated until the vote is durable.
-        self.ensure_vote(VoteState::Failed(self.state().failure));
-        if !self.state().is_due(self.now) || self.rollout().is_stopped() {
-            return;
-        }
-        // The trial would delay the later release, which may be the fix. If that is stopped, this one goes on.
-        if self.node.superseded(self.rollout()) && !self.successor_is_done() {
-            self.state_mut().deadline = Some(self.now + DOUBT_BACKOFF);
-            return;
-        }
-        mark!(TriesAgain);
-        self.state_mut().attempt = self.state().attempt.saturating_add(1).min(ATTEMPTS_MAX);
-        self.enter(Stage::Staged, None, "tries again");
+        self.enter(Stage::Failed, self.pause_after_failure().map(|pause| self.now + pause), note);
     }
 }
 

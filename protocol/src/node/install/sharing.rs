@@ -43,6 +43,7 @@ impl Node {
                 && matches!(other.install.stage, Stage::Staged | Stage::Freshening)
                 && other.install.lease_refused.is_none()
                 && self.is_ready(other, now)
+                && self.awaited_settings(other, now).is_none()
         })
     }
 

@@ -1,7 +1,7 @@
 //! From the switch to confirmed: activates the release, watches its trial and bake, and makes it the anchor.
 
 use super::{Installer, Node};
-use crate::bounds::{ANNOUNCE_EVERY, START_RETRY, SWITCH_TIMEOUT};
+use crate::bounds::{ANNOUNCE_EVERY, START_RETRY, SWITCH_TIMEOUT, VERDICT_EXTENSION_MIN};
 use crate::digest::Digest;
 use crate::facts::health::{Health, HealthReport};
 use crate::facts::{Vote, VoteState};
@@ -12,7 +12,7 @@ use crate::node::input::DriverError;
 use crate::node::outbox::Outbox;
 use crate::node::record::Installed;
 use crate::node::writes::AfterWrite;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::trust::names::ComponentName;
 
 impl<O: Outbox> Installer<'_, O> {
@@ -60,7 +60,7 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     /// The latest health report, if it is about this release.
-    fn health_report(&self) -> Option<HealthReport> {
+    pub(super) fn health_report(&self) -> Option<HealthReport> {
         self.component().filter(|c| c.running_tree == Some(self.rollout().manifest.tree))?.report.clone()
     }
 
@@ -88,7 +88,9 @@ impl<O: Outbox> Installer<'_, O> {
             Some(report) if report.health == Health::Healthy => self.pass(report),
             report => {
                 // No data is never a pass. The extension counts from now, as the machine may have been suspended.
-                let extended = self.now + self.rollout().manifest.plan.trial_time();
+                let is_failing = report.as_ref().is_some_and(|report| report.numbers.failed_in_a_row > 0);
+                let least = if is_failing { VERDICT_EXTENSION_MIN } else { Span(0) };
+                let extended = self.now + self.rollout().manifest.plan.trial_time().max(least);
                 let deadline = *self.state_mut().verdict_by.get_or_insert(extended);
                 if self.now >= deadline {
                     self.fail(report, "the probes gave no verdict in twice the trial time");
@@ -109,6 +111,9 @@ impl<O: Outbox> Installer<'_, O> {
         let state = self.state_mut();
         (state.numbers, state.note, state.healthy_since) = (report.numbers, report.note, None);
         self.enter(Stage::Healthy, None, "passed its trial");
+        // It may be what they lacked.
+        let name = self.rollout().manifest.component.clone();
+        self.node.end_pauses(self.now, |other| other.manifest.uses.contains(&name));
     }
 
     pub(super) fn watch_healthy(&mut self) {

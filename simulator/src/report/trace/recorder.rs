@@ -308,6 +308,7 @@ impl Recording {
             Err(error) => format!("{what}: {}", error.words()),
         };
         match input {
+            Input::Retry(_) => "an operator's wish to try again".to_owned(),
             Input::Checked { .. } => "the result of a check".to_owned(),
             Input::Wake => "its timer fires".to_owned(),
             Input::WallClock(_) => "a wall clock reading".to_owned(),
