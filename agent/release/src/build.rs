@@ -39,7 +39,7 @@ use crate::release_set::ReleaseSet;
 use crate::restores::next_sequence;
 use crate::review::members_of;
 use crate::tree_files::{Directory, Privilege};
-use crate::{limits, size};
+use crate::{contents, limits, size};
 
 #[derive(Clone, Debug)]
 pub struct BuildRequest<'a> {
@@ -177,6 +177,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let total = Some(size::measure(&new_files)?);
     check_privileges(&new_files)?;
     new_files.definition = request.definition.map(|source| source.path.clone());
+    contents::check(&new_files)?;
     let new = scan_with_progress(&new_files, BuildStep::Scan, 0, &|progress| {
         report(BuildProgress { total, ..progress });
     })?;
@@ -265,7 +266,7 @@ fn check_selection_not_empty(request: &BuildRequest<'_>, left_out: &LeftOut) -> 
 }
 
 pub(crate) fn open_directory(path: &Path) -> Result<Directory, Problem> {
-    Directory::open(path).map_err(|error| match error.kind() {
+    Directory::open_source(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Problem::not_found(
             format!("cannot read the files in {}", path.display()),
             if path.exists() { "it is not a directory" } else { "there is no such directory" },
@@ -301,7 +302,7 @@ fn min_agent_version(is_extended: bool) -> AgentVersion {
 /// for the build to report.
 pub fn min_agent_for_tree(tree: &Path) -> Result<AgentVersion, Problem> {
     reject_release_as_tree(tree)?;
-    let listed = Directory::open(tree).and_then(|files| files.list()).unwrap_or_default();
+    let listed = Directory::open_source(tree).and_then(|files| files.list()).unwrap_or_default();
     Ok(min_agent_version(listed.iter().any(|one| one.private.is_some())))
 }
 
@@ -418,7 +419,7 @@ fn choose_order(request: &BuildRequest<'_>, earlier: &[EarlierVersion]) -> Resul
     Ok(ReleaseOrder { epoch, sequence })
 }
 
-fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
+pub(crate) fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Problem> {
     fs::write(path, bytes).map_err(|error| Problem::writing(path, &error))
 }
 
@@ -431,7 +432,7 @@ pub(crate) fn files_changed_problem(path: &Path) -> Problem {
 }
 
 /// Writes each distinct chunk of the new tree, and returns their number.
-fn write_chunks(
+pub(crate) fn write_chunks(
     paths: &ReleasePaths<'_>,
     new: &Tree,
     path: &Path,

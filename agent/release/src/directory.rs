@@ -6,6 +6,7 @@
 //! | `census` | the signed census that the manifest pins |
 //! | `census-before` | the census that the previous release pinned, if known |
 //! | `manifest-before` | the signed manifest of the previous release, if known |
+//! | `gives-up` | what its builder asked to [take away](crate::losses), if anything |
 //! | `blobs/` and 64 hexadecimal digits | the tree's index, the deltas, the chunks, each named by its BLAKE3 |
 //! | `original` | in a rollback, instead of blobs: the signed manifest that it repeats |
 //!
@@ -34,6 +35,7 @@ const CENSUS_FILE: &str = "census";
 const CENSUS_BEFORE_FILE: &str = "census-before";
 const MANIFEST_BEFORE_FILE: &str = "manifest-before";
 const ORIGINAL_FILE: &str = "original";
+const LOSSES_FILE: &str = "gives-up";
 const BLOBS_DIRECTORY: &str = "blobs";
 /// Maximum overhead around a signed body: length prefixes, plus 96 bytes per signature.
 const SIGNATURES_BYTES: usize = 64 + SIGNATURES_MAX * 96;
@@ -73,6 +75,10 @@ impl ReleasePaths<'_> {
 
     pub(super) fn original(&self) -> PathBuf {
         self.0.join(ORIGINAL_FILE)
+    }
+
+    pub(super) fn losses(&self) -> PathBuf {
+        self.0.join(LOSSES_FILE)
     }
 
     pub(super) fn blobs(&self) -> PathBuf {
@@ -174,7 +180,7 @@ impl ReleaseDirectory {
         let paths = ReleasePaths(out);
         let folder = if self.is_rollback() { out.to_owned() } else { paths.blobs() };
         fs::create_dir_all(&folder).map_err(|error| Problem::writing(&folder, &error))?;
-        let documents = [CENSUS_FILE, CENSUS_BEFORE_FILE, MANIFEST_BEFORE_FILE, ORIGINAL_FILE];
+        let documents = [CENSUS_FILE, CENSUS_BEFORE_FILE, MANIFEST_BEFORE_FILE, ORIGINAL_FILE, LOSSES_FILE];
         let documents = documents.map(|name| (self.path.join(name), out.join(name)));
         let blobs =
             self.blobs()?.into_iter().map(|blob| (self.blob_path(&blob.digest), paths.blob(&blob.digest)));

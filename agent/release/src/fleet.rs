@@ -18,6 +18,8 @@ use crate::roles::KeyRole;
 
 const BUNDLE_FILE: &str = "fleet.bundle";
 const KEYS_DIRECTORY: &str = "keys";
+/// For its `.gitignore`, which is written even before there is a repository.
+const UNTRACKED: &str = "# Private keys. fleet.bundle is public, and may be committed.\n/keys/\n*.key";
 
 /// A directory that `swell fleet init` made, or will make.
 #[derive(Clone, Debug)]
@@ -123,6 +125,7 @@ impl FleetDirectory {
         let inside = Self::at(pending.path());
         fs::create_dir(inside.keys_path())
             .and_then(|()| fs::set_permissions(inside.keys_path(), Permissions::from_mode(0o700)))
+            .and_then(|()| keys::ignore_in(inside.path(), UNTRACKED))
             .map_err(|error| Problem::writing(&self.keys_path(), &error))?;
         let mut plans = Vec::new();
         let mut root_keys = Vec::new();
@@ -164,7 +167,11 @@ impl FleetDirectory {
             return Err(Problem::not_found(
                 format!("cannot read {}", path.display()),
                 "there is no such file, so this is not a fleet directory",
-                "name the fleet directory with --dir, or make one with `swell fleet init`",
+                format!(
+                    "name the fleet directory with --dir, put a copy of your {BUNDLE_FILE} there, or fetch an agent's \
+                     with `swell fleet sync --trust-agent --dir {}`",
+                    self.path.display()
+                ),
             ));
         }
         FleetBundle::read(&path)

@@ -12,6 +12,7 @@
 mod locked;
 mod program;
 mod signer;
+mod untracked;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -23,10 +24,13 @@ pub use locked::{LockedKey, LockedSigner, PassphrasePrompt, Passphrases};
 pub(crate) use program::KeyProgram;
 pub use program::ProgramSigner;
 pub use signer::{AnySigner, Signer, sign_statement, signatures};
+pub(crate) use untracked::ignore_in;
 
 use crate::disk::{open_regular, read_open, write_atomic, write_new};
 use crate::problem::{Problem, ProblemKind};
 
+/// Begins a key file of any format.
+pub(crate) const HEADING: &str = "groundswell secret key ";
 const FIRST_LINE: &str = "groundswell secret key 1";
 const PUBLIC_PREFIX: &str = "# public key ";
 const KEY_FILE_BYTES_MAX: usize = 1024;
@@ -56,14 +60,17 @@ pub(super) fn text(key: &KeyPair) -> String {
     format!("{FIRST_LINE}\n{}\n{PUBLIC_PREFIX}{}\n", hex::encode(key.seed()), key.public())
 }
 
-/// Writes `key` to a new file. Fails if the file exists.
+/// Writes `key` to a new file, which git will ignore. Fails if the file exists.
 pub fn write(path: &Path, key: &KeyPair) -> Result<(), Problem> {
-    write_new(path, text(key).as_bytes(), MODE)
+    write_locked(path, key, None)
 }
 
 /// Like [`write()`], but encrypts the key if there is a passphrase.
 pub fn write_locked(path: &Path, key: &KeyPair, passphrase: Option<&str>) -> Result<(), Problem> {
-    write_new(path, locked_text(key, passphrase)?.as_bytes(), MODE)
+    write_new(path, locked_text(key, passphrase)?.as_bytes(), MODE)?;
+    // A `.gitignore` that cannot be written must not cost a machine its identity.
+    let _ = untracked::keep_untracked(path);
+    Ok(())
 }
 
 /// Atomically replaces a key file, encrypting the key if there is a passphrase.
@@ -160,7 +167,7 @@ fn parse(bytes: &[u8]) -> Result<KeyFile, &'static str> {
     match lines.next() {
         Some(FIRST_LINE) => {}
         Some(locked::FIRST_LINE) => return LockedKey::parse(lines).map(KeyFile::Locked),
-        Some(other) if other.starts_with("groundswell secret key ") => {
+        Some(other) if other.starts_with(HEADING) => {
             return Err("its format is newer than this program");
         }
         _ => return Err("it does not begin like a key file"),

@@ -121,6 +121,11 @@ impl PlanFile {
         let plan = parse(&text).map_err(|why| Problem::bad_input(what(), why, todo))?;
         Ok(Self { plan, path: path.to_owned(), text })
     }
+
+    /// Whether it leaves open if the usual rules apply. They do then wherever they would without a plan.
+    pub fn leaves_rules_open(&self) -> bool {
+        !self.plan.is_measured() && self.text.parse::<Table>().is_ok_and(|table| !table.contains_key("judge"))
+    }
 }
 
 /// Parses and validates a plan, and looks up its time zones.

@@ -49,6 +49,9 @@ pub struct Review {
     /// `None` if no earlier release is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changes: Option<Changes>,
+    /// Why it runs as root, and the line that narrows it. `None` if it does not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub as_root: Option<String>,
     pub signatures: SignatureReview,
     pub warnings: Vec<String>,
 }
@@ -267,6 +270,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds
         targets,
         census: census_review(release, pinned.as_deref(), bundle)?,
         changes: before.map(|before| Changes::between(&before.manifest, manifest)),
+        as_root: crate::exposure::as_root(manifest, bundle.newest_policy()),
         signatures,
         warnings,
     })

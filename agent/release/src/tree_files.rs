@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use groundswell_delta::{ENTRIES_MAX, Listed, ListedKind, OpenFile, Private, ReadTree, TreePath};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 
+use crate::contents::ignoring::Ignoring;
+
 const OPEN_DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 /// `NONBLOCK`, so that a file replaced by a named pipe cannot block the agent.
@@ -52,6 +54,15 @@ pub struct Directory {
     root: OwnedFd,
     /// A file that is read in the place of `component.toml`.
     pub(crate) definition: Option<PathBuf>,
+    /// A release is made of it, so [`Ignoring`] applies.
+    is_source: bool,
+}
+
+/// The entries of a [`Directory`].
+pub(crate) struct Listing {
+    pub(crate) found: Vec<Listed>,
+    pub(crate) left_out: Vec<String>,
+    pub(crate) ignoring: Option<Ignoring>,
 }
 
 impl Directory {
@@ -59,7 +70,12 @@ impl Directory {
     pub fn open(path: &Path) -> io::Result<Self> {
         let flags = OPEN_DIRECTORY.difference(OFlags::NOFOLLOW);
         let root = openat(CWD, path, flags, Mode::empty()).map_err(|error| with_path(path, error.into()))?;
-        Ok(Self { path: path.to_owned(), root, definition: None })
+        Ok(Self { path: path.to_owned(), root, definition: None, is_source: false })
+    }
+
+    /// Opens a directory that a release is made of, without what stays out of that.
+    pub(crate) fn open_source(path: &Path) -> io::Result<Self> {
+        Ok(Self { is_source: true, ..Self::open(path)? })
     }
 
     #[must_use]
@@ -104,21 +120,42 @@ impl Directory {
         })
     }
 
-    /// Adds one directory's entries to `found`, and its subdirectories to `unread`.
+    pub(crate) fn listing(&self) -> io::Result<Listing> {
+        let ignoring = self.is_source.then(|| Ignoring::new(&self.path));
+        let mut listing = Listing { found: Vec::new(), left_out: Vec::new(), ignoring };
+        let mut unread = Vec::new();
+        self.list_one(None, &mut listing, &mut unread).map_err(|error| with_path(&self.path, error))?;
+        while let Some(path) = unread.pop() {
+            self.list_one(Some(&path), &mut listing, &mut unread)
+                .map_err(|error| with_path(&self.path.join(&path), error))?;
+        }
+        Ok(listing)
+    }
+
+    /// Adds one directory's entries to the listing, and its subdirectories to `unread`.
     fn list_one(
         &self,
         within: Option<&TreePath>,
-        found: &mut Vec<Listed>,
+        Listing { found, left_out, ignoring }: &mut Listing,
         unread: &mut Vec<TreePath>,
     ) -> io::Result<()> {
         let directory = self.directory(within.map(TreePath::as_str))?;
+        let folder = Path::new(within.map_or("", TreePath::as_str));
+        ignoring.iter_mut().try_for_each(|ignoring| ignoring.enter(folder))?;
         for entry in Dir::read_from(&directory)? {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
             if matches!(name, b"." | b"..") {
                 continue;
             }
-            let shown = self.path.join(within.map_or("", TreePath::as_str)).join(OsStr::from_bytes(name));
+            let inner = folder.join(OsStr::from_bytes(name));
+            let shown = self.path.join(&inner);
+            // First, so that what no version can hold may be left out.
+            let is_folder = || shown.symlink_metadata().is_ok_and(|found| found.is_dir());
+            if ignoring.as_ref().is_some_and(|ignoring| ignoring.leaves_out(&inner, is_folder())) {
+                left_out.push(inner.to_string_lossy().into_owned());
+                continue;
+            }
             let path = tree_path(within, name).map_err(|error| with_path(&shown, error))?;
             let (kind, private) =
                 kind_of(&directory, entry.file_name()).map_err(|error| with_path(&shown, error))?;
@@ -139,13 +176,7 @@ impl ReadTree for Directory {
     type File = OpenFile;
 
     fn list(&self) -> io::Result<Vec<Listed>> {
-        let mut found = Vec::new();
-        let mut unread = Vec::new();
-        self.list_one(None, &mut found, &mut unread).map_err(|error| with_path(&self.path, error))?;
-        while let Some(path) = unread.pop() {
-            self.list_one(Some(&path), &mut found, &mut unread)
-                .map_err(|error| with_path(&self.path.join(&path), error))?;
-        }
+        let mut found = self.listing()?.found;
         if self.definition.is_some() {
             found.retain(|entry| entry.path.as_str() != DEFINITION_FILE);
             found.push(Listed {

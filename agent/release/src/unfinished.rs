@@ -11,7 +11,7 @@ use rustix::fs::{OFlags, StatFs, statfs};
 use tempfile::{Builder, NamedTempFile, TempDir};
 
 /// Longer than `.groundswell-`, so that a user's `.groundswell-backup` is never mistaken for ours.
-const PREFIX: &str = ".groundswell-unfinished-";
+pub(crate) const PREFIX: &str = ".groundswell-unfinished-";
 /// Another command may remove an entry between its creation and its locking.
 const TRIES: usize = 8;
 

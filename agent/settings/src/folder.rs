@@ -6,6 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_release::contents::ignoring::Ignoring;
+use groundswell_release::contents::{holds_key, refuse_backup, refuse_keys};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
@@ -36,7 +38,7 @@ pub struct Folder {
     pub overlays: BTreeMap<Overlay, BTreeMap<String, File>>,
 }
 
-/// What version control, editors and file managers leave, and keys that were made here.
+/// What version control, editors and file managers leave, and the note of the last publication.
 fn is_left_out(name: &str) -> bool {
     let is_editors =
         name.ends_with('~') || name.starts_with(".#") || name.starts_with('.') && name.ends_with(".swp");
@@ -51,14 +53,34 @@ fn unusable(path: &Path, why: impl Into<String>, todo: &str) -> Problem {
 }
 
 impl Folder {
-    /// Follows symbolic links.
+    /// Reads the operators' folder: without what stays out of a release, and refusing what none may carry.
+    pub fn read_source(top: &Path) -> Result<Self, Problem> {
+        let folder = Self::read_without(top, Some(Ignoring::new(top)))?;
+        folder.files().try_for_each(|(.., file)| refuse_backup(top, &file.origin))?;
+        let keys = folder.files().filter(|(.., file)| holds_key(file.bytes.as_slice()).unwrap_or(false));
+        refuse_keys(top, keys.map(|(.., file)| file.origin.clone()).collect())?;
+        Ok(folder)
+    }
+
+    /// Reads the files of a release.
     pub fn read(top: &Path) -> Result<Self, Problem> {
+        Self::read_without(top, None)
+    }
+
+    /// Follows symbolic links.
+    fn read_without(top: &Path, mut ignoring: Option<Ignoring>) -> Result<Self, Problem> {
         let (mut folder, mut unread, mut files, mut total) = (Self::default(), vec![String::new()], 0, 0);
         while let Some(within) = unread.pop() {
             let path = top.join(&within);
+            let entered = ignoring.iter_mut().try_for_each(|one| one.enter(Path::new(&within)));
+            entered.map_err(|error| Problem::reading(&path, &error))?;
             for entry in fs::read_dir(&path).map_err(|error| Problem::reading(&path, &error))? {
                 let entry = entry.map_err(|error| Problem::reading(&path, &error))?;
                 let path = entry.path();
+                let inner = Path::new(&within).join(entry.file_name());
+                if ignoring.as_ref().is_some_and(|one| one.leaves_out(&inner, path.is_dir())) {
+                    continue;
+                }
                 let name = entry.file_name().into_string();
                 let name = name.map_err(|_| unusable(&path, "its name is not UTF-8", "rename it"))?;
                 let origin = format!("{within}{name}");
@@ -158,10 +180,6 @@ fn check_folder(path: &Path, origin: &str) -> Result<(), Problem> {
             "its folders are nested too deeply",
             "look for a link that leads in a circle",
         ));
-    }
-    if path.join("fleet.bundle").exists() && path.join("keys").is_dir() {
-        let why = "it is a fleet directory, whose keys would go to every machine";
-        return Err(unusable(path, why, "keep the settings in a folder beside it"));
     }
     Ok(())
 }

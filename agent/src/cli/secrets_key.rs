@@ -30,10 +30,7 @@ pub(super) fn open(written: &str, passphrases: &PassphraseArgs) -> Result<Box<dy
 
 pub(super) fn make(path: &Path) -> Result<(), Problem> {
     keys::write(path, &keys::generate()?)?;
-    prompt::print_note(&format!(
-        "made the key {}: keep a copy, and keep it out of version control",
-        path.display()
-    ));
+    prompt::print_note(&format!("made the key {}: keep a copy, outside version control", path.display()));
     Ok(())
 }
 

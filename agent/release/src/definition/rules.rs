@@ -13,6 +13,7 @@ use groundswell_protocol::trust::probe::ProbeAction;
 use super::measuring::Scaling;
 use super::model::*;
 use super::{BootEntry, Reload, ReloadBy, ValidationBy};
+use crate::contents::ignoring::{IGNORE_FILE, Ignoring};
 use crate::nearest::nearest;
 use crate::placeholders::secret_names;
 use crate::problem::Problem;
@@ -339,7 +340,7 @@ impl Definition {
     }
 
     /// All that run on the machine itself, by key.
-    fn commands(&self) -> Vec<(String, &[String])> {
+    pub(crate) fn commands(&self) -> Vec<(String, &[String])> {
         let mut all: Vec<_> = self
             .hooks
             .commands
@@ -474,6 +475,13 @@ fn check_file(tree: &Path, file: &Path) -> Result<(), String> {
                 "{shown} leads out of the tree, to {}: put the file there, or name it by its whole path",
                 real.display()
             ))
+        }
+        (Ok(real), Ok(root))
+            if [file, real.strip_prefix(&root).unwrap_or(file)]
+                .iter()
+                .any(|one| Ignoring::new(tree).hides(one)) =>
+        {
+            Err(format!("{shown} would be left out of the release: take it out of {IGNORE_FILE}"))
         }
         (Ok(real), _) if real.is_file() => Ok(()),
         _ => {

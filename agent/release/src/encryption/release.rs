@@ -48,6 +48,7 @@ pub fn encrypt(
     let mut files = open_directory(tree)?;
     check_privileges(&files)?;
     files.definition = how.definition.map(|source| source.path.clone());
+    crate::contents::check(&files)?;
     let hidden = scan_with_progress(&files, BuildStep::Scan, 0, report)?;
     if hidden.bytes() == 0 {
         let what = format!("cannot encrypt {}", tree.display());

@@ -62,8 +62,8 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
 {mark}waves = {waves:?}
 {pace}
 {more}{GATES}
-# 2 judges by probes and measurements, and needs agent 0.2. 1 judges by probes alone; it applies if this
-# line is left out and the plan has no `preset`, `rules`, `without` or `objective`.
+# 2 judges by probes and measurements, and needs agent 0.2. 1 judges by probes alone. Without this line it is 2
+# for a release with a component.toml, and for a plan with `preset`, `rules`, `without` or `objective`.
 {mark}judge = {judge}
 
 {REST}"

@@ -77,6 +77,14 @@ impl PastRelease {
             == (&other.component, &other.version, other.tree, &other.definition, &other.select)
     }
 
+    /// Like [`Self::is_same_as`], or it is the rollback to `other` with newer secrets.
+    pub fn stands_for(&self, other: &Manifest) -> bool {
+        let own = &self.manifest;
+        let goes_back = own.rolls_back && own.note == format!("{NOTE}{}", other.order.sequence);
+        self.is_same_as(other)
+            || goes_back && (&own.version, &own.definition) == (&other.version, &other.definition)
+    }
+
     /// Whether leaving it brings back earlier state. Reads only that field, as others may be newer than this program.
     pub fn restores_state(&self) -> bool {
         let read = |text: &str| {
@@ -125,7 +133,7 @@ impl Past {
             );
             return Err(Problem::not_found(what, self.describe(), todo));
         };
-        if found.iter().all(|other| newest.is_same_as(&other.manifest)) {
+        if found.iter().all(|other| self.original(newest).is_same_as(&self.original(other).manifest)) {
             return Ok(self.target(newest));
         }
         let describe = |one: &&PastRelease| {
@@ -142,7 +150,7 @@ impl Past {
         let current = &self.original(current).manifest;
         let mut earlier =
             self.releases.iter().filter(|one| one.completed && one.manifest.order < current.order);
-        earlier.find(|one| !one.is_same_as(current)).map(|one| self.target(one)).ok_or_else(|| {
+        earlier.find(|one| !one.stands_for(current)).map(|one| self.target(one)).ok_or_else(|| {
             let what = format!(
                 "no release of {} is known to have completed before {}",
                 self.component, current.version
@@ -154,7 +162,7 @@ impl Past {
     /// The release that a rollback repeated. Its plan is the one that people wrote.
     fn original<'a>(&'a self, release: &'a PastRelease) -> &'a PastRelease {
         let mut earlier = self.releases.iter().filter(|one| one.manifest.order <= release.manifest.order);
-        earlier.find(|one| !one.is_rollback() && one.is_same_as(&release.manifest)).unwrap_or(release)
+        earlier.find(|one| !one.is_rollback() && release.stands_for(&one.manifest)).unwrap_or(release)
     }
 
     fn target(&self, release: &PastRelease) -> PastRelease {

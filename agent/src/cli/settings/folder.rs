@@ -110,7 +110,7 @@ fn find_folder() -> Result<PathBuf, Problem> {
 /// A folder of settings, or a release of one.
 pub(super) fn read(path: &Path) -> Result<Folder, Problem> {
     if !ReleaseDirectory::is_at(path) {
-        return Folder::read(path);
+        return Folder::read_source(path);
     }
     let (release, mut folder) = (ReleaseDirectory::open(path)?, Folder::default());
     let (tree, unusable) = (release.read_tree()?, |why: String| {

@@ -30,8 +30,8 @@ use serde::{Deserialize, Serialize};
 use crate::cli::copies::FoundCopy;
 
 const CONTENTS: &str = "backup.json";
-/// Names the format, and keeps a run from pruning a folder that is something else. It is also what is locked.
-const MARK: &str = "groundswell-backup-1";
+/// Keeps a run from pruning a folder that is something else. It is also what is locked.
+const MARK: &str = groundswell_release::contents::BACKUP_MARK;
 
 pub(super) struct BackupFolder {
     path: PathBuf,

@@ -1,0 +1,96 @@
+//! Decides which entries of a folder stay out of its release.
+//!
+//! Those are what a `.swellignore` names, in any folder and as a `.gitignore` would, the records of version control, and
+//! what a build itself writes. A pattern with `!` that names one of the latter brings it back.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ignore::gitignore::{Gitignore, GitignoreBuilder, Glob};
+
+use crate::disk::read_bounded;
+use crate::release_set::ReleaseSet;
+use crate::{text, unfinished};
+
+pub const IGNORE_FILE: &str = ".swellignore";
+const FILE_BYTES_MAX: usize = 1 << 20;
+const VERSION_CONTROL: [&str; 4] = [".git", ".hg", ".jj", ".svn"];
+
+/// The patterns of the folders that were entered so far. Paths are from the top.
+pub struct Ignoring {
+    top: PathBuf,
+    file_name: &'static str,
+    patterns: BTreeMap<PathBuf, Gitignore>,
+}
+
+impl Ignoring {
+    pub fn new(top: &Path) -> Self {
+        Self::by_files(top, IGNORE_FILE)
+    }
+
+    pub(crate) fn by_files(top: &Path, file_name: &'static str) -> Self {
+        Self { top: top.to_owned(), file_name, patterns: BTreeMap::new() }
+    }
+
+    /// Reads the folder's patterns, if it has any. One that cannot be read is an error, since its files would be sent.
+    pub fn enter(&mut self, folder: &Path) -> io::Result<()> {
+        let path = self.top.join(folder).join(self.file_name);
+        if path.symlink_metadata().is_err() {
+            return Ok(());
+        }
+        let bad = |why: String| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("its {} is unusable: {why}", self.file_name))
+        };
+        let bytes = read_bounded(&path, FILE_BYTES_MAX).map_err(|problem| bad(problem.why))?;
+        let text = text::decode(bytes).map_err(|why| bad(why.to_string()))?;
+        let mut builder = GitignoreBuilder::new(".");
+        for (line, number) in text.replace("\r\n", "\n").split(['\n', '\r']).zip(1..) {
+            builder.add_line(None, line).map_err(|why| bad(format!("line {number}: {why}")))?;
+        }
+        self.patterns.insert(folder.to_owned(), builder.build().map_err(|why| bad(why.to_string()))?);
+        Ok(())
+    }
+
+    /// The last pattern that matches, of the innermost folder that has one.
+    fn deciding(&self, path: &Path, is_folder: bool) -> Option<&Glob> {
+        path.ancestors().skip(1).find_map(|folder| {
+            self.patterns.get(folder)?.matched(path.strip_prefix(folder).ok()?, is_folder).inner().copied()
+        })
+    }
+
+    /// Whether a pattern with `!` asks for it by name, and not only by wildcards.
+    pub fn is_wanted(&self, path: &Path, is_folder: bool) -> bool {
+        let name = |glob: &Glob| Some(glob.original().trim_end_matches('/').rsplit('/').next()?.to_owned());
+        let wanting = self.deciding(path, is_folder).filter(|glob| glob.is_whitelist());
+        wanting.and_then(name).is_some_and(|name| name.contains(char::is_alphanumeric))
+    }
+
+    /// The folders above it must have been entered.
+    pub fn leaves_out(&self, path: &Path, is_folder: bool) -> bool {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_never_meant = || {
+            name == IGNORE_FILE
+                || VERSION_CONTROL.contains(&name.as_ref())
+                || name.starts_with(unfinished::PREFIX)
+                || is_folder && ReleaseSet::open(&self.top.join(path)).is_ok()
+        };
+        self.deciding(path, is_folder).is_some_and(|glob| !glob.is_whitelist())
+            || is_never_meant() && !self.is_wanted(path, is_folder)
+    }
+
+    /// Whether it leaves out this file, or a folder above it.
+    pub(crate) fn hides(mut self, file: &Path) -> bool {
+        let mut path = PathBuf::new();
+        let mut parts = file.iter().filter(|part| *part != ".").peekable();
+        while let Some(part) = parts.next() {
+            // Whoever lists the folder reports that.
+            let _ = self.enter(&path);
+            path.push(part);
+            if self.leaves_out(&path, parts.peek().is_some()) {
+                return true;
+            }
+        }
+        false
+    }
+}

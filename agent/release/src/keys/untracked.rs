@@ -1,0 +1,30 @@
+//! Keeps new key files out of version control, with a `.gitignore` beside them.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::path::Path;
+
+use crate::contents::ignoring::Ignoring;
+use crate::disk::parent;
+
+const FILE: &str = ".gitignore";
+
+/// Adds lines to the folder's `.gitignore`.
+pub(crate) fn ignore_in(folder: &Path, lines: &str) -> io::Result<()> {
+    let path = folder.join(FILE);
+    let is_unended = std::fs::read(&path).is_ok_and(|text| text.last().is_some_and(|last| *last != b'\n'));
+    let mut file = OpenOptions::new().append(true).create(true).open(path)?;
+    file.write_all(format!("{}{lines}\n", if is_unended { "\n" } else { "" }).as_bytes())
+}
+
+/// Does nothing outside a git work tree, or if git ignores the key already.
+pub(super) fn keep_untracked(key: &Path) -> io::Result<()> {
+    let (folder, name) = (parent(key).canonicalize()?, key.file_name().unwrap_or_default());
+    let Some(top) = folder.ancestors().find(|top| top.join(".git").exists()) else { return Ok(()) };
+    let within = folder.strip_prefix(top).unwrap_or(&folder).join(name);
+    if Ignoring::by_files(top, FILE).hides(&within) {
+        return Ok(());
+    }
+    let literal = |letter: char| "\\*?[ ".contains(letter).then_some('\\').into_iter().chain([letter]);
+    ignore_in(&folder, &format!("/{}", name.to_string_lossy().chars().flat_map(literal).collect::<String>()))
+}

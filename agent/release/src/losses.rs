@@ -1,0 +1,124 @@
+//! What a release takes away that the one before it had. A forgotten file or option must not do that, so a builder asks
+//! for it, and the release directory notes it for those who sign and publish.
+
+use std::collections::BTreeSet;
+
+use crate::definition::Definition;
+use crate::directory::{ReleaseDirectory, ReleasePaths};
+use crate::disk::{read_bounded, write_atomic};
+use crate::problem::Problem;
+
+const NOTE_BYTES_MAX: usize = 1_024;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Loss {
+    /// It runs no program.
+    Service,
+    /// It has no definition, so nothing fills in its settings, installs its packages or boots it.
+    Definition,
+    Encryption,
+}
+
+impl Loss {
+    const ALL: [Self; 3] = [Self::Service, Self::Definition, Self::Encryption];
+
+    /// From one definition's text to the next one's. An unreadable one, as of a newer program, loses nothing.
+    pub fn between(before: Option<&str>, after: Option<&str>) -> Option<Self> {
+        let before = Definition::parse(before?).ok()?;
+        let after = after.map(Definition::parse).transpose().ok()?;
+        let does_more = before.is_settings()
+            || before.boot.is_some()
+            || !before.packages.is_empty()
+            || !before.hooks.commands.is_empty();
+        match after {
+            _ if before.has_process() && !after.as_ref().is_some_and(Definition::has_process) => {
+                Some(Self::Service)
+            }
+            None if does_more => Some(Self::Definition),
+            _ => None,
+        }
+    }
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Service => "service",
+            Self::Definition => "definition",
+            Self::Encryption => "encryption",
+        }
+    }
+
+    /// What happens, for signers.
+    pub fn effect(self) -> &'static str {
+        match self {
+            Self::Service => {
+                "it runs no program, so it ENDS the service on each machine whose agent.toml has no `run`"
+            }
+            Self::Definition => "it has no definition any more, so machines only copy its files",
+            Self::Encryption => "it is not encrypted any more, so every member can read its files",
+        }
+    }
+
+    /// `before` names the earlier release.
+    pub fn refusal(self, what: &str, before: &str, has_definition: bool) -> Problem {
+        let (why, todo) = match self {
+            Self::Service if has_definition => (
+                format!(
+                    "{before} runs a program, and this definition has no `run`, `unit` or `image`: the service would end"
+                ),
+                "put that line back, or build with --end-service",
+            ),
+            Self::Service => (
+                format!("{before} runs a program, and this release has no definition: the service would end"),
+                "put component.toml back into the tree or name it with --definition, or build with --end-service",
+            ),
+            Self::Definition => (
+                format!(
+                    "{before} has a definition, and this release has none: machines would only copy its files"
+                ),
+                "put component.toml back into the tree or name it with --definition, or build with --no-definition",
+            ),
+            Self::Encryption => (
+                format!("{before} is encrypted, and this release is not"),
+                "build it again and add --encrypt, or --force",
+            ),
+        };
+        Problem::refused(what, why, todo)
+    }
+}
+
+/// Those that its builder asked for. Nobody signs this note: it guards against mistakes, not against a builder.
+pub fn asked_for(release: &ReleaseDirectory) -> BTreeSet<Loss> {
+    let note = read_bounded(&ReleasePaths(release.path()).losses(), NOTE_BYTES_MAX).unwrap_or_default();
+    let note = String::from_utf8_lossy(&note);
+    Loss::ALL.into_iter().filter(|loss| note.split_whitespace().any(|word| word == loss.word())).collect()
+}
+
+pub fn note(release: &ReleaseDirectory, losses: &BTreeSet<Loss>) -> Result<(), Problem> {
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let text: String = losses.iter().map(|loss| format!("{}\n", loss.word())).collect();
+    write_atomic(&ReleasePaths(release.path()).losses(), text.as_bytes(), 0o644)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_worked_before_can_be_lost() {
+        let (runs, files, settings) =
+            (Some("run = 'x'"), Some("kind = 'application'"), Some("kind = 'config'"));
+        for (before, after, lost) in [
+            (runs, None, Some(Loss::Service)),
+            (runs, files, Some(Loss::Service)),
+            (Some("unit = 'a.service'"), Some("packages = ['a.deb']"), Some(Loss::Service)),
+            (runs, Some("unit = 'a.service'"), None),
+            (settings, None, Some(Loss::Definition)),
+            (files, None, None),
+            (None, None, None),
+        ] {
+            assert_eq!(Loss::between(before, after), lost, "{before:?} to {after:?}");
+        }
+    }
+}

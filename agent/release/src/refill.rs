@@ -1,0 +1,39 @@
+//! Makes a release with the terms of another, and other files.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::{SignedFact, Statement};
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::wire::codec;
+
+use crate::build::{BuildStep, scan_with_progress, write_chunks, write_file};
+use crate::directory::{ReleaseDirectory, ReleasePaths};
+use crate::disk::NewDirectory;
+use crate::problem::Problem;
+use crate::tree_files::Directory;
+
+/// Writes it, unsigned and without deltas, to the new directory `out`.
+pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<ReleaseDirectory, Problem> {
+    let files = Directory::open(tree).map_err(|error| Problem::reading(tree, &error))?;
+    let (new, pending) =
+        (scan_with_progress(&files, BuildStep::Scan, 0, &|_| {})?, NewDirectory::begin(out)?);
+    let (paths, index) = (ReleasePaths(pending.path()), new.encode());
+    fs::create_dir(paths.blobs()).map_err(|error| Problem::writing(&paths.blobs(), &error))?;
+    let manifest = Manifest {
+        tree: Digest::of(&index),
+        index_bytes: index.len() as u64,
+        bytes: new.bytes(),
+        deltas: Vec::new(),
+        ..Manifest::clone(terms.manifest())
+    };
+    write_file(&paths.blob(&manifest.tree), &index)?;
+    write_chunks(&paths, &new, tree, &files, &|_| {})?;
+    write_file(&paths.census(), &codec::encode(&terms.pinned_census()?.signed))?;
+    let body = Statement::Manifest(Arc::new(manifest)).body(terms.fleet());
+    write_file(&paths.manifest(), &codec::encode(&SignedFact { body, signatures: Vec::new().into() }))?;
+    pending.finish()?;
+    ReleaseDirectory::open(out)
+}
