@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::folder::{File, Folder};
 use crate::formats::{Format, decode};
 use crate::overlay::{self, Machine, Overlay};
-use crate::render::{Rendered, parse, render};
+use crate::render::{Rendered, parse, render_with_doubts};
 use crate::{Mistake, flags, schema, secrets, suggest};
 
 const PLACEHOLDERS: [&str; 3] = ["secret", "value", "machine"];
@@ -72,8 +72,11 @@ pub fn check(folder: &Folder, definition: &Definition, fleet: Option<(&Census, &
     // For each finding, whether it is a doubt, and the overlays of the machines that have it.
     let mut found: BTreeMap<(Mistake, bool), Vec<Vec<Overlay>>> = BTreeMap::new();
     for machine in &machines {
-        let (mistakes, doubts) = match render(folder, machine, None) {
-            Ok(files) => check_rendered(folder, machine, &files, definition, &schemas),
+        let (mistakes, doubts) = match render_with_doubts(folder, machine, None) {
+            Ok((files, of_quoting)) => {
+                let (mistakes, doubts) = check_rendered(folder, machine, &files, definition, &schemas);
+                (mistakes, [doubts, of_quoting].concat())
+            }
             Err(mistakes) => (mistakes, Vec::new()),
         };
         let all =

@@ -6,7 +6,7 @@ use groundswell_release::placeholders::Part;
 use serde_json::Value;
 
 use crate::folder::{FILE_BYTES_MAX, File, Folder};
-use crate::formats::{Document, Format, Written, decode, fill_text, is_template};
+use crate::formats::{Document, Format, Written, decode, describe_dispute, fill_text, is_template};
 use crate::overlay::{Machine, Overlay};
 use crate::{Mistake, keys, schema, secrets, suggest};
 
@@ -33,6 +33,7 @@ struct Filler<'a> {
     secrets: Option<&'a BTreeMap<String, Vec<u8>>>,
     used: BTreeSet<String>,
     added_bytes: usize,
+    doubts: Vec<Mistake>,
 }
 
 /// Without `secrets` their placeholders stay. Schemas and secrets are not among the files.
@@ -41,13 +42,31 @@ pub fn render(
     machine: &Machine,
     secrets: Option<&BTreeMap<String, Vec<u8>>>,
 ) -> Result<Rendered, Vec<Mistake>> {
+    render_with_doubts(folder, machine, secrets).map(|(files, _)| files)
+}
+
+/// Also returns the values that some programs would misread. Those are for whoever publishes: a machine takes what was
+/// signed.
+pub(crate) fn render_with_doubts(
+    folder: &Folder,
+    machine: &Machine,
+    secrets: Option<&BTreeMap<String, Vec<u8>>>,
+) -> Result<(Rendered, Vec<Mistake>), Vec<Mistake>> {
     let layers = folder.layers(machine);
     let values = VALUE_FILES.iter().find_map(|name| Some(merged(Format::of(name)?, layers.get(name)?)));
     let values = values.transpose().map_err(|mistake| vec![mistake])?;
     let (numbers, values) = values.map(|document| (document.numbers(), document.value)).unwrap_or_default();
     let known = layers.keys().filter_map(|name| secrets::name_of(name)).collect();
-    let mut filler =
-        Filler { machine, values, numbers, known, secrets, used: BTreeSet::new(), added_bytes: 0 };
+    let mut filler = Filler {
+        machine,
+        values,
+        numbers,
+        known,
+        secrets,
+        used: BTreeSet::new(),
+        added_bytes: 0,
+        doubts: Vec::new(),
+    };
     let (mut rendered, mut mistakes) = (Rendered::new(), Vec::new());
     for (name, files) in
         layers.iter().filter(|(name, _)| secrets::name_of(name).is_none() && !schema::is_schema(name))
@@ -57,7 +76,7 @@ pub fn render(
             Err(mistake) => mistakes.push(mistake),
         }
     }
-    if mistakes.is_empty() { Ok(rendered) } else { Err(mistakes) }
+    if mistakes.is_empty() { Ok((rendered, filler.doubts)) } else { Err(mistakes) }
 }
 
 /// A file's values under these overlays, before anything is filled in. Null if none has it.
@@ -94,6 +113,7 @@ impl Filler<'_> {
                     .map(|name| format!("; it holds the secret {name}"))
                     .collect();
                 let filled = filled.map_err(|why| mistake(why + &used))?;
+                self.doubts.extend(filled.disputed.iter().map(|key| mistake(describe_dispute(key))));
                 (filled.text.into_bytes(), Some(filled.value))
             }
             (None, Ok(text)) if !text.contains('\0') && is_template(&text) => {

@@ -3,7 +3,7 @@
 //! In the operators' folder the file is a [`Stored`] secret, as JSON. In a release it is an [`Envelope`] under a new
 //! key, so that a machine which has left the fleet learns nothing from the keys that it had.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::{BASE64, HEXLOWER};
 use groundswell_protocol::trust::census::Census;
@@ -19,7 +19,7 @@ use crate::Mistake;
 use crate::check::machines;
 use crate::folder::{File, Folder};
 use crate::formats::decode;
-use crate::render::render;
+use crate::render::render_with_doubts;
 
 /// As for systemd's credentials.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -128,8 +128,8 @@ pub struct Sealing<'a> {
 }
 
 /// Puts every secret into a release's form, and drops those of overlays that no machine has. Fails if a
-/// value does not fit where a file uses it.
-pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<(), Problem> {
+/// value does not fit where a file uses it, and returns the places where it may be misread.
+pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Problem> {
     let mut values = BTreeMap::new();
     for (overlay, files) in &mut folder.overlays {
         let audience =
@@ -159,20 +159,60 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<(), Problem> {
             file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);
         }
     }
+    let mut doubts = BTreeSet::new();
     for machine in machines(folder, Some((how.census, how.select))) {
         let own = |(path, files): (&str, Vec<&File>)| {
             Some((name_of(path)?.to_owned(), values.get(&files.last()?.origin)?.clone()))
         };
         let own = folder.layers(&machine).into_iter().filter_map(own).collect();
-        if let Some(mistake) = render(folder, &machine, Some(&own)).err().and_then(|mut all| all.pop()) {
-            return Err(Problem::bad_input(
-                format!("a secret does not fit into {}", mistake.file),
-                mistake.why,
+        let (_, found) = render_with_doubts(folder, &machine, Some(&own)).map_err(|mut all| {
+            let Mistake { file, why } = all.swap_remove(0);
+            Problem::bad_input(
+                format!("a secret does not fit into {file}"),
+                why,
                 "change the file, or the secret",
-            ));
-        }
+            )
+        })?;
+        doubts.extend(found);
     }
-    Ok(())
+    Ok(doubts.into_iter().collect())
+}
+
+/// Of all overlays.
+pub fn names(folder: &Folder) -> BTreeSet<String> {
+    folder.files().filter_map(|(_, path, _)| Some(name_of(path)?.to_owned())).collect()
+}
+
+/// The secrets of `newer` that `older` lacks, or has with other values or for other machines.
+pub fn replaced(older: &Folder, newer: &Folder) -> Vec<String> {
+    let values = |folder: &Folder, name: &str| -> Vec<_> {
+        let files = folder.files().filter(|(_, path, _)| name_of(path) == Some(name));
+        files.map(|(overlay, _, file)| (overlay.clone(), about(file).ok().map(|about| about.id))).collect()
+    };
+    names(newer).into_iter().filter(|name| values(older, name) != values(newer, name)).collect()
+}
+
+/// Gives `older` the secrets of `newer`. All files of a name go, so that no overlay keeps an old value.
+pub fn carry_over(older: &mut Folder, newer: &Folder) {
+    let names = names(newer);
+    for files in older.overlays.values_mut() {
+        files.retain(|path, _| name_of(path).is_none_or(|name| !names.contains(name)));
+    }
+    for (overlay, path, file) in newer.files().filter(|(_, path, _)| name_of(path).is_some()) {
+        older.overlays.entry(overlay.clone()).or_default().insert(path.to_owned(), file.clone());
+    }
+    older.overlays.retain(|_, files| !files.is_empty());
+}
+
+/// A sealed secret that one of the machines gets, and is not for it.
+pub fn unreadable(folder: &Folder, (census, select): (&Census, &Select)) -> Option<Mistake> {
+    let mut sealed = folder.files().filter(|(_, path, _)| name_of(path).is_some());
+    sealed.find_map(|(overlay, _, file)| {
+        let audience = Envelope::parse(&file.bytes)?.binding.header.audience;
+        let stranger =
+            overlay.audience(select)?.members(census).find(|node| !audience.includes(census, node))?;
+        Some(Mistake::new(&file.origin, format!("it is not sealed for {}", stranger.short())))
+    })
 }
 
 /// The value of a sealed secret.

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::folder::{File, Folder};
-use crate::formats::{Format, Written};
+use crate::formats::{Format, Written, describe_dispute};
 use crate::overlay::Overlay;
 use crate::render::{VALUE_FILES, parse};
 use crate::{keys, schema, suggest};
@@ -153,6 +153,9 @@ pub fn set_path(
     let file = folder.overlays.get(overlay).and_then(|files| files.get(name)).unwrap_or(&empty);
     let old = parse(format, file).map_err(|mistake| mistake.to_string())?;
     let new = old.set(path, value)?;
+    if let Some(key) = new.disputed.first() {
+        return Err(format!("{}; or write it into the file as your program reads it", describe_dispute(key)));
+    }
     let (before, after) =
         (keys::at(&old.value, path).cloned(), keys::at(&new.value, path).cloned().unwrap_or_default());
     let text = new.text;

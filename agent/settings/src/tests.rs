@@ -163,4 +163,21 @@ fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
 
     let mut unfit = folder(&[("a.ini", "a = ${secret:db}"), ("secrets/db.secret", &stored("two\nlines"))]);
     assert!(secrets::seal(&mut unfit, &how).unwrap_err().why.contains("the secret db"));
+
+    let mut misread = folder(&[(".env", "A=${secret:db}"), ("secrets/db.secret", &stored("it's $5"))]);
+    assert_eq!(check(&misread, &Definition::default(), None).doubts, []);
+    assert!(secrets::seal(&mut misread, &how).unwrap()[0].why.contains("no quoting of A"));
+}
+
+#[test]
+fn no_overlay_keeps_the_old_value_of_a_secret_that_is_carried_over() {
+    let (same, staging) = (stored("same"), "overlays/environment/staging/secrets/db.secret");
+    let mut older = folder(&[(staging, &stored("leaked")), ("secrets/api.secret", &same), ("a", "old")]);
+    let newer =
+        folder(&[("secrets/db.secret", &stored("fresh")), ("secrets/api.secret", &same), ("a", "new")]);
+    assert_eq!(secrets::replaced(&older, &newer), ["db"]);
+    secrets::carry_over(&mut older, &newer);
+    let files: Vec<_> =
+        older.files().map(|(.., file)| (file.origin.as_str(), file.bytes == b"old")).collect();
+    assert_eq!(files, [("a", true), ("secrets/api.secret", false), ("secrets/db.secret", false)]);
 }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use groundswell_release::placeholders::{Part, parts};
 use serde_json::{Map, Value};
 
+use super::env_quoting::is_literal;
 use super::{Fill, Format, is_template};
 
 #[derive(Default)]
@@ -137,9 +138,8 @@ pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
     Ok(all.into())
 }
 
-/// Makes `text` literal between these quotes, or without any. `None` if it cannot be.
+/// Makes `text` literal between these quotes, or without any; in `.env`, for a shell and systemd. `None` if it cannot be.
 fn escape(text: &str, quote: Option<char>, format: Format) -> Option<String> {
-    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "_-+./:@,=%".contains(letter));
     let begins_comment = [" #", " ;", "\t#", "\t;"].iter().any(|mark| text.contains(mark));
     match (format, quote) {
         (Format::Env, Some('"')) => {
@@ -149,7 +149,7 @@ fn escape(text: &str, quote: Option<char>, format: Format) -> Option<String> {
             Some(escaped.replace('\r', "\\r"))
         }
         (Format::Env, Some(_)) => (!text.contains(['\'', '\r'])).then(|| text.to_owned()),
-        (Format::Env, None) => is_plain.then(|| text.to_owned()),
+        (Format::Env, None) => is_literal(text, None).then(|| text.to_owned()),
         _ if text.contains(['\n', '\r']) => None,
         (_, Some(quote)) => (!text.contains(quote)).then(|| text.to_owned()),
         (_, None) => (!begins_comment && text.trim() == text).then(|| text.to_owned()),
@@ -157,7 +157,8 @@ fn escape(text: &str, quote: Option<char>, format: Format) -> Option<String> {
 }
 
 /// Writes a value from pieces, each with whether it is new. The others are as they stood between the quotes of `before`.
-fn write(pieces: &[(String, bool)], before: &str, format: Format) -> Result<String, String> {
+/// Also returns whether all programs read the new pieces alike.
+fn write(pieces: &[(String, bool)], before: &str, format: Format) -> Result<(String, bool), String> {
     let own = before
         .chars()
         .next()
@@ -169,14 +170,23 @@ fn write(pieces: &[(String, bool)], before: &str, format: Format) -> Result<Stri
             (Some('\''), _) => escape(text, quote, format),
             // What a shell expands must stay in force.
             (None, Some('"')) => (!text.contains(['"', '\'', '\\'])).then(|| text.clone()),
+            (_, Some('\'')) => (!text.contains(['"', '\'', '\\', '$', '`'])).then(|| text.clone()),
             _ => escape(text, None, format),
         };
         let quote = quote.map(String::from).unwrap_or_default();
         Some(format!("{quote}{}{quote}", pieces.iter().map(piece).collect::<Option<String>>()?))
     };
+    let suits_all = |quote: &Option<char>| {
+        let new = pieces.iter().filter(|(_, is_new)| *is_new || own == Some('\'') && own != *quote);
+        // A placeholder stands in for a secret that is not known here.
+        new.map(|(text, _)| text.replace("${secret:", "{")).all(|text| is_literal(&text, *quote))
+    };
+    let quotes = [own, Some('\''), Some('"')].into_iter();
     match format {
-        Format::Env => [own, Some('\''), Some('"')].into_iter().find_map(in_quotes).ok_or("put the value in double quotes"),
-        _ => in_quotes(own).ok_or("a value in INI has one line, and needs other quotes if it has a # or ; after a space, or a quote"),
+        Format::Env => (quotes.clone().filter(suits_all).find_map(in_quotes).map(|text| (text, true)))
+            .or_else(|| Some((quotes.skip(1).find_map(in_quotes)?, false)))
+            .ok_or("put the value in double quotes"),
+        _ => in_quotes(own).map(|text| (text, true)).ok_or("a value in INI has one line, and needs other quotes if it has a # or ; after a space, or a quote"),
     }
     .map_err(str::to_owned)
 }
@@ -195,10 +205,13 @@ fn whole_lines(text: &str) -> String {
     if text.is_empty() || text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") }
 }
 
-pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<String, String> {
-    let mut edits = Vec::new();
-    for entry in read(text, format)?.into_values().flat_map(|section| section.entries.into_values().flatten())
-    {
+/// A file's new text, and the keys whose new values some programs would misread.
+type Edited = (String, Vec<String>);
+
+pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<Edited, String> {
+    let (mut edits, mut disputed) = (Vec::new(), Vec::new());
+    let keys = read(text, format)?.into_values().flat_map(|section| section.entries);
+    for (key, entry) in keys.flat_map(|(key, all)| all.into_iter().map(move |entry| (key.clone(), entry))) {
         let before = &text[entry.span.clone()];
         if is_template(before) {
             let inside = if entry.is_quoted { &before[1..before.len() - 1] } else { before };
@@ -210,10 +223,12 @@ pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<St
                 }
             };
             let pieces = parts(inside).into_iter().map(piece).collect::<Result<Vec<_>, _>>()?;
-            edits.push((entry.span, write(&pieces, before, format)?));
+            let (value, suits_all) = write(&pieces, before, format)?;
+            disputed.extend((!suits_all).then_some(key));
+            edits.push((entry.span, value));
         }
     }
-    Ok(with_edits(text, edits))
+    Ok((with_edits(text, edits), disputed))
 }
 
 /// All lines of a key in `over` take the place of all its lines in `text`.
@@ -244,7 +259,7 @@ pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, St
     Ok(with_edits(&text, edits) + if text.is_empty() { added.trim_start() } else { &added })
 }
 
-pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Result<String, String> {
+pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Result<Edited, String> {
     let (key, name) = path
         .split_last()
         .map(|(key, rest)| (*key, rest.first().map(|name| (*name).to_owned())))
@@ -252,17 +267,22 @@ pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Res
     let equals =
         if format == Format::Ini && (text.contains(" = ") || !text.contains('=')) { " = " } else { "=" };
     let (pieces, sections) = ([(value.to_owned(), true)], read(text, format)?);
+    let disputed = |suits_all: bool| if suits_all { Vec::new() } else { vec![key.to_owned()] };
     match sections.get(&name).and_then(|section| section.entries.get(key)).map(Vec::as_slice) {
         Some([entry]) => {
             let separator = if entry.has_separator { "" } else { equals };
             let gap = if text[entry.span.end..].starts_with(['#', ';']) { " " } else { "" };
-            let value = write(&pieces, &text[entry.span.clone()], format)?;
-            Ok(with_edits(text, vec![(entry.span.clone(), format!("{separator}{value}{gap}"))]))
+            let (value, suits_all) = write(&pieces, &text[entry.span.clone()], format)?;
+            Ok((
+                with_edits(text, vec![(entry.span.clone(), format!("{separator}{value}{gap}"))]),
+                disputed(suits_all),
+            ))
         }
         Some(_) => Err(format!("{key} stands several times: edit the file by hand")),
         None => {
             let heading = name.map(|name| format!("[{name}]\n")).unwrap_or_default();
-            merge(text, &format!("{heading}{key}{equals}{}", write(&pieces, "", format)?), format)
+            let (value, suits_all) = write(&pieces, "", format)?;
+            Ok((merge(text, &format!("{heading}{key}{equals}{value}"), format)?, disputed(suits_all)))
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Each change is read back, and refused unless it gives the values that were meant.
 
+mod env_quoting;
 mod json;
 mod lines;
 mod patch;
@@ -14,6 +15,7 @@ use groundswell_release::placeholders::{Part, parts};
 use serde_json::Value;
 
 use crate::keys;
+pub(crate) use env_quoting::describe_dispute;
 use patch::{Mode, Patch};
 
 const NOT_IN_PLACE: &str = "the value cannot be changed without changing others";
@@ -56,6 +58,8 @@ pub struct Document {
     format: Format,
     pub text: String,
     pub value: Value,
+    /// The keys that the last change wrote in a way that only some programs read as meant.
+    pub disputed: Vec<String>,
 }
 
 impl Format {
@@ -98,7 +102,7 @@ impl Format {
             [": ${", "= ${", "=${"].iter().any(|start| text.contains(&format!("{start}{kind}:")))
         };
         match parsed {
-            Ok(value) => Ok(Document { format: self, text, value }),
+            Ok(value) => Ok(Document { format: self, text, value, disputed: Vec::new() }),
             Err(why)
                 if matches!(self, Self::Toml | Self::Json) && (is_bare("value") || is_bare("secret")) =>
             {
@@ -187,7 +191,8 @@ impl Document {
 
     pub fn set(&self, path: &[&str], new: &Written) -> Result<Self, String> {
         if self.format.is_untyped() {
-            let edited = self.format.parse(lines::set(&self.text, self.format, path, &new.text())?).ok();
+            let (text, disputed) = lines::set(&self.text, self.format, path, &new.text())?;
+            let edited = self.format.parse(text).ok().map(|edited| Self { disputed, ..edited });
             let is_meant = |edited: &Self| keys::at(&edited.value, path) == Some(&new.text().into());
             return edited.filter(is_meant).ok_or_else(|| format!("{NOT_IN_PLACE}: edit the file by hand"));
         }
@@ -201,7 +206,8 @@ impl Document {
     /// Replaces the placeholders in its values.
     pub fn fill(&self, fill: &mut Fill<'_>) -> Result<Self, String> {
         if self.format.is_untyped() {
-            let edited = self.format.parse(lines::fill(&self.text, self.format, fill)?);
+            let (text, disputed) = lines::fill(&self.text, self.format, fill)?;
+            let edited = self.format.parse(text).map(|edited| Self { disputed, ..edited });
             return edited.map_err(|_| NOT_IN_PLACE.to_owned());
         }
         let mut expected = self.value.clone();

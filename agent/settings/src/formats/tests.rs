@@ -123,6 +123,25 @@ fn a_placeholder_changes_nothing_beside_it() {
 }
 
 #[test]
+fn an_env_value_is_quoted_so_that_all_programs_read_it_alike() {
+    for (template, value, written, suits_all) in [
+        (r#""db://u:@@h/x?a=b&c""#, "k7$mQ2$x", "'db://u:k7$mQ2$x@h/x?a=b&c'", true),
+        (r#""@""#, r#"a"b`c\n"#, r#"'a"b`c\n'"#, true),
+        (r#""@""#, "a b#c", r#""a b#c""#, true),
+        ("'@'", "it's", r#""it's""#, true),
+        ("@", "it's $5", r#""it's \$5""#, false),
+        ("'$1 @'", "it's", r#""\$1 it's""#, false),
+        (r#""${HOME}/@""#, "a$b", r#""${HOME}/a\$b""#, false),
+        ("@", "${HOME}", "'${HOME}'", false),
+        ("@", r"a\\b", r"'a\\b'", false),
+    ] {
+        let document = read(Env, &format!("A={}", template.replacen('@', "${secret:a}", 1)));
+        let filled = filled(&document, value).unwrap();
+        assert_eq!((filled.text, filled.disputed.is_empty()), (format!("A={written}"), suits_all));
+    }
+}
+
+#[test]
 fn mistakes_name_their_cause() {
     for (format, text, cause) in [
         (Yaml, "a:\n\tb: 1\n", "line 2 is indented with a tab"),
