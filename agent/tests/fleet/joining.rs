@@ -19,6 +19,9 @@ fn a_token_for_one_admits_one_through_any_member() {
     fleet.fails("fleet admit d @b", 6, "used up");
     assert_eq!(fleet.json("join --config c/agent.toml --wait --component web")["changed"], false);
 
+    let rights = |fleet: &Fleet| fleet.json("join --config c/agent.toml --no-start")["rights"].to_string();
+    assert!(rights(&fleet).contains("allow.users") && rights(&fleet).contains("replaces this agent"));
+
     fleet.ok("fleet retire c @a");
     fleet.until_prints("fleet admit @a", "was retired");
     let key = fleet.read("fleet/keys/enrol.key").split_whitespace().last().unwrap().to_owned();

@@ -39,10 +39,15 @@ impl Operator {
 
     pub(crate) async fn start() -> Self {
         let mut operator = Self::offline();
-        operator.fleet.start_all().expect("agents");
-        operator.fleet.wait_until_ready(DEADLINE, |_| {}).await.expect("agents that are ready");
+        operator.start_agents().await;
+        operator
+    }
+
+    pub(crate) async fn start_agents(&mut self) {
+        self.fleet.start_all().expect("agents");
+        self.fleet.wait_until_ready(DEADLINE, |_| {}).await.expect("agents that are ready");
         let began = Instant::now();
-        while operator
+        while self
             .fleet
             .client(0)
             .status()
@@ -56,7 +61,6 @@ impl Operator {
             assert!(began.elapsed() < DEADLINE, "the agents' versions stay unknown");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        operator
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {

@@ -2,6 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod contents;
 mod fixture;
 
 use fixture::{KEY, Operator, QUICK_PLAN};

@@ -5,6 +5,7 @@ mod encrypted;
 #[path = "../support/story.rs"]
 mod fixture;
 mod flags;
+mod going_back;
 mod nginx;
 mod secrets;
 mod steps;

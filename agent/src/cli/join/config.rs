@@ -62,7 +62,7 @@ fn render(data: Option<&Path>, listen: Option<SocketAddr>) -> String {
     DEFAULT.lines().map(line).collect()
 }
 
-fn read(path: &Path) -> Result<Config, Problem> {
+pub(super) fn read(path: &Path) -> Result<Config, Problem> {
     Config::read(path).map_err(|error| match error {
         ConfigError::Unreadable(problem) => problem,
         invalid => Problem::bad_input("cannot join", invalid.to_string(), "correct it, and join again"),

@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 
 mod config;
+mod rights;
 mod start;
 
 use std::io::Read;
@@ -114,6 +115,8 @@ struct JoinReport {
     running: bool,
     admitted: bool,
     join: Option<JoinView>,
+    /// What releases may do here, and how to narrow it.
+    rights: Vec<String>,
 }
 
 pub(super) fn default_config() -> CommandOutput {
@@ -141,6 +144,11 @@ pub(super) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
         running: running.is_some(),
         ..JoinReport::default()
     };
+    let user = if rustix::process::geteuid().is_root() { "root" } else { "the agent's user" };
+    report.rights = rights::notes(&config::read(&args.config)?, &args.config, user);
+    for note in report.rights.iter().filter(|_| !screen.json) {
+        super::prompt::print_note(&format!("note: {note}"));
+    }
     if args.no_start {
         let start = if start::enable_unit(&args.config) { "boots" } else { "first runs its agent" };
         return screen.print(&CommandOutput::new(

@@ -1,7 +1,7 @@
 //! `swell release build`: builds a release directory from a tree of files.
 
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::RolloutId;
@@ -22,11 +22,10 @@ use crate::cli::failure::{CliError, Code};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::release::build_args::{BuildArgs, Required};
 use crate::cli::release::component_checks::{check_component, check_needed, check_required, check_written};
+use crate::cli::release::predecessors::Predecessors;
 use crate::cli::release::sealed;
 use crate::cli::release::surroundings::Surroundings;
-use crate::cli::release::{
-    check_agent_knows_all_releases, known_releases, newest_documents, render_warnings,
-};
+use crate::cli::release::{check_agent_knows_all_releases, known_releases, precautions, render_warnings};
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_agent::explain::formatting::{bytes, count, seconds};
@@ -34,12 +33,12 @@ use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
 };
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::contents::name_some;
 use groundswell_release::definition::{Definition, DefinitionSource, is_foreign};
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::plan_file::{self, PlanFile};
 use groundswell_release::review::members_of;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_release::{lanes, limits};
+use groundswell_release::{lanes, limits, losses};
 
 /// Describes the minimum agent version and the members that it excludes.
 pub(super) fn describe_min_agent(
@@ -75,6 +74,8 @@ struct BuildReport {
     unknown_agents: Option<usize>,
     lane: Lane,
     expires: u64,
+    /// What stayed out of the tree.
+    ignored: Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -89,23 +90,22 @@ pub(in crate::cli) struct Built {
     pub(in crate::cli) release: BuiltRelease,
     pub(in crate::cli) warnings: Vec<String>,
     agents: Option<OutdatedAgents>,
+    ignored: Vec<String>,
 }
 
 pub(super) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let Built { release, warnings, agents } = build_release(args, screen)?;
-    Ok(build_output(release.release.path(), &release, agents.as_ref(), &warnings, screen))
+    Ok(build_output(&build_release(args, screen)?, screen))
 }
 
 pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<Built, CliError> {
     let written = args.plan.as_deref().map(super::plan::read_file).transpose()?;
-    let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
+    let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
+    let fleet = super::documents(&args.dir, daemon.as_ref())?;
     let (mut node, mut warnings) = (None, Vec::new());
     let definition = read_definition(args, written.as_ref().map(|file| &file.plan), &mut warnings)?;
     let defined = definition.as_ref().map(|source| &source.definition);
     warnings.extend(defined.iter().flat_map(|definition| definition.warnings()).map(str::to_owned));
-    let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
     if let Some(daemon) = &daemon {
-        fleet = newest_documents(fleet, daemon)?;
         let status = daemon.status()?;
         warnings.extend(check_against_agent(args, defined, &status)?);
         node = Some(status.node);
@@ -150,6 +150,8 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
     if !defined.is_some_and(Definition::is_settings) {
         warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
     }
+    let before = Predecessors::find((&args.component, &select), &fleet, surroundings.holders(), &args.from);
+    let precautions = precautions::take(args, (definition.as_ref(), &plan), &before, &mut warnings)?;
     let sealed = sealed::prepare(args, definition.as_ref(), (&fleet, &select), &out, screen, &mut warnings)?;
     let request = BuildRequest {
         fleet: &fleet,
@@ -174,6 +176,7 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
     let progress = ProgressDisplay::new(screen);
     let built = build(&request, &|at| report_progress(&progress, at))?;
     drop(progress);
+    losses::note(&built.release, &precautions.losses)?;
     warnings.extend(built.deltas.iter().filter_map(|delta| {
         let (from, why) = (delta.from.display(), delta.why_quick.as_ref()?);
         Some(format!("the smallest delta from {from} was not made, so a quicker one was tried: {why}"))
@@ -184,7 +187,7 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
         let written = built.release.write_manifest_before(&before.signed);
         warnings.extend(written.err().map(|problem| format!("signers may not see what changed: {problem}")));
     }
-    Ok(Built { release: built, warnings, agents })
+    Ok(Built { release: built, warnings, agents, ignored: precautions.left_out })
 }
 
 /// Returns warnings.
@@ -232,6 +235,9 @@ fn choose_plan(
         _ => plan_file::default_plan(&members, is_measured),
     };
     let mut plan = written.as_ref().map_or_else(default, |file| file.plan.clone());
+    if is_measured && written.as_ref().is_some_and(PlanFile::leaves_rules_open) {
+        plan.judge = plan_file::measured_plan().judge;
+    }
     let (trial_s, revert_spread_s) = (plan.trial_s, plan.revert_spread_s);
     if let Some(lane) = args.lane {
         limits::check_lane(policy, lane, "cannot build the release")?;
@@ -364,12 +370,10 @@ fn label(at: BuildProgress) -> String {
 }
 
 fn build_output(
-    out: &Path,
-    built: &BuiltRelease,
-    agents: Option<&OutdatedAgents>,
-    warnings: &[String],
+    Built { release: built, warnings, agents, ignored }: &Built,
     screen: Screen,
 ) -> CommandOutput {
+    let (out, agents) = (built.release.path(), agents.as_ref());
     let manifest = built.release.manifest();
     let answer = BuildReport {
         directory: out.to_owned(),
@@ -391,7 +395,8 @@ fn build_output(
         unknown_agents: agents.map(|agents| agents.unknown.len()),
         lane: manifest.plan.lane,
         expires: manifest.expires,
-        warnings: warnings.to_vec(),
+        ignored: ignored.clone(),
+        warnings: warnings.clone(),
     };
     let mut text = String::new();
     let name = format!("{} {}", manifest.component, manifest.version);
@@ -399,6 +404,9 @@ fn build_output(
         writeln!(text, "built   {} sequence {} in {}", screen.strong(&name), answer.sequence, out.display());
     let _ =
         writeln!(text, "full    {} in {}", bytes(answer.full_bytes), count(answer.chunks as u64, "chunk"));
+    if !ignored.is_empty() {
+        let _ = writeln!(text, "without {}", name_some(ignored));
+    }
     for delta in &answer.deltas {
         let size = match (delta.bytes, &delta.why_none) {
             (Some(size), _) => {

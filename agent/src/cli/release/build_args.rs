@@ -39,7 +39,7 @@ pub(in crate::cli) struct BuildArgs {
     /// The release's version label
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     pub(in crate::cli) release_version: String,
-    /// The directory with the new version's files
+    /// The directory with the new version's files, without what its .swellignore names
     #[arg(long, value_name = "DIR")]
     pub(in crate::cli) tree: PathBuf,
     /// How the component runs [default: component.toml in the tree, if it is there]
@@ -48,7 +48,10 @@ pub(in crate::cli) struct BuildArgs {
     /// Treat the tree's component.toml as a file like any other
     #[arg(long, conflicts_with = "definition")]
     pub(in crate::cli) no_definition: bool,
-    /// The fleet directory; it needs no keys
+    /// Let it end the service: it runs no program, though the release before does
+    #[arg(long)]
+    pub(in crate::cli) end_service: bool,
+    /// The fleet directory; it needs no keys. Without one, the agent's documents are used
     #[arg(long, value_name = "DIR", default_value = "fleet")]
     pub(in crate::cli) dir: PathBuf,
     /// An earlier version to make a delta from: a release, a bundle, or a directory of its files
@@ -101,7 +104,8 @@ pub(in crate::cli) struct BuildArgs {
     /// none is asked]
     #[arg(long, value_name = "PATH")]
     pub(in crate::cli) socket: Option<PathBuf>,
-    /// Build even if a name looks like a typo, settings look unintended, or only the release before is encrypted
+    /// Build even if a name looks like a typo, settings look unintended, a program seems unable to start, or only
+    /// the release before is encrypted
     #[arg(long)]
     pub(in crate::cli) force: bool,
     /// Let only the machines that it is for read its files; any member still carries them

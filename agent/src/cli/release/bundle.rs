@@ -11,14 +11,13 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::directory::ReleaseDirectory;
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::release_set::{Combined, ReleaseSet, combine};
 use groundswell_release::review::policy_of;
 use serde::Serialize;
 
 use super::build::{check_jury, check_members, describe_min_agent};
 use super::surroundings::Surroundings;
-use super::{known_releases, newest_documents, render_warnings};
+use super::{known_releases, render_warnings};
 use crate::cli::agents::OutdatedAgents;
 use crate::cli::daemon::{Daemon, named_agent};
 use crate::cli::failure::{CliError, Code};
@@ -90,13 +89,9 @@ pub(super) fn run(args: &BundleArgs, screen: Screen) -> Result<CommandOutput, Cl
     for path in &args.releases {
         given.extend_from_slice(ReleaseSet::open(path)?.releases());
     }
-    let mut fleet = FleetDirectory::at(&args.dir).read_bundle()?;
     let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
-    let mut node = None;
-    if let Some(daemon) = &daemon {
-        fleet = newest_documents(fleet, daemon)?;
-        node = Some(daemon.status()?.node);
-    }
+    let fleet = super::documents(&args.dir, daemon.as_ref())?;
+    let node = daemon.as_ref().map(Daemon::status).transpose()?.map(|status| status.node);
     for release in &given {
         policy_of(release, &fleet)?;
         node.iter().try_for_each(|node| check_unpublished(release, node))?;

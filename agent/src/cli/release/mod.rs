@@ -6,7 +6,10 @@ pub(super) mod bundle;
 mod component_checks;
 pub(super) mod obstacles;
 mod plan;
+mod precautions;
+pub(super) mod predecessors;
 pub(super) mod publish;
+pub(super) mod released_files;
 pub(super) mod review;
 mod sealed;
 mod show;
@@ -14,6 +17,7 @@ mod sign;
 pub(super) mod surroundings;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use clap::Subcommand;
 use groundswell_protocol::facts::RolloutId;
@@ -28,6 +32,7 @@ use super::failure::{CliError, Code};
 use super::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::fleet::FleetDirectory;
 
 /// Builds, shows, signs and publishes releases
 #[derive(Subcommand, Debug)]
@@ -48,6 +53,20 @@ pub(super) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, Cl
         ReleaseVerb::Sign(args) => sign::run(&args, screen),
         ReleaseVerb::Publish(args) => publish::run(&args, screen),
         ReleaseVerb::Plan(args) => plan::run(&args, screen),
+    }
+}
+
+/// For what signs and seals nothing, so that the agent's documents will do where there is no fleet directory.
+fn documents(directory: &Path, daemon: Option<&Daemon>) -> Result<FleetBundle, CliError> {
+    let directory = FleetDirectory::at(directory);
+    match (directory.read_bundle(), daemon) {
+        (Err(_), Some(daemon)) if !directory.bundle_path().exists() => daemon.bundle(),
+        (own, Some(daemon)) => newest_documents(own?, daemon),
+        (Err(problem), None) if !directory.bundle_path().exists() => {
+            let todo = "name the fleet directory with --dir or an agent with --socket; `swell fleet init` founds a new fleet";
+            Err(CliError { todo: todo.to_owned(), ..problem.into() })
+        }
+        (own, None) => Ok(own?),
     }
 }
 

@@ -87,6 +87,7 @@ fn print_template(args: &PlanArgs) -> Result<CommandOutput, CliError> {
 
 fn check(path: &Path, args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let (file, known, now) = (read_file(path)?, KnownFleet::find(args)?, clock::now());
+    let open = "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
     let (plan, fleet) = (&file.plan, known.as_ref().map(|known| &known.fleet));
     let fitting = || fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now);
     let expires = args.expires_days.map_or_else(fitting, clock::in_days);
@@ -100,7 +101,8 @@ fn check(path: &Path, args: &PlanArgs, screen: Screen) -> Result<CommandOutput, 
     if args.rehearse.is_some() {
         report.tried = Some(rehearsal::run(plan, known.as_ref(), args.runs, now..expires, screen)?);
     }
-    let text = report.describe(path, known.as_ref(), now, screen);
+    let text =
+        report.describe(path, known.as_ref(), now, screen) + if file.leaves_rules_open() { open } else { "" };
     let has_failed = report.tried.is_some_and(|tried| tried.breached > 0 || tried.completed == 0);
     Ok(CommandOutput::new(text, &report).with_success(!has_failed))
 }

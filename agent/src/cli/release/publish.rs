@@ -14,6 +14,7 @@ use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{CliError, Code};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::release::component_checks::{check_component, check_written};
+use crate::cli::release::predecessors::check_losses;
 use crate::cli::release::review::output;
 use crate::cli::release::surroundings::{Surroundings, refuse_fatal};
 use crate::cli::release::{check_agent_knows_all_releases, known_releases, obstacles, render_warnings};
@@ -22,9 +23,9 @@ use groundswell_agent::control::api::AgentStatus;
 use groundswell_agent::explain::formatting::{bytes, count};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
-use groundswell_release::limits;
 use groundswell_release::publish::{PublishSummary, publish_set};
 use groundswell_release::release_set::ReleaseSet;
+use groundswell_release::{contents, exposure, limits};
 
 /// Uploads a signed release or bundle to an agent, which spreads it; this machine may then go offline
 #[derive(Args, Debug)]
@@ -78,6 +79,9 @@ struct PublishReport {
     /// Those that keep it from some of its machines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pins: Vec<Pin>,
+    /// Failures that its rollout would not notice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unwatched: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -92,6 +96,10 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, C
     let check = |release| check_release(release, &status, &fleet, args.force);
     let mut warnings = set.releases().iter().map(check).collect::<Result<Vec<_>, _>>()?;
     let surroundings = Surroundings::new(&fleet, Some((&daemon, &status.node))).beside(set.path());
+    for release in set.releases() {
+        contents::check_built(release)?;
+        check_losses(release, &fleet, surroundings.holders(), UNPUBLISHED)?;
+    }
     let of_needs = refuse_fatal(&surroundings.check(set.manifests()), UNPUBLISHED, args.force)?;
     warnings.last_mut().into_iter().for_each(|last| last.extend_from_slice(&of_needs));
     let progress = ProgressDisplay::new(screen);
@@ -112,11 +120,17 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, C
             published.blobs,
             render_warnings(&warnings, screen),
         );
+        let unwatched = exposure::unwatched(manifest);
+        text += &render_unwatched(&unwatched, screen);
         let pins = obstacles::blocking_pins(&status.node, manifest).into_iter().cloned().collect();
-        reports.push(PublishReport { rollout: release.rollout(), published, pins, warnings });
+        reports.push(PublishReport { rollout: release.rollout(), published, pins, unwatched, warnings });
     }
     let next = format!("next: swell rollout explain {}", set.releases()[0].rollout().0.short());
     Ok(output(format!("{text}{}\n", screen.faint(&next)), &set, &reports))
+}
+
+pub(in crate::cli) fn render_unwatched(lines: &[String], screen: Screen) -> String {
+    lines.iter().map(|line| format!("{} {line}\n", screen.warn("not watched:"))).collect()
 }
 
 /// Returns warnings.

@@ -20,6 +20,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::changes::{Changes, describe_selection};
 use groundswell_release::dependencies::Finding;
 use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::losses::{self, Loss};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview, review};
 
@@ -87,6 +88,9 @@ impl Inspection {
             review.changes =
                 review.changes.into_iter().chain(found.clone()).max_by_key(|changes| changes.sequence);
             review.warnings.extend(super::sealed::review_warning(release));
+            // --no-definition is noted even where there never was one.
+            let asked = losses::asked_for(release).into_iter().filter(|loss| *loss != Loss::Definition);
+            review.warnings.extend(asked.map(|loss| loss.effect().to_owned()));
             reviews.push(review);
         }
         if let Some(last) = reviews.last_mut() {
@@ -155,6 +159,9 @@ fn render_review(review: &Review, screen: Screen) -> String {
         definition.lines().filter(|line| has_long_strings || !line.is_empty() && !line.starts_with('#'));
     for (line, label) in lines.zip(["defined"].into_iter().chain(std::iter::repeat(""))) {
         let _ = writeln!(text, "{label:9} {line}");
+    }
+    if let Some(as_root) = &review.as_root {
+        let _ = writeln!(text, "rights    {}", screen.warn(as_root));
     }
     let _ = writeln!(text, "for       {}", describe_selection(&manifest.select));
     if !manifest.needs_agent.is_first() || !review.left_out.is_empty() {

@@ -17,7 +17,8 @@ use groundswell_release::encryption::release::{Encryption, KEYS_FILE, encrypt};
 use groundswell_release::encryption::source::KeySource;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
-use groundswell_settings::check::check;
+use groundswell_release::unfinished;
+use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay;
 use groundswell_settings::secrets::{self, Sealing};
@@ -32,6 +33,24 @@ use crate::cli::settings::folder::{name_machines, refuse_findings};
 
 const UNBUILT: &str = "the release was not built";
 
+/// A folder that stays out of releases, and that a later command removes if this one is killed.
+pub(super) struct Scratch {
+    folder: TempDir,
+    _in_use: std::fs::File,
+}
+
+impl Scratch {
+    fn beside(out: &Path) -> Result<Self, Problem> {
+        let (folder, lock) =
+            unfinished::folder(parent(out)).map_err(|error| Problem::writing(out, &error))?;
+        Ok(Self { folder, _in_use: lock })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.folder.path()
+    }
+}
+
 /// The folder to build from, if that is not `--tree`.
 pub(super) fn prepare(
     args: &BuildArgs,
@@ -40,19 +59,16 @@ pub(super) fn prepare(
     out: &Path,
     screen: Screen,
     warnings: &mut Vec<String>,
-) -> Result<Option<TempDir>, CliError> {
+) -> Result<Option<Scratch>, CliError> {
     // A release for nobody is refused when it is built.
     let Some(census) = fleet.census() else { return Ok(None) };
     let (directory, progress) = (FleetDirectory::at(&args.dir), ProgressDisplay::new(screen));
-    let scratch = || {
-        tempfile::Builder::new()
-            .prefix(".swell-")
-            .tempdir_in(parent(out))
-            .map_err(|error| Problem::writing(out, &error))
-    };
+    // Those who get secrets must not be an agent's word alone.
+    let own_documents = || directory.read_bundle().map(drop);
+    let scratch = || Scratch::beside(out);
     let mut prepared = None;
     if let Some(source) = definition.filter(|source| source.definition.is_settings()) {
-        let mut folder = Folder::read(&args.tree)?;
+        let mut folder = Folder::read_source(&args.tree)?;
         name_machines(&mut folder, Some(fleet), &directory);
         warnings.extend(refuse_findings(
             &check(&folder, &source.definition, Some((census, select))),
@@ -60,16 +76,22 @@ pub(super) fn prepare(
             args.force,
         )?);
         if folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
+            own_documents()?;
             let (source, done) = (args.secrets_key.needed(&directory, &args.passphrases)?, Cell::new(0));
             let of_secrets = folder.files().filter(|(_, name, _)| secrets::name_of(name).is_some());
             let total: usize = of_secrets
                 .filter_map(|(overlay, ..)| Some(overlay.audience(select)?.members(census).count()))
                 .sum();
             let sealed = || progress.step("sealing secrets", done.replace(done.get() + 1), total as u64);
-            secrets::seal(
+            let doubts = secrets::seal(
                 &mut folder,
                 &Sealing { fleet: fleet.fleet(), census, select, source: source.as_ref(), sealed: &sealed },
             )?;
+            warnings.extend(refuse_findings(
+                &Findings { doubts, ..Findings::default() },
+                UNBUILT,
+                args.force,
+            )?);
         }
         folder.write(prepared.insert(scratch()?).path())?;
     } else if looks_like_settings(&args.tree) {
@@ -78,15 +100,9 @@ pub(super) fn prepare(
     let earlier: Vec<Header> =
         args.from.iter().filter_map(|path| header_of(&ReleaseDirectory::open(path).ok()?)).collect();
     if !args.encrypt {
-        if !earlier.is_empty() && !args.force {
-            let (why, todo) = (
-                "the release before it is encrypted, and this one would not be",
-                "add --encrypt, or --force",
-            );
-            return Err(CliError::new(Code::Refused, UNBUILT, why, todo));
-        }
         return Ok(prepared);
     }
+    own_documents()?;
     let audience = Audience { selects: vec![select.clone()], only: None };
     let source = args.secrets_key.existing_or_new(&directory, &args.passphrases)?;
     let key = match earlier_key(&earlier, census, &audience, source.as_ref()) {
@@ -101,7 +117,7 @@ pub(super) fn prepare(
     let (kept, about) = (Some(source.wrap(&key)?), serde_json::Value::Null);
     let header =
         Header { fleet: fleet.fleet(), census: census.version, audience, key_id: key.id(), kept, about };
-    let (encrypted, plain) = (scratch()?, prepared.as_ref().map_or(args.tree.as_path(), TempDir::path));
+    let (encrypted, plain) = (scratch()?, prepared.as_ref().map_or(args.tree.as_path(), Scratch::path));
     encrypt(plain, Encryption { key: &key, header, census, definition }, encrypted.path(), &|at| {
         report_progress(&progress, at);
     })?;
@@ -170,7 +186,8 @@ pub(super) fn check_recipients(
     fleet: &FleetBundle,
     what: &str,
 ) -> Result<(), CliError> {
-    let Some(census) = fleet.census() else { return Ok(()) };
+    // A rollback carries only what the fleet had already.
+    let Some(census) = fleet.census().filter(|_| !release.manifest().rolls_back) else { return Ok(()) };
     for (_, bytes) in envelopes(release) {
         let Some(envelope) = Envelope::parse(&bytes).filter(|one| one.binding.header.census < census.version)
         else {

@@ -12,6 +12,7 @@ use super::surroundings::refuse_fatal;
 use crate::cli::failure::CliError;
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::signers::SignerArgs;
+use groundswell_release::contents;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::Review;
 use groundswell_release::sign::sign;
@@ -57,6 +58,7 @@ pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, CliE
     // Do not sign a release whose census or index is damaged.
     inspection.reviews(&set)?;
     set.releases().iter().try_for_each(|release| release.blobs().map(drop))?;
+    set.releases().iter().try_for_each(contents::check_built)?;
     refuse_fatal(&inspection.findings, "the release was not signed", args.force)?;
     let keys = args.signers.read(&args.key, &[])?;
     let mut added = Vec::new();

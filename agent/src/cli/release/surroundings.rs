@@ -17,6 +17,7 @@ use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::{Past, PastRelease};
 
 use super::known_releases;
+use super::released_files::Holders;
 use crate::cli::daemon::Daemon;
 use crate::cli::failure::{CliError, Code};
 
@@ -47,6 +48,11 @@ impl<'a> Surroundings<'a> {
     pub(super) fn add(&mut self, path: &Path) {
         let releases = ReleaseSet::open(path).map(|set| set.releases().to_vec()).unwrap_or_default();
         self.local.extend(releases.into_iter().filter(|release| release.fleet() == self.fleet.fleet()));
+    }
+
+    /// Where the files of other releases may be.
+    pub(super) fn holders(&self) -> Holders<'_> {
+        Holders { local: &self.local, agent: self.agent }
     }
 
     pub(super) fn knows_fleet(&self) -> bool {

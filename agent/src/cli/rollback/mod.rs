@@ -2,8 +2,11 @@
 
 mod bundled;
 mod component;
+mod secrets;
 
 use std::fmt;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,6 +14,8 @@ use groundswell_agent::control::api::AgentStatus;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::disk::parent;
+use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::publish_set;
 use groundswell_release::release_set::{ReleaseSet, combine};
@@ -30,6 +35,7 @@ use super::release::review::render_reviews;
 use super::release::surroundings::Surroundings;
 use super::release::{check_agent_knows_all_releases, known_releases};
 use super::screen::{CommandOutput, Screen};
+use super::secrets_key::SecretsKeyArgs;
 use super::signers::SignerArgs;
 
 const UNSIGNED: &str = "nothing was signed";
@@ -70,6 +76,11 @@ pub(super) struct RollbackArgs {
     /// Release it even if it is the present version, or no machine seems to have its files
     #[arg(long)]
     force: bool,
+    /// For settings: also put the secrets of that version back into use, instead of keeping the newest
+    #[arg(long)]
+    old_secrets: bool,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
     /// Accept a version whose keys were removed from the policy since
     #[arg(long)]
     trust_removed_keys: bool,
@@ -117,6 +128,8 @@ struct OtherPart {
 struct Fleet {
     bundle: FleetBundle,
     has_own_bundle: bool,
+    /// That of the own bundle, or else the usual one.
+    directory: FleetDirectory,
     status: AgentStatus,
 }
 
@@ -157,6 +170,7 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     };
     if let Some(present) = named
         .already_there()
+        .filter(|present| !args.old_secrets || present.is_same_as(&named.target.manifest))
         .filter(|_| !args.force && steps.iter().all(|step| step.already_there().is_some()))
     {
         let state = if present.completed { "the fleet's version" } else { "being rolled out" };
@@ -166,7 +180,7 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     steps.iter().try_for_each(|step| step.component.check_target(&step.target))?;
     let keys = args.signers.read(&args.key, &[])?;
     let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-    let mut set = draft(&steps, scratch.path())?;
+    let mut set = draft(&steps, (args, &fleet, &daemon), scratch.path(), &mut warnings)?;
     let surroundings = Surroundings::new(&fleet.bundle, Some((&daemon, &fleet.status.node)));
     warnings.extend(surroundings.check(set.manifests()).iter().map(ToString::to_string));
     let restores_state = steps.iter().any(|step| step.component.restoring(&step.target).is_some());
@@ -208,7 +222,7 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
 impl Step<'_> {
     /// The release that the fleet runs or is on its way to, if that is the target already.
     fn already_there(&self) -> Option<&PastRelease> {
-        self.component.present().filter(|one| one.is_same_as(&self.target.manifest))
+        self.component.present().filter(|one| one.stands_for(&self.target.manifest))
     }
 }
 
@@ -242,12 +256,21 @@ fn choose<'a>(
 }
 
 /// Writes the unsigned rollback into `scratch`: a bundle if it has several steps.
-fn draft(steps: &[Step<'_>], scratch: &Path) -> Result<ReleaseSet, CliError> {
+fn draft(
+    steps: &[Step<'_>],
+    context: (&RollbackArgs, &Fleet, &Daemon),
+    scratch: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<ReleaseSet, CliError> {
     let mut releases = Vec::new();
     for (index, step) in steps.iter().enumerate() {
         let folder = scratch.join(index.to_string());
-        std::fs::create_dir(&folder).map_err(|error| Problem::writing(&folder, &error))?;
-        releases.push(step.component.draft(&step.target, steps.len() > 1, &folder)?);
+        // It may come to hold decrypted settings.
+        DirBuilder::new().mode(0o700).create(&folder).map_err(|error| Problem::writing(&folder, &error))?;
+        let plain = step.component.draft(&step.target, steps.len() > 1, &folder)?;
+        let draft = secrets::keep_newest(plain, &step.target, context, &folder)?;
+        releases.push(draft.release);
+        warnings.extend(draft.warnings);
     }
     match <[_; 1]>::try_from(releases) {
         Ok([release]) => Ok(release.into()),
@@ -268,7 +291,8 @@ impl Fleet {
                 Problem::bad_input("your fleet bundle and the agent disagree", why, todo)
             })?;
         }
-        Ok(Self { bundle, has_own_bundle: own.is_some(), status })
+        let directory = FleetDirectory::at(own.as_ref().map_or(Path::new("fleet"), |own| parent(&own.path)));
+        Ok(Self { bundle, has_own_bundle: own.is_some(), directory, status })
     }
 
     /// Publishes the signed rollback, or saves it for further signers.

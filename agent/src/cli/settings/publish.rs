@@ -18,10 +18,12 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::{parent, read_bounded, write_atomic, write_json};
+use groundswell_release::exposure;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::publish_set;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::restores::next_sequence;
+use groundswell_release::rollback::PastRelease;
 use groundswell_release::sign::sign;
 use groundswell_release::signers::choose_signers;
 use groundswell_settings::folder::File;
@@ -36,7 +38,9 @@ use crate::cli::progress::spinner;
 use crate::cli::prompt::print_note;
 use crate::cli::release::build::build_release;
 use crate::cli::release::build_args::{BuildArgs, parse_lane, parse_note, parse_version};
-use crate::cli::release::publish::check_release;
+use crate::cli::release::predecessors::{Encrypted, Predecessors, name};
+use crate::cli::release::publish::{check_release, render_unwatched};
+use crate::cli::release::released_files::Holders;
 use crate::cli::release::{known_releases, newest_documents, render_warnings};
 use crate::cli::screen::{CommandOutput, Screen};
 use crate::cli::secrets_key::SecretsKeyArgs;
@@ -101,6 +105,9 @@ pub(super) struct Published {
     version: String,
     order: ReleaseOrder,
     rollout: RolloutId,
+    /// `None` in the notes of older programs.
+    #[serde(default)]
+    encrypted: Option<bool>,
 }
 
 impl Published {
@@ -130,6 +137,8 @@ pub(super) struct PublishReport {
     /// With `--wait`.
     ending: Option<Ending>,
     stopped_why: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unwatched: Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -240,7 +249,7 @@ impl PublishReport {
         let next = next.map(|next| screen.faint(&format!("next: {next}")) + "\n").unwrap_or_default();
         format!(
             "{}{} {state}\n{next}",
-            render_warnings(&self.warnings, screen),
+            render_warnings(&self.warnings, screen) + &render_unwatched(&self.unwatched, screen),
             screen.strong(&format!("{component} {version}"))
         )
     }
@@ -319,12 +328,14 @@ impl PublishArgs {
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
         let mut args = self.build_args(settings, component.clone(), sequence, change, scratch.path())?;
         keep_audience(&mut args, &daemon, &node);
+        args.encrypt = self.was_encrypted(&args, settings, &fleet, (&daemon, &node))?;
         let built = build_release(&args, screen)?;
         let (mut release, mut warnings) = (built.release.release, built.warnings);
         let is_signed = self.sign(&mut release, &fleet, settings)?;
         let (version, order, rollout) = (args.release_version, release.manifest().order, release.rollout());
+        let (encrypted, unwatched) = (Some(args.encrypt), exposure::unwatched(release.manifest()));
         let (set, published) =
-            (ReleaseSet::open(release.path())?, Published { component, version, order, rollout });
+            (ReleaseSet::open(release.path())?, Published { component, version, order, rollout, encrypted });
         let (mut unsigned, mut last) = (None, None);
         if is_signed {
             warnings.extend(check_release(&release, &daemon.status()?, &fleet, self.force)?);
@@ -347,7 +358,7 @@ impl PublishArgs {
         let (ending, stopped_why) = last
             .map(|last| (last.ending, last.stopped_why.as_ref().map(|why| stop_reason(why, &last))))
             .unwrap_or_default();
-        Ok(PublishReport { release: published, unsigned, ending, stopped_why, warnings })
+        Ok(PublishReport { release: published, unsigned, ending, stopped_why, unwatched, warnings })
     }
 
     fn build_args(
@@ -368,6 +379,7 @@ impl PublishArgs {
             tree: settings.path.clone(),
             definition: None,
             no_definition: false,
+            end_service: false,
             dir: settings.directory.path().to_owned(),
             from: Vec::new(),
             plan: self.plan.clone(),
@@ -392,6 +404,36 @@ impl PublishArgs {
         })
     }
 
+    /// Of the releases that it replaces, whichever machines have them.
+    fn was_encrypted(
+        &self,
+        args: &BuildArgs,
+        settings: &Settings,
+        fleet: &FleetBundle,
+        agent: (&Daemon, &Status),
+    ) -> Result<bool, CliError> {
+        let select =
+            Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() };
+        let before = Predecessors::find(
+            (&args.component, &select),
+            fleet,
+            Holders { local: &[], agent: Some(agent) },
+            &[],
+        );
+        let noted = Published::read(&settings.published_path()).ok().flatten();
+        match before
+            .encrypted(|one: &PastRelease| noted.as_ref().filter(|own| own.rollout == one.rollout)?.encrypted)
+        {
+            Encrypted::Unknown(release) if !self.force => Err(CliError::new(
+                Code::Refused,
+                UNPUBLISHED,
+                format!("no machine that answers can tell whether {} is encrypted", name(release)),
+                "wait for one that has it, or use `swell release build --encrypt`; --force publishes them unencrypted",
+            )),
+            answer => Ok(matches!(answer, Encrypted::Yes(_))),
+        }
+    }
+
     /// Returns whether the signatures are enough.
     fn sign(
         &self,
@@ -410,15 +452,12 @@ impl PublishArgs {
     }
 }
 
-/// The release before may have been for some machines only, or encrypted.
+/// The release before may have been for some machines only.
 fn keep_audience(args: &mut BuildArgs, daemon: &Daemon, node: &Status) {
     if let Some(manifest) = newest_manifest(daemon, node, &args.component) {
         let Select { zones, rings, classes } = manifest.select.clone();
         (args.zone, args.ring, args.class) = (zones, rings, classes);
     }
-    args.encrypt = daemon
-        .request(async |client| client.settings(&args.component).await)
-        .is_ok_and(|view| view.encrypted);
 }
 
 /// With what the first failing machine said.
