@@ -115,12 +115,11 @@ pub fn read(sources: LogSources, request: LogRequest) -> LogStream {
     stream::select_all(files.into_iter().chain(journal)).boxed()
 }
 
-/// Splits output into lines of bounded length.
-fn split(bytes: &[u8], source: &str, unix_ms: Option<u64>) -> Vec<LogLine> {
+/// Splits output into lines of bounded length, with secrets masked. It `is_cut` if it begins or ends within a line.
+fn split(bytes: &[u8], source: &str, unix_ms: Option<u64>, is_cut: bool) -> Vec<LogLine> {
     let mut lines = Vec::new();
     let text = String::from_utf8_lossy(bytes);
-    #[cfg(target_os = "linux")]
-    let text = crate::secrets::mask::mask(&text);
+    let text = crate::secrets::mask::mask_cut(&text, is_cut);
     for mut rest in text.lines() {
         loop {
             let text;

@@ -43,6 +43,7 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn new(config: &Config, identity: KeyPair, record: Option<JoinRecord>, node: &Node) -> Self {
+        crate::secrets::mask::follow_files(config);
         let documents = watch::Sender::new(None);
         let guest = record
             .as_ref()

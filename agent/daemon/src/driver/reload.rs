@@ -43,6 +43,7 @@ impl Agent {
         }
         self.reporting.notifier.configure(config.notifications.clone());
         self.reporting.tracer.configure(config.traces.clone());
+        crate::secrets::mask::follow_files(config);
         self.take_snapshot_soon();
         let named = |name: &ComponentName| format!("component {name}");
         changed.extend(self.components.configure(&config.components).iter().map(named));

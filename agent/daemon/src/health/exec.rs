@@ -72,7 +72,7 @@ pub(crate) async fn read_output(
     time: Duration,
     stop: &CancellationToken,
 ) -> Result<Vec<u8>, CommandFailure> {
-    let title = shorten(&command.join(" "), COMMAND_MAX);
+    let title = shorten(&crate::secrets::mask::mask(&command.join(" ")), COMMAND_MAX);
     let (mut errand, [mut output, mut errors]) =
         start(command, subject).map_err(|error| format!("`{title}` cannot be run: {error}"))?;
     let (mut tail, mut error_tail) = (Vec::new(), Vec::new());
@@ -100,8 +100,8 @@ pub(crate) async fn read_output(
 }
 
 fn shown_lines(tail: &[u8]) -> Vec<String> {
-    let lines = non_blank_lines(tail);
-    // A first line that lost its start may begin within a secret, which is then not masked.
+    let lines = non_blank_lines(tail, tail.len() == TAIL_MAX);
+    // A first line that lost its start says little.
     let cut = usize::from(tail.len() == TAIL_MAX && lines.len() > 1);
     lines[cut..].iter().map(|line| shorten(&note(line), LINE_MAX)).collect()
 }

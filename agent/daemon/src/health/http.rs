@@ -1,7 +1,7 @@
 //! The HTTP and TCP probes. They connect only to this machine and bound what they read.
 
 use super::endpoint::ProbeEndpoint;
-use super::note::{ProbeFailure, shorten};
+use super::note::{ProbeFailure, non_blank_lines, shorten};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONNECTION, HOST, LOCATION, USER_AGENT};
@@ -147,6 +147,5 @@ async fn first_line(mut body: Incoming) -> Option<String> {
             start.extend_from_slice(&data[..data.len().min(BODY_MAX - start.len())]);
         }
     }
-    let text = String::from_utf8_lossy(&start);
-    text.lines().map(str::trim).find(|line| !line.is_empty()).map(str::to_owned)
+    non_blank_lines(&start, start.len() == BODY_MAX).into_iter().next()
 }

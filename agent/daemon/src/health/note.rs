@@ -2,6 +2,8 @@
 
 use groundswell_protocol::facts::health::NOTE_MAX;
 
+use crate::secrets::mask::{mask, mask_cut};
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ProbeFailure {
     /// Safe to share with the fleet.
@@ -16,9 +18,9 @@ impl From<String> for ProbeFailure {
     }
 }
 
-/// The text without control characters, cut to [`NOTE_MAX`] bytes at a character's boundary.
+/// The text without secrets and control characters, cut to [`NOTE_MAX`] bytes at a character's boundary.
 pub(crate) fn note(text: &str) -> String {
-    let clean: String = text.chars().map(|one| if one.is_control() { '\u{b7}' } else { one }).collect();
+    let clean: String = mask(text).chars().map(|one| if one.is_control() { '\u{b7}' } else { one }).collect();
     shorten(&clean, NOTE_MAX)
 }
 
@@ -36,9 +38,9 @@ pub(super) fn shorten(text: &str, bytes: usize) -> String {
 }
 
 /// Trimmed, and with secrets masked.
-pub(super) fn non_blank_lines(bytes: &[u8]) -> Vec<String> {
+pub(super) fn non_blank_lines(bytes: &[u8], is_cut: bool) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    let text = crate::secrets::mask::mask(&text);
+    let text = mask_cut(&text, is_cut);
     text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
 }
 
@@ -50,8 +52,15 @@ mod tests {
     #[test]
     fn terminal_escapes_are_replaced() {
         assert_eq!(note("\u{1b}[2Jbad\n"), "\u{b7}[2Jbad\u{b7}");
-        assert_eq!(non_blank_lines(b"one\n  two \n\n"), ["one", "two"]);
-        assert!(non_blank_lines(b" \n").is_empty());
+        assert_eq!(non_blank_lines(b"one\n  two \n\n", false), ["one", "two"]);
+        assert!(non_blank_lines(b" \n", false).is_empty());
+    }
+
+    #[test]
+    fn a_note_has_no_secret_even_where_it_is_shortened() {
+        crate::secrets::mask::learn(b"Zq7-note");
+        assert!(!note(&format!("{}Zq7-note.", "x".repeat(NOTE_MAX - 8))).contains("Zq7"));
+        assert_eq!(non_blank_lines(b"7-note\nZq7-n", true), ["[secret]"; 2]);
     }
 
     proptest! {

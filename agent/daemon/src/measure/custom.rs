@@ -10,6 +10,7 @@ use super::source::{Outcome, TIMEOUT, failure};
 use super::{Machine, Subject};
 use crate::health::{ProbeTarget, note, read_output};
 use crate::scrape::Failure;
+use crate::secrets::mask::mask_cut;
 use crate::service::{OWN_BINARY, expand};
 
 /// More output than this is no single number.
@@ -57,7 +58,7 @@ pub(crate) fn read_number(output: &[u8]) -> Result<Value, Failure> {
         }
         Err(_) => "its command must print one number, and nothing else",
     };
-    let shown: String = text.chars().take(SHOWN_MAX).collect();
+    let shown: String = mask_cut(text, output.len() > OUTPUT_MAX).chars().take(SHOWN_MAX).collect();
     Err(failure(Missing::NotANumber, format!("{why}; it printed {shown:?}")))
 }
 
@@ -126,5 +127,14 @@ mod tests {
     fn a_value_cannot_leave_its_string() {
         let filled = fill_in(r#"up{v="${SWELL_VERSION}",x="${X}"}"#, &[("VERSION", r#"1"} or 'é\"#)]);
         assert_eq!(filled, r#"up{v="1\x22} or \x27é\x5c",x="${X}"}"#);
+    }
+
+    #[test]
+    fn a_secret_in_place_of_a_number_is_not_shown() {
+        crate::secrets::mask::learn(b"Zq7\"metric");
+        for before in [0, SHOWN_MAX - 5] {
+            let why = read_number(format!("{}Zq7\"metric", "x".repeat(before)).as_bytes()).unwrap_err().why;
+            assert!(why.contains("[sec") && !why.contains("Zq7"), "{why}");
+        }
     }
 }

@@ -10,6 +10,10 @@ use super::formats::{self, Origin};
 use super::outbox::Message;
 use crate::config::receivers::{Channel, SMTP_SCHEMES};
 use crate::outbound::post::{Endpoint, SendError, TIMEOUT, parse_url};
+use crate::secrets::mask::mask_cut;
+
+/// Bytes of a command's standard error that are quoted.
+const COMPLAINT_MAX: usize = 200;
 
 /// Whether its files can be read and make sense. Sends nothing.
 pub(crate) fn check_secrets(channel: &Channel) -> Result<(), String> {
@@ -71,8 +75,9 @@ async fn run(command: &[String], message: &Value) -> Result<(), SendError> {
         return Ok(());
     }
     let mut said = Vec::new();
-    let _ = errors.rewind().and_then(|()| errors.take(200).read_to_end(&mut said));
-    let said = String::from_utf8_lossy(&said).replace(char::is_control, " ");
+    let _ = errors.rewind().and_then(|()| errors.take(COMPLAINT_MAX as u64).read_to_end(&mut said));
+    let said =
+        mask_cut(&String::from_utf8_lossy(&said), said.len() == COMPLAINT_MAX).replace(char::is_control, " ");
     let why = format!("{program} ended with {status}: {}", said.trim());
     Err(SendError {
         why: why.trim_end_matches([':', ' ']).to_owned(),

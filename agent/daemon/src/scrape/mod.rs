@@ -155,6 +155,7 @@ fn quote(text: &str) -> String {
 }
 
 fn one_line(text: &str, bytes: usize) -> String {
+    let text = &*crate::secrets::mask::mask(text);
     let (kept, rest) = if text.len() <= bytes {
         (text, "")
     } else {

@@ -159,7 +159,7 @@ impl Drop for Output {
 }
 
 pub(super) fn tail_lines(text: &str) -> Vec<String> {
-    let text = crate::secrets::mask::mask(text);
+    let text = crate::secrets::mask::mask_cut(text, text.len() as u64 >= TAIL_BYTES);
     let filled: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     let clean = |line: &&str| {
         let characters = line.chars().take(TAIL_LINE_CHARACTERS);

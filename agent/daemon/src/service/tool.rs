@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
+use crate::secrets::mask::mask_cut;
+
 pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// For a command that only asks.
 pub(crate) const QUICK: Duration = Duration::from_secs(60);
@@ -40,6 +42,7 @@ pub(crate) async fn run(command: &mut Command, limit: Duration) -> Result<String
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let tail = &output.stderr[output.stderr.len().saturating_sub(COMPLAINT_MAX)..];
-    let complaint = String::from_utf8_lossy(tail).replace(char::is_control, " ");
+    let complaint = String::from_utf8_lossy(tail);
+    let complaint = mask_cut(&complaint, tail.len() == COMPLAINT_MAX).replace(char::is_control, " ");
     Err(format!("{name} failed ({}): {}", output.status, complaint.trim()))
 }

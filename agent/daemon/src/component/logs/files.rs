@@ -51,6 +51,7 @@ impl Reader {
         let mut lines = Vec::new();
         for (_, file) in files {
             file.offset = file.file.metadata()?.len().saturating_sub(READ_MAX);
+            file.is_within_line = file.offset > 0;
             if file.offset == 0 {
                 file.read_rotated();
             }
@@ -58,6 +59,7 @@ impl Reader {
             lines.extend(file.take_lines(!request.follow));
             lines.drain(..lines.len().saturating_sub(request.lines as usize));
             if request.lines == 0 {
+                file.is_within_line |= !file.pending.is_empty();
                 file.pending.clear();
             }
         }
@@ -110,6 +112,8 @@ struct OpenLog {
     mark: Vec<u8>,
     /// Read, but not yet returned.
     pending: Vec<u8>,
+    /// Whether `pending` lacks the start of its first line.
+    is_within_line: bool,
     idle_polls: u32,
 }
 
@@ -124,6 +128,7 @@ impl OpenLog {
             offset: 0,
             mark: Vec::new(),
             pending: Vec::new(),
+            is_within_line: false,
             idle_polls: 0,
         })
     }
@@ -174,7 +179,9 @@ impl OpenLog {
         if !unfinished && bytes.len() - end <= LINE_BYTES_MAX {
             self.pending = bytes.split_off(end);
         }
-        split(&bytes, &self.source, None)
+        let Some(last) = bytes.last() else { return Vec::new() };
+        let began_within = std::mem::replace(&mut self.is_within_line, *last != b'\n');
+        split(&bytes, &self.source, None, began_within || self.is_within_line)
     }
 }
 
@@ -245,5 +252,15 @@ mod tests {
         let lines = reader.poll().unwrap();
         assert!(lines.iter().all(|line| line.text.len() <= LINE_BYTES_MAX));
         assert_eq!(lines.into_iter().map(|line| line.text).collect::<String>(), text);
+    }
+
+    #[test]
+    fn a_secret_that_is_written_in_two_goes_is_masked() {
+        crate::secrets::mask::learn(b"Zq7-in-halves");
+        let (_folder, mut reader) = reader();
+        append(&reader, "000001.log", "with Zq7-in");
+        let first: Vec<_> = (0..=IDLE_POLLS_MAX).flat_map(|_| shown(reader.poll())).collect();
+        append(&reader, "000001.log", "-halves it failed\n");
+        assert_eq!([first, shown(reader.poll())].concat(), ["1 with [secret]", "1 [secret] it failed"]);
     }
 }

@@ -14,8 +14,10 @@ use tokio::process::{Child, ChildStdout, Command};
 
 use super::{LogLine, LogRequest, LogStream, split};
 
-/// Larger entries are skipped. journald splits a program's lines at 48 KiB.
+/// Larger entries are skipped.
 const ENTRY_MAX: u64 = 1 << 20;
+/// Where journald splits a program's lines.
+const SPLIT_AT: usize = 48 << 10;
 
 pub(super) fn read(matches: &[String], request: LogRequest) -> LogStream {
     let mut command = Command::new("journalctl");
@@ -76,7 +78,7 @@ fn parse(entry: &[u8]) -> Option<Vec<LogLine>> {
     };
     let source = format!("{:.80}[{}]", field("SYSLOG_IDENTIFIER"), field("_PID"));
     let micros = field("__REALTIME_TIMESTAMP").parse::<u64>().ok();
-    Some(split(&message, &source, micros.map(|micros| micros / 1000)))
+    Some(split(&message, &source, micros.map(|micros| micros / 1000), message.len() >= SPLIT_AT))
 }
 
 #[cfg(test)]

@@ -124,7 +124,7 @@ fn value_at(text: &str, name: Range<usize>, between: &str, at: usize) -> Option<
 }
 
 /// What looks like a secret. The ranges may overlap.
-fn secrets_in(text: &str) -> Vec<Range<usize>> {
+pub(crate) fn secrets_in(text: &str) -> Vec<Range<usize>> {
     let named = NAMED.captures_iter(text).filter_map(|found| {
         let name = found.name("name").or(found.name("flag")).filter(|name| is_secret_name(name.as_str()))?;
         value_at(
