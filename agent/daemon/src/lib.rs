@@ -25,6 +25,7 @@
 //! | `secrets`, [`flags`] | opens what is sealed for this machine; answers for feature flags |
 //! | [`maintenance`] | routine jobs in windows, and warnings before something runs out |
 //! | [`control`] | HTTP and JSON on a Unix socket, server and client |
+//! | `budget` | bounds the memory of what listeners receive and answer |
 //! | [`history`] | outcomes of rollouts, kept for longer than the fleet keeps them |
 //! | [`audit`] | the signed log behind `swell history` |
 //! | [`notifications`] | messages to people, by [`outbound`] requests, mail and commands |
@@ -41,6 +42,7 @@
 mod access;
 pub mod audit;
 mod boot;
+mod budget;
 pub mod calls;
 mod clock;
 pub mod component;

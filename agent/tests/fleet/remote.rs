@@ -34,3 +34,19 @@ fn output_is_for_the_keys_that_its_machine_names() {
     fleet.ok("logs web --on b --key fleet/keys/release.key @a");
     fleet.fails("logs web --on b @a", 6, "log_readers");
 }
+
+#[test]
+fn following_output_ends_when_its_key_leaves_the_role() {
+    let fleet = Fleet::of(&["a", "b"]);
+    fleet.release_web("1", "echo begun", "");
+    fleet.write("old.key", &fleet.read("fleet/keys/operator.key"));
+    let mut follow = fleet.command("logs web -f --on b --key old.key @a");
+    let file = |name| std::fs::File::create(fleet.path(name)).unwrap();
+    let mut follow = follow.stdout(file("followed")).stderr(file("ended")).spawn().unwrap();
+    fleet.until("the first line", || fleet.read("followed").contains("begun"));
+    let old = fleet.read("old.key").split_whitespace().last().unwrap().to_owned();
+    fleet.ok(&format!("fleet rotate --new operator --remove operator={old} @a"));
+    fleet.until("the end", || follow.try_wait().unwrap().is_some());
+    assert_eq!(follow.wait().unwrap().code(), Some(6));
+    assert!(fleet.read("ended").contains("no longer allowed"), "{}", fleet.read("ended"));
+}

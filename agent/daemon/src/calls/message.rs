@@ -1,6 +1,8 @@
 //! A call or an answer on the wire: JSON, then plain bytes, each after its length as four bytes, little-endian.
 
 use std::io;
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use serde::de::DeserializeOwned;
@@ -8,9 +10,20 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{BATCH_BYTES, BATCH_ITEMS};
+use crate::budget::{Budget, Share};
 
 /// Of either part. The names of two million objects fit.
 pub const PART_MAX: usize = 64 << 20;
+/// Memory for all calls that are being answered, with their answers; and as much for answers that are being read.
+pub(crate) const MEMORY_MAX: usize = 256 << 20;
+/// A message of this size never waits for memory.
+pub(crate) const SMALL: usize = 256 << 10;
+/// Less than the shortest time limit of a call, so that its caller learns why.
+pub(crate) const ROOM_WITHIN: Duration = Duration::from_secs(10);
+/// What a value of JSON takes once it is parsed, however few bytes it had.
+const VALUE_BYTES: usize = 64;
+
+static ANSWERS: LazyLock<Budget> = LazyLock::new(|| Budget::new(MEMORY_MAX, SMALL));
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -45,13 +58,23 @@ pub(crate) fn refusal(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why.into())
 }
 
+pub(crate) fn no_room() -> io::Error {
+    io::Error::other("the message is too large for the memory that other calls leave; try again later")
+}
+
+/// The `share` grows by the memory that the result takes.
 pub(crate) async fn read<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
+    share: &mut Share,
 ) -> io::Result<(T, Vec<u8>)> {
     let lost = |error: io::Error| {
         io::Error::new(io::ErrorKind::ConnectionAborted, format!("the connection was lost ({error})"))
     };
-    let (json, bytes) = (read_part(from).await.map_err(lost)?, read_part(from).await.map_err(lost)?);
+    let json = read_part(from, share).await.map_err(lost)?;
+    let (json, bytes) = json.zip(read_part(from, share).await.map_err(lost)?).ok_or_else(no_room)?;
+    if !share.grow(parsed_size(&json), ROOM_WITHIN).await {
+        return Err(no_room());
+    }
     let unknown = |error| io::Error::other(format!("one of the two programs is too old for this ({error})"));
     Ok((serde_json::from_slice(&json).map_err(unknown)?, bytes))
 }
@@ -59,7 +82,7 @@ pub(crate) async fn read<T: DeserializeOwned>(
 pub async fn read_answer<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<(T, Vec<u8>)> {
-    match read(from).await? {
+    match read(from, &mut ANSWERS.share()).await? {
         (Answer::Ok(value), bytes) => Ok((value, bytes)),
         (Answer::Refused(why), _) => Err(refusal(why)),
         (Answer::NotFound(why), _) => Err(io::Error::new(io::ErrorKind::NotFound, why)),
@@ -77,13 +100,35 @@ fn push_part(message: &mut Vec<u8>, part: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-async fn read_part(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let (length, mut part) = (from.read_u32_le().await?, Vec::new());
+/// `None` if there was no room for it. It is still read, since its sender writes all before it listens.
+async fn read_part(from: &mut (impl AsyncRead + Unpin), share: &mut Share) -> io::Result<Option<Vec<u8>>> {
+    let length = from.read_u32_le().await?;
     if length as usize > PART_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    from.take(length.into()).read_to_end(&mut part).await?;
-    if part.len() == length as usize { Ok(part) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    if !share.grow(length as usize, ROOM_WITHIN).await {
+        return tokio::io::copy(&mut from.take(length.into()), &mut tokio::io::sink()).await.map(|_| None);
+    }
+    let mut part = vec![0; length as usize];
+    from.read_exact(&mut part).await?;
+    Ok(Some(part))
+}
+
+/// An estimate that needs no memory itself.
+fn parsed_size(json: &[u8]) -> usize {
+    let (mut values, mut is_text, mut is_escaped) = (0_usize, false, false);
+    for byte in json {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_text = !is_text,
+            b',' | b':' if !is_text => values += 1,
+            // A list begins with room for four.
+            b'[' | b'{' if !is_text => values += 4,
+            _ => {}
+        }
+    }
+    values.saturating_mul(VALUE_BYTES).saturating_add(json.len())
 }
 
 pub(crate) fn encode_names(names: &[Digest]) -> Vec<u8> {
@@ -122,4 +167,29 @@ pub fn batch_items(mut batch: &[u8]) -> impl Iterator<Item = (Digest, &[u8])> {
         (item, batch) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         Some((Digest(*name), item))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_is_refused_if_its_bytes_or_its_values_have_no_room() {
+        let budget = Budget::new(100_000, 1_000);
+        let take = async |json: Value, bytes: usize| {
+            let (message, mut share) = (encode(&json, &vec![0; bytes]).unwrap(), budget.share());
+            let mut rest = &message[..];
+            let outcome = read::<Value>(&mut rest, &mut share).await;
+            assert!(rest.is_empty(), "the sender gets rid of all");
+            outcome.map(|_| share).map_err(|error| error.to_string())
+        };
+        assert!(take(json!(vec![0; 2_000]), 0).await.unwrap_err().contains("too large"));
+        assert!(take(json!("\",".repeat(2_000)), 0).await.is_ok());
+        let first = take(json!(1), 100_000).await.unwrap();
+        assert!(take(json!(1), 60_000).await.is_err() && take(json!(1), 900).await.is_ok());
+        drop(first);
+        assert!(take(json!(1), 60_000).await.is_ok());
+    }
 }

@@ -8,6 +8,7 @@ mod maintenance;
 mod settings;
 mod stored;
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use axum::Router;
@@ -32,6 +33,7 @@ use super::api::{
 };
 use super::backend::{Backend, ImportError};
 use super::{batch, exposition};
+use crate::budget::Budget;
 use crate::calls::message::PART_MAX;
 use crate::history::RolloutsAnswer;
 use groundswell_release::bundle::encode_facts;
@@ -42,6 +44,9 @@ const DOCUMENT_DRAIN: Duration = Duration::from_secs(2);
 const BLOB_DRAIN: Duration = Duration::from_secs(30);
 /// How long a sender may pause inside a body.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// For all bodies that are in memory. Two of the largest fit.
+static BODIES: LazyLock<Budget> = LazyLock::new(|| Budget::new(4 * PART_MAX, 64 << 10));
 
 #[derive(Clone)]
 struct RouterState<B> {
@@ -238,7 +243,7 @@ async fn call<B: Backend>(
         ApiError::bad_request("the node id is invalid", "it is not 64 hexadecimal digits", "use its full id")
     })?;
     let message = read_body(request, 2 * PART_MAX, "call").await?;
-    let answers = shared.backend.forward(node, message.into()).await.map_err(|error| {
+    let answers = shared.backend.forward(node, message.to_vec()).await.map_err(|error| {
         // An agent that is too old for calls must not be taken for a dead one.
         let is_too_old = error.kind() == std::io::ErrorKind::Unsupported;
         ApiError::new(
@@ -308,9 +313,16 @@ async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, Ap
     let most = max as u64;
     let declared = declared_length(request.headers());
     let mut reader = StreamReader::new(with_stall_timeout(request.into_body()));
-    let mut body = Vec::new();
+    let (mut body, mut share) = (Vec::new(), BODIES.share());
     let mut too_large = declared.is_some_and(|bytes| bytes > most);
     if !too_large {
+        let bytes = declared.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(max);
+        if !share.grow(bytes, PAUSE_MAX).await {
+            drain(reader, DOCUMENT_DRAIN).await;
+            let (what, why) = (format!("the {name} was not read"), "other requests fill the memory for them");
+            return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, &what, why, "send it again"));
+        }
+        body.reserve_exact(bytes + 1);
         (&mut reader).take(most + 1).read_to_end(&mut body).await.map_err(|error| {
             ApiError::bad_request(&format!("the {name} cannot be read"), error.to_string(), "send it again")
         })?;
@@ -322,7 +334,7 @@ async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, Ap
         let why = format!("the limit is {most} bytes");
         return Err(ApiError::new(status, &what, why, "check that this is the right file"));
     }
-    Ok(body.into())
+    Ok(share.holding(body))
 }
 
 fn declared_length(headers: &HeaderMap) -> Option<u64> {

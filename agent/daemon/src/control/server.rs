@@ -89,7 +89,9 @@ impl Listener for UnixListener {
 impl Listener for TcpListener {
     type Stream = tokio::net::TcpStream;
     async fn accept(&self) -> std::io::Result<Self::Stream> {
-        TcpListener::accept(self).await.map(|(stream, _)| stream)
+        let (stream, _) = TcpListener::accept(self).await?;
+        crate::budget::end_when_unread(&stream, HEAD_TIMEOUT);
+        Ok(stream)
     }
 }
 

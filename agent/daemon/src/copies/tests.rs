@@ -24,7 +24,9 @@ struct Fleet {
 impl Caller for Fleet {
     async fn send(&self, node: NodeId, bytes: Vec<u8>) -> io::Result<Answers> {
         self.sent.fetch_add(bytes.len(), Relaxed);
-        let (Call::Copy { head, step }, bytes) = message::read(&mut &bytes[..]).await? else {
+        let (Call::Copy { head, step }, bytes) =
+            message::read(&mut &bytes[..], &mut crate::budget::Budget::new(usize::MAX, 0).share()).await?
+        else {
             panic!("another call")
         };
         let bytes = transfer::serve(

@@ -1,7 +1,7 @@
 //! Delivers calls to other members, and answers theirs and those of the control socket.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -15,10 +15,12 @@ use groundswell_release::disk::read_bounded;
 use groundswell_release::encryption::sealing::unseal;
 use groundswell_release::signed::{Signed, Signers};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::backend::{AgentBackend, Request};
+use crate::budget::Budget;
 use crate::calls::message::{self, answer, fill_batch, refusal};
 use crate::calls::permit::Order;
 use crate::calls::{Answers, Call, Caller, CopyStep};
@@ -29,21 +31,30 @@ use crate::config::{Config, LogReader};
 use crate::control::Backend;
 use crate::copies::{Cipher, StateCopy, blocking, fetching, transfer};
 use crate::joining::{Waiting, collectors};
+use crate::secrets::mask::SECRET_BYTES_MAX;
 use crate::transfer::PieceStream;
 
-const SECRET_BYTES_MAX: usize = 1 << 20;
 const CALLS_MAX: usize = 64;
 /// So that one member cannot take them all.
 const PER_MEMBER_MAX: usize = 16;
+const PER_MEMBER_BYTES_MAX: usize = message::MEMORY_MAX / 4 * 3;
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// A peer may have died unnoticed.
 const WAITING_TIMEOUT: Duration = Duration::from_secs(2);
+/// Of output, so that one who reads slowly holds no second copy of all.
+const LINES_PER_MESSAGE: usize = 256;
+/// How soon a call ends once its permit would no longer be accepted.
+const CHECK_PERMIT_EVERY: Duration = Duration::from_millis(500);
+
+static MEMORY: LazyLock<Budget> = LazyLock::new(|| Budget::new(message::MEMORY_MAX, message::SMALL));
+/// Calls that read the disk at once. The size of their answers shows only when those are made.
+static READING: Semaphore = Semaphore::const_new(2);
 
 impl Caller for AgentBackend {
     async fn send(&self, node: NodeId, message: Vec<u8>) -> io::Result<Answers> {
         let mut stream: PieceStream = if node == self.link.own_node() {
             let (near, far) = tokio::io::duplex(256 * 1024);
-            tokio::spawn(self.clone().serve_call(node, Box::new(far)));
+            tokio::spawn(self.clone().serve_call(node, Box::new(far), MEMORY.clone()));
             Box::new(near)
         } else {
             let too_old = || {
@@ -64,23 +75,39 @@ impl Caller for AgentBackend {
 impl AgentBackend {
     pub(super) async fn accept_calls(self) {
         let Some(mut incoming) = self.link.accept_calls() else { return };
-        let mut open: Vec<(NodeId, JoinHandle<()>)> = Vec::new();
+        let mut open: Vec<(NodeId, Budget, JoinHandle<()>)> = Vec::new();
         while let Some((caller, stream)) = incoming.recv().await {
-            open.retain(|(_, call)| !call.is_finished());
-            let has_room = open.len() < CALLS_MAX
-                && open.iter().filter(|(from, _)| *from == caller).count() < PER_MEMBER_MAX;
+            open.retain(|(.., call)| !call.is_finished());
+            let its_own = || open.iter().filter(|(from, ..)| *from == caller);
+            let has_room = open.len() < CALLS_MAX && its_own().count() < PER_MEMBER_MAX;
             if has_room && self.membership.hearing.is_member(&caller) {
-                open.push((caller, tokio::spawn(self.clone().serve_call(caller, Box::new(stream)))));
+                let budget = its_own().next().map(|(_, budget, _)| budget.clone());
+                let budget = budget.unwrap_or_else(|| MEMORY.part(PER_MEMBER_BYTES_MAX));
+                let call = tokio::spawn(self.clone().serve_call(caller, Box::new(stream), budget.clone()));
+                open.push((caller, budget, call));
             }
         }
     }
 
     /// Boxed, since answering a call may make another.
-    fn serve_call(self, caller: NodeId, mut stream: PieceStream) -> BoxFuture<'static, ()> {
+    fn serve_call(self, caller: NodeId, mut stream: PieceStream, budget: Budget) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let mut for_answer = budget.share();
             let answered = async {
-                let (call, bytes) = timeout(MESSAGE_TIMEOUT, message::read(&mut stream)).await??;
-                self.answer(caller, call, bytes, &mut stream).await
+                let mut for_call = budget.share();
+                let (call, bytes) =
+                    timeout(MESSAGE_TIMEOUT, message::read(&mut stream, &mut for_call)).await??;
+                let _turn = match call {
+                    Call::Blobs { .. }
+                    | Call::Copies
+                    | Call::Copy { step: CopyStep::Begin | CopyStep::List | CopyStep::Get, .. } => {
+                        READING.acquire().await.ok()
+                    }
+                    _ => None,
+                };
+                let last = self.answer(caller, call, bytes, &mut stream).await?;
+                drop(for_call);
+                for_answer.try_grow(last.len()).then_some(last).ok_or_else(message::no_room)
             };
             let last = answered.await.unwrap_or_else(|error| message::failure(&error));
             // The caller may have gone.
@@ -121,8 +148,11 @@ impl AgentBackend {
             Call::Challenge => answer(membership.challenges.issue(caller)?, &[]),
             Call::Permitted { permit } => {
                 let (order, signers) = membership.challenges.redeem(&permit, own, caller)?;
-                self.check_signers(&order, &signers).await?;
-                self.obey(order, stream).await
+                self.check_permit(caller, &order, &signers).await?;
+                tokio::select! {
+                    withdrawn = self.until_withdrawn(caller, &order, &signers) => Err(withdrawn),
+                    last = self.obey(order.clone(), stream) => last,
+                }
             }
             Call::Direct { order } if caller == own => self.obey(order, stream).await,
             Call::AddHistory { records } if caller == own => {
@@ -190,7 +220,20 @@ impl AgentBackend {
         self.ask(Request::Config).await.ok_or_else(shutting_down)
     }
 
-    async fn check_signers(&self, order: &Order, signers: &Signers) -> io::Result<()> {
+    /// An order may last for days, and the policy, the census and agent.toml may change meanwhile.
+    async fn until_withdrawn(&self, caller: NodeId, order: &Order, signers: &Signers) -> io::Error {
+        loop {
+            tokio::time::sleep(CHECK_PERMIT_EVERY).await;
+            if let Err(error) = self.check_permit(caller, order, signers).await {
+                return io::Error::new(error.kind(), format!("the request is no longer allowed: {error}"));
+            }
+        }
+    }
+
+    async fn check_permit(&self, caller: NodeId, order: &Order, signers: &Signers) -> io::Result<()> {
+        if caller != self.link.own_node() && !self.membership.hearing.is_member(&caller) {
+            return Err(refusal("the agent that passes it on is not a member"));
+        }
         let bundle = self.membership.bundle().ok_or_else(|| refusal("it is in no fleet yet"))?;
         let role = |name| bundle.newest_policy().role(name);
         let has_signed = |reader: &LogReader| match reader {
@@ -248,7 +291,9 @@ impl AgentBackend {
             if let Some(redactor) = &mut redactor {
                 batch.iter_mut().for_each(|line| line.text = redactor.line(&line.text));
             }
-            write(stream, &answer(batch, &[])?).await?;
+            for lines in batch.chunks(LINES_PER_MESSAGE) {
+                write(stream, &answer(lines, &[])?).await?;
+            }
         }
     }
 

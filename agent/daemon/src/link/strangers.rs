@@ -23,10 +23,13 @@ use super::handshake_limit::network_of;
 use super::identity::{keypair, node_of};
 use super::settings::ip_of;
 use super::transport::{self, Connected, HANDSHAKE_TIMEOUT};
+use crate::budget::Budget;
 
 const MAGIC: [u8; 8] = *b"GSWJOIN1";
 const REQUEST_BYTES_MAX: usize = 24 * 1024;
 const ANSWER_BYTES_MAX: usize = 9 << 20;
+/// For all answers on their way. Those with a large fleet's documents would otherwise add up.
+const ANSWERS_BYTES_MAX: usize = 64 << 20;
 /// For a request, and for a short answer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For an answer with the fleet's documents.
@@ -56,6 +59,7 @@ pub(super) struct Screening {
     handler: Option<Arc<dyn JoinHandler>>,
     members: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
     rate: Mutex<Rate>,
+    answers: Budget,
 }
 
 /// The connection ended because it had served its purpose.
@@ -68,7 +72,12 @@ impl Screening {
         handler: Option<Arc<dyn JoinHandler>>,
         members: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
     ) -> Self {
-        Self { handler, members, rate: Mutex::default() }
+        Self {
+            handler,
+            members,
+            rate: Mutex::default(),
+            answers: Budget::new(ANSWERS_BYTES_MAX, REQUEST_BYTES_MAX),
+        }
     }
 
     pub(super) async fn screen(
@@ -106,7 +115,10 @@ impl Screening {
         let is_allowed = self.rate().allow(from, Instant::now());
         // An empty answer asks for patience.
         let answer = if is_allowed { handler.answer(sender, from, &request) } else { Some(Vec::new()) };
-        if let Some(answer) = answer {
+        let mut share = self.answers.share();
+        if let Some(answer) =
+            answer.map(|answer| if share.try_grow(answer.len()) { answer } else { Vec::new() })
+        {
             let limit = if answer.len() > REQUEST_BYTES_MAX { LONG_TIMEOUT } else { SHORT_TIMEOUT };
             let delivered = async {
                 write(&mut stream, &answer).await?;
@@ -196,7 +208,8 @@ async fn drive<T>(muxer: &mut StreamMuxerBox, work: impl Future<Output = io::Res
 
 async fn write(stream: &mut SubstreamBox, bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&MAGIC[..], &length.to_le_bytes(), bytes].concat()).await?;
+    stream.write_all(&[&MAGIC[..], &length.to_le_bytes()].concat()).await?;
+    stream.write_all(bytes).await?;
     stream.flush().await
 }
 

@@ -2,6 +2,7 @@
 
 mod check;
 mod fractional;
+mod meter;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,9 @@ use serde_json::{Map, Value, json};
 pub use check::{FlagFindings, check};
 use fractional::Fractional;
 use rules::Rule;
+
+/// Each flag has a copy of its file's metadata, and so has its answer.
+const METADATA_BYTES_MAX: usize = 16 << 20;
 
 pub const USUAL_FILES: [&str; 3] = ["flags.flagd.json", "flags.flagd.yaml", "flags.flagd.yml"];
 
@@ -81,7 +85,14 @@ impl FlagSet {
     /// Takes all that flagd takes. [`check()`] is stricter.
     pub fn parse(document: &Value) -> Result<Self, String> {
         let mut set = Self { flags: BTreeMap::new(), metadata: table(document, "metadata") };
-        for (key, flag) in definitions(document)? {
+        let all = definitions(document)?;
+        if document["metadata"].to_string().len().saturating_mul(all.len()) > METADATA_BYTES_MAX {
+            let most = METADATA_BYTES_MAX >> 20;
+            return Err(format!(
+                "its metadata, repeated for each flag, has more than {most} MiB: shorten it"
+            ));
+        }
+        for (key, flag) in all {
             let variants = table(flag, "variants");
             let default_variant =
                 flag["defaultVariant"].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
@@ -140,8 +151,10 @@ impl Flag {
         if let Some(context) = context.as_object_mut() {
             context.insert("$flagd".to_owned(), json!({ "flagKey": key, "timestamp": unix_s }));
         }
-        let failed =
-            |why| Failure { code: "PARSE_ERROR", details: format!("the rule of flag {key} failed: {why}") };
+        let failed = |why| Failure {
+            code: "PARSE_ERROR",
+            details: format!("the rule of flag {key} failed: {why:.256}"),
+        };
         let Some(name) = rule.and_then(|rule| rule.variant(context)).map_err(failed)? else {
             return Ok(Answer { variant: default, reason: "DEFAULT" });
         };

@@ -10,6 +10,7 @@ use datalogic_rs::{
 use serde_json::{Map, Value};
 
 use super::fractional::Fractional;
+use super::meter::{self, Meter, metered, within_limit};
 use crate::formats::text_of;
 
 /// The library's own `fractional` takes only text as variants, and its two others fail on what is no text.
@@ -33,6 +34,7 @@ fn engine(fractional: Fractional) -> Engine {
         .add_operator(OWN[0].1, fractional)
         .add_operator(OWN[1].1, Affix(|text, part| text.starts_with(part)))
         .add_operator(OWN[2].1, Affix(|text, part| text.ends_with(part)))
+        .add_operator(meter::OPERATOR, Meter)
         .build()
 }
 
@@ -84,13 +86,14 @@ impl Rule {
     pub(super) fn compile(rule: &Value, fractional: Fractional) -> Result<Self, String> {
         let engine = &ENGINES[fractional as usize];
         engine
-            .compile(&with_own_operators(rule))
+            .compile(&metered(&with_own_operators(rule)))
             .map(|logic| Self(logic, engine))
             .map_err(|error| error.to_string())
     }
 
     pub(super) fn evaluate(&self, context: &Value) -> Result<Value, String> {
-        self.1.session().eval_into(&self.0, context).map_err(|error| match error.to_string() {
+        let evaluate = || self.1.session().eval_into(&self.0, context).map_err(|error| error.to_string());
+        within_limit(evaluate).map_err(|why| match why {
             why if why.contains("NaN") => {
                 "it divides by zero, or calculates with what is no number".to_owned()
             }

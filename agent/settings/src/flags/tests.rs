@@ -100,3 +100,52 @@ fn checks_name_the_cause() {
     ));
     assert!(found.mistakes.is_empty() && found.doubts.is_empty(), "{found:?}");
 }
+
+#[test]
+fn no_context_makes_a_rule_grow_without_bound() {
+    let (so_far, item) = (json!({"var": "accumulator"}), json!({"var": "current"}));
+    for (step, start) in [
+        (json!({"merge": [so_far, [item]]}), json!([])),
+        (json!({"cat": [so_far, so_far]}), json!("x")),
+        (json!([so_far, so_far]), json!(1)),
+        (json!([so_far]), json!(1)),
+    ] {
+        let rule = json!({"if": [{"reduce": [{"var": "groups"}, step, start]}, "on"]});
+        assert_eq!(ask(&rule, json!({"groups": [1, 2, 3]})).unwrap().0, "on");
+        let failure = ask(&rule, json!({"groups": vec![1; 20_000]})).unwrap_err();
+        assert!(failure.details.contains("shorter lists"), "{failure:?}");
+    }
+    let flags: Vec<Value> = (0..300).map(|key| json!({"key": key.to_string()})).collect();
+    let repeated = json!({"flags": flags, "metadata": {"about": "x".repeat(1 << 16)}});
+    assert!(FlagSet::parse(&repeated).is_err_and(|why| why.contains("metadata")));
+}
+
+#[test]
+fn counting_changes_no_answer() {
+    let context =
+        json!({"n": [3, 1, 2], "users": [{"role": "a"}, {"role": "b"}], "keys": ["n", "x"], "t": ["a", "b"]});
+    let plain = datalogic_rs::Engine::new();
+    for rule in [
+        json!({"max": {"var": "n"}}),
+        json!({"+": {"var": "n"}}),
+        json!({"cat": {"var": "t"}}),
+        json!({"merge": {"var": "n"}}),
+        json!({"!": {"var": "n"}}),
+        json!({"missing": {"var": "keys"}}),
+        json!({"missing_some": [2, {"var": "keys"}]}),
+        json!({"var": ["x", {"var": "n.1"}]}),
+        json!({"map": [{"var": "users"}, [{"var": "role"}, 1]]}),
+        json!({"filter": [{"var": "n"}, {">": [{"var": ""}, 1]}]}),
+        json!({"some": [{"var": "users"}, {"==": [{"var": "role"}, "b"]}]}),
+        json!({"all": [{"var": "x"}, true]}),
+        json!({"none": [{"var": "n"}, {"in": [{"var": ""}, [7, 8]]}]}),
+        json!({"reduce": [{"var": "n"}, {"+": [{"var": "current"}, {"var": "accumulator"}]}, 0]}),
+    ] {
+        let expected: Value = plain.session().eval_into(&plain.compile(&rule).unwrap(), &context).unwrap();
+        assert_eq!(
+            Rule::compile(&rule, Fractional::Text).unwrap().evaluate(&context),
+            Ok(expected),
+            "{rule}"
+        );
+    }
+}

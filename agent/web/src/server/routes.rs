@@ -17,6 +17,7 @@ use groundswell_agent::explain::Wording;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_release::problem::Problem;
 use serde::Deserialize;
+use tokio::sync::Semaphore;
 
 use super::entrance::{self, field, known_visitor, refusal};
 use super::{Peer, Site};
@@ -26,6 +27,9 @@ use crate::page::{self, Address, Mode, Name, Page, View, forms};
 use crate::signing::{Order, Signing};
 
 const FORM_BYTES_MAX: usize = 16 << 10;
+
+/// Pages that are drawn at once. One of a large fleet takes much more memory than its HTML.
+static DRAWING: Semaphore = Semaphore::const_new(4);
 
 type Asked = Result<Query<Address>, QueryRejection>;
 
@@ -65,8 +69,10 @@ async fn render(site: &Arc<Site>, visitor: &Visitor, address: &Address) -> Page 
     let mode =
         if site.signing.is_some() && visitor.role == Role::Operator { Mode::Operator } else { Mode::Reader };
     let (site, address) = (Arc::clone(site), address.clone());
+    let turn = DRAWING.acquire().await;
     // An agent's own tasks run on these threads too.
     let draw = move || {
+        let _turn = turn;
         let wording = Wording { names: (site.names)(), ..Wording::of(&snapshot.agent.node) };
         Page::new(
             &View { snapshot: &snapshot, wording: &wording, mode, problem: latest.problem.as_deref() },

@@ -22,7 +22,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::bodies::{BODY_MAX, Upload, noting_errors, read_if_small};
+use super::bodies::{BODY_MAX, KEPT, Upload, noting_errors, read_if_small};
+use super::connections::Place;
+use crate::budget::Share;
 use crate::model::client::{fetch, send};
 use crate::model::control::{self, Copies, Report, Route};
 use crate::model::validating::VALIDATION_HEADER;
@@ -189,7 +191,7 @@ impl Proxy {
     }
 
     async fn pass_on(&self, mut request: Request<Incoming>) -> Response<Body> {
-        let client = hyper::upgrade::on(&mut request);
+        let (client, place) = (hyper::upgrade::on(&mut request), request.extensions_mut().remove::<Place>());
         let mut response = match send(self.server, request.map(Body::new)).await {
             Ok(response) => response,
             Err(error) => return no_answer(&error),
@@ -197,6 +199,7 @@ impl Proxy {
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             let server = hyper::upgrade::on(&mut response);
             self.relays.spawn(async move {
+                let _place = place;
                 let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
                 tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await
             });
@@ -211,6 +214,8 @@ impl Proxy {
     ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
         head.headers.remove(ACCEPT_ENCODING);
+        // A copy may outlast the connection.
+        head.extensions.remove::<Place>();
         let ab_target = may_route.then(|| self.state().ab_target(&head.headers)).flatten();
         let client_left = Arc::new(AtomicBool::new(false));
         let body = match read_if_small(noting_errors(body, &client_left)).await {
@@ -251,6 +256,7 @@ impl Proxy {
             status: None,
             is_broken: Arc::clone(&is_broken),
             body: Vec::new(),
+            share: Some(KEPT.share()),
             copy,
         };
         let response = match send(self.server, request).await {
@@ -296,19 +302,29 @@ struct Tap {
     /// The server has broken its answer off.
     is_broken: Arc<AtomicBool>,
     body: Vec<u8>,
+    /// `None` once there was no room for the body. Its content is then not judged.
+    share: Option<Share>,
     copy: Option<(SocketAddr, Request<Body>)>,
 }
 
 impl Tap {
     fn keep(&mut self, data: &[u8]) {
-        self.body.extend(data.iter().take(BODY_MAX - self.body.len()));
+        let data = &data[..data.len().min(BODY_MAX - self.body.len())];
+        self.share.take_if(|share| !share.try_grow(data.len()));
+        match self.share {
+            Some(_) => self.body.extend_from_slice(data),
+            None => self.body = Vec::new(),
+        }
     }
 }
 
 impl Drop for Tap {
     fn drop(&mut self) {
         let (proxy, time) = (Arc::clone(&self.proxy), self.began.elapsed());
-        let answer = self.status.filter(StatusCode::is_success).map(|_| proxy.answers.read(&self.body));
+        let answer = self
+            .status
+            .filter(|status| status.is_success() && self.share.is_some())
+            .map(|_| proxy.answers.read(&self.body));
         let is_error = answer == Some(Answer::NotANumber)
             || self.is_broken.load(Ordering::Relaxed)
             || self.status.is_some_and(|status| status.is_server_error());

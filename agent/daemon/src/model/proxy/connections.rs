@@ -9,10 +9,10 @@ use std::time::Duration;
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::sleep;
 
 use super::answering::Proxy;
@@ -21,6 +21,15 @@ use super::answering::Proxy;
 /// long, after any answer under way, is closed; closing at once would cut off a request that is just being sent.
 const IDLE_TIME: Duration = Duration::from_secs(2);
 const TLS_HANDSHAKE: u8 = 0x16;
+/// For each port. Further ones wait in its queue.
+const CONNECTIONS_MAX: usize = 4_096;
+/// Of a request's head, and of what is read or written at once.
+const BUFFER_MAX: usize = 64 << 10;
+/// For the next request. Longer than load balancers keep an unused connection.
+const UNUSED_MAX: Duration = Duration::from_secs(15 * 60);
+
+/// A connection's place among those of its port. What takes the connection over keeps it.
+pub(super) type Place = Arc<OwnedSemaphorePermit>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -34,9 +43,13 @@ pub(super) enum Kind {
 pub(super) fn accept(proxy: &Arc<Proxy>, listener: TcpListener, kind: Kind) {
     let proxy = Arc::clone(proxy);
     tokio::spawn(async move {
-        while let Some(accepted) = proxy.ending.run_until_cancelled(listener.accept()).await {
+        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let next = async || (Arc::clone(&places).acquire_owned().await, listener.accept().await);
+        while let Some((Ok(place), accepted)) = proxy.ending.run_until_cancelled(next()).await {
             match accepted {
-                Ok((stream, peer)) => drop(proxy.work.spawn(serve(Arc::clone(&proxy), stream, peer, kind))),
+                Ok((stream, peer)) => {
+                    proxy.work.spawn(serve(Arc::clone(&proxy), stream, peer, kind, place.into()));
+                }
                 // Out of descriptors.
                 Err(_) => sleep(Duration::from_millis(50)).await,
             }
@@ -44,11 +57,17 @@ pub(super) fn accept(proxy: &Arc<Proxy>, listener: TcpListener, kind: Kind) {
     });
 }
 
-async fn serve(proxy: Arc<Proxy>, stream: TcpStream, peer: SocketAddr, kind: Kind) -> io::Result<()> {
+async fn serve(
+    proxy: Arc<Proxy>,
+    stream: TcpStream,
+    peer: SocketAddr,
+    kind: Kind,
+    place: Place,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     socket2::SockRef::from(&stream).set_keepalive(true)?;
     if let Kind::Other(address) = kind {
-        proxy.relays.spawn(relay(stream, address));
+        proxy.relays.spawn(relay(stream, address, place));
         return Ok(());
     }
     // A request holds a receiver until its answer is sent.
@@ -62,13 +81,15 @@ async fn serve(proxy: Arc<Proxy>, stream: TcpStream, peer: SocketAddr, kind: Kin
     tokio::select! {
         peeked = stream.peek(&mut first) => peeked?,
         () = &mut has_idled => return Ok(()),
+        () = sleep(UNUSED_MAX) => return Ok(()),
     };
     if first[0] == TLS_HANDSHAKE || &first == b"PRI" {
-        proxy.relays.spawn(relay(stream, proxy.server));
+        proxy.relays.spawn(relay(stream, proxy.server, place));
         return Ok(());
     }
     let client = (kind == Kind::Model).then(|| peer.ip().to_canonical());
-    let answer = service_fn(|request| {
+    let answer = service_fn(|mut request: hyper::Request<_>| {
+        request.extensions_mut().insert(Arc::clone(&place));
         let (proxy, busy) = (Arc::clone(&proxy), busy.subscribe());
         let holding = move |frame| {
             let _ = &busy;
@@ -76,7 +97,9 @@ async fn serve(proxy: Arc<Proxy>, stream: TcpStream, peer: SocketAddr, kind: Kin
         };
         async move { Ok::<_, Infallible>(proxy.answer(request, client).await.map(|body| body.map_frame(holding))) }
     });
-    let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), answer).with_upgrades();
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(UNUSED_MAX).max_buf_size(BUFFER_MAX);
+    let connection = builder.serve_connection(TokioIo::new(stream), answer).with_upgrades();
     let mut connection = std::pin::pin!(connection);
     tokio::select! {
         ended = &mut connection => return ended.map_err(io::Error::other),
@@ -85,7 +108,7 @@ async fn serve(proxy: Arc<Proxy>, stream: TcpStream, peer: SocketAddr, kind: Kin
     connection.await.map_err(io::Error::other)
 }
 
-async fn relay(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
+async fn relay(mut client: TcpStream, to: SocketAddr, _place: Place) -> io::Result<()> {
     let mut server = TcpStream::connect(to).await?;
     server.set_nodelay(true)?;
     copy_bidirectional(&mut client, &mut server).await.map(drop)
