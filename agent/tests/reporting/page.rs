@@ -87,7 +87,15 @@ async fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_
         browser.open(&web.1);
         browser.until_text("#rollouts", "None is in progress");
         browser.until_text("#fleet", HOSTILE);
-        assert_eq!(browser.value("location.href"), web.root(), "the token leaves the address");
+        let room = browser.value("location.href").as_str().expect("an address").to_owned();
+        assert!(
+            room.starts_with(&format!("{}~", web.root())) && room.ends_with('/'),
+            "no token is in {room}"
+        );
+        let cookies = |browser: &mut Browser, url: &str| {
+            browser.call("Network.getCookies", &json!({ "urls": [url] }))["cookies"].as_array().map(Vec::len)
+        };
+        assert_eq!([&*room, "http://127.0.0.1:1/"].map(|url| cookies(&mut browser, url)), [Some(1), Some(0)]);
         let plan = "trial_s = 3\nbake_s = 0\nrings = ['staging', 'production']\napprove = ['production']\nring.staging.soak = '1h'";
         story.publish("2", SLEEPS, plan, HOSTILE);
         browser.until_text("#rollouts .card", "web 2");
@@ -126,7 +134,7 @@ async fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_
         story.fleet.machine(1).kill();
         browser.until("!document.getElementById('offline').hidden");
 
-        browser.open(web.root());
+        browser.open(&room);
         story.fleet.machine(0).kill();
         browser.until_text("#connection", "This is as of");
         story.fleet.start(0).expect("the next agent");
@@ -167,12 +175,13 @@ async fn large_fleets_paint_soon_and_stay_smooth() {
             Web::start(Command::new(SWELL).args(["web", "--read-only", "--socket"]).arg(agent.socket()));
         block_in_place(|| {
             browser.open(&web.1);
+            let room = browser.value("location.href").as_str().expect("an address").to_owned();
             for (name, page) in [("overview", ""), ("rollout", &rollout)] {
                 let paint = |_| {
                     // Long enough that the server must ask the agent again.
                     browser.open("about:blank");
                     std::thread::sleep(std::time::Duration::from_millis(1_000 + u64::from(machines) / 20));
-                    browser.open(&format!("{}{page}", web.root()));
+                    browser.open(&format!("{room}{page}"));
                     browser.until(&format!("{PAINT} > 0"));
                     browser.value(PAINT).as_f64().expect("a time")
                 };

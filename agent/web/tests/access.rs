@@ -119,10 +119,10 @@ impl Served {
     }
 
     async fn cookie(&self, token: &str) -> String {
-        format!(
-            "Cookie: other=1; {}",
-            between(&self.ask("POST /login", &format!("token=+{token}%0D%0A")).await, "set-cookie: ", ';')
-        )
+        let form = format!("token=+{token}%0D%0A");
+        let sent_on = self.ask("POST /login", &form).await;
+        let entered = self.ask(&format!("POST {}", between(&sent_on, "location: .", '\r')), &form).await;
+        format!("Cookie: other=1; {}", between(&entered, "set-cookie: ", ';'))
     }
 }
 
@@ -190,6 +190,30 @@ async fn only_an_operator_signs_and_only_what_was_verified_and_shown() {
             lied_to.contains("but it was signed as web 1.1.0") && !lied_to.contains("ticket"),
             "{lied_to}"
         );
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn on_loopback_a_cookie_is_set_only_in_a_folder_that_needs_its_token_to_know() {
+    locally(async {
+        let served = serve(with_tokens).await;
+        let mut rooms = Vec::new();
+        for token in [READER, OPERATOR] {
+            let sent_on = served.ask(&format!("GET /machines?token={token}"), "").await;
+            assert!(status(&sent_on) == "307" && !sent_on.contains("set-cookie"), "{sent_on}");
+            let room = between(&sent_on, "location: ./", '/').to_owned();
+            let entered = served.ask(&format!("GET /{room}/machines?token={token}"), "").await;
+            assert!(entered.contains("location: ./machines\r") && !entered.contains("Path="), "{entered}");
+            let cookie = between(&entered, "set-cookie: ", ';');
+            assert_eq!(status(&served.ask(&format!("GET /{room}/\nCookie: {cookie}"), "").await), "200");
+            assert_eq!(status(&served.ask(&format!("GET /{room}/"), "").await), "401");
+            rooms.push(room);
+        }
+        let elsewhere = served.ask(&format!("POST /{}/login", rooms[0]), &format!("token={OPERATOR}")).await;
+        assert!(elsewhere.contains(&format!("location: ../{}/login", rooms[1])), "{elsewhere}");
+        let by_proxy = served.ask(&format!("GET /?token={READER}\nHost: fleet.example"), "").await;
+        assert!(by_proxy.contains("set-cookie"), "{by_proxy}");
     })
     .await;
 }

@@ -138,14 +138,11 @@ impl Access {
 
     /// Without tokens, a foreign site could point its own name at 127.0.0.1 and read the page.
     pub(crate) fn knows_host(&self, host: &str) -> bool {
-        let host = host.to_lowercase();
-        let name =
-            host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(&*host, |(name, _)| name);
-        let name = name.trim_matches(['[', ']']).trim_end_matches('.');
+        let (name, host) = (host_name(host), host.to_lowercase());
         name == "localhost"
             || name.ends_with(".localhost")
             || name.parse::<IpAddr>().is_ok()
-            || self.config.hosts.iter().any(|known| known == name || *known == host)
+            || self.config.hosts.iter().any(|known| *known == name || *known == host)
     }
 
     pub(crate) fn by_cookie(&self, cookie: &str) -> Option<Visitor> {
@@ -187,6 +184,12 @@ impl Access {
         };
         tracing::warn!(%from, tries, "The web page refused a client certificate: {why}.");
     }
+}
+
+/// Of a `Host` header.
+pub(crate) fn host_name(host: &str) -> String {
+    let name = host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |(name, _)| name);
+    name.trim_matches(['[', ']']).trim_end_matches('.').to_lowercase()
 }
 
 fn read(path: &Path) -> Result<String, Problem> {

@@ -15,6 +15,7 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 use groundswell_release::problem::Problem;
 use url::form_urlencoded;
 
+use super::room::{self, Room};
 use super::{Peer, Site};
 use crate::access::{Denial, Role, Visitor};
 use crate::page::forms;
@@ -32,7 +33,7 @@ pub(super) fn refusal(status: StatusCode, problem: &Problem) -> Response {
     (status, Html(forms::problem(problem))).into_response()
 }
 
-/// Browsers send a host's cookies to all its ports.
+/// Pages on two ports of one host would otherwise replace each other's.
 fn cookie_name(peer: &Peer) -> String {
     format!("groundswell-{}", peer.port)
 }
@@ -102,7 +103,9 @@ async fn admit(site: &Site, peer: &Peer, mut request: Request, next: Next) -> Re
     let others = form_urlencoded::Serializer::new(String::new()).extend_pairs(others).finish();
     let here = if others.is_empty() { path } else { format!("{path}?{others}") };
     if let Some(token) = field(query, "token").filter(|_| !site.access.is_open()) {
-        return enter(site, peer, &token, &here);
+        let again = request.uri().path_and_query().map_or("/", |target| target.as_str());
+        let Room(room) = request.extensions().get().cloned().unwrap_or_default();
+        return enter(site, peer, &Arrival { host: &host, room, again }, &token, &here);
     }
     let bearer = authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let visitor = match (known_visitor(site, peer, request.headers()), bearer) {
@@ -138,11 +141,26 @@ fn denied(site: &Site, denial: Option<Denial>, then: &str) -> Response {
     }
 }
 
-fn enter(site: &Site, peer: &Peer, token: &str, then: &str) -> Response {
+/// Where a token was shown.
+struct Arrival<'a> {
+    host: &'a str,
+    room: Option<String>,
+    /// The path and query that would show it again.
+    again: &'a str,
+}
+
+fn enter(site: &Site, peer: &Peer, arrival: &Arrival<'_>, token: &str, then: &str) -> Response {
     match site.access.by_token(token, peer.address) {
         Ok((visitor, cookie)) => {
+            let (has_tls, own) = (site.access.config().certificate.is_some(), room::of_cookie(&cookie));
+            // With TLS, another port would need the certificate.
+            if !has_tls && room::is_loopback(arrival.host) && arrival.room.as_ref() != Some(&own) {
+                // The cookie gets the folder that the browser sees, of which a proxy may hide a part.
+                let up = if arrival.room.is_some() { ".." } else { "." };
+                return Redirect::temporary(&format!("{up}/{own}{}", arrival.again)).into_response();
+            }
             tracing::info!(from = %peer.address, name = visitor.name, role = ?visitor.role, "Somebody signed in to the web page.");
-            let secure = if site.access.config().certificate.is_some() { "; Secure" } else { "" };
+            let secure = if has_tls { "; Secure" } else { "" };
             let cookie = format!(
                 "{}={cookie}; Max-Age={COOKIE_AGE_S}; HttpOnly; SameSite=Lax{secure}",
                 cookie_name(peer)
@@ -163,7 +181,11 @@ pub(super) async fn login_form(State(site): State<Arc<Site>>) -> Response {
 pub(super) async fn login(
     State(site): State<Arc<Site>>,
     Extension(peer): Extension<Peer>,
+    Extension(Room(room)): Extension<Room>,
+    headers: HeaderMap,
     form: Bytes,
 ) -> Response {
-    enter(&site, &peer, &field(&form, "token").unwrap_or_default(), &field(&form, "then").unwrap_or_default())
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let [token, then] = ["token", "then"].map(|name| field(&form, name).unwrap_or_default());
+    enter(&site, &peer, &Arrival { host, room, again: "/login" }, &token, &then)
 }

@@ -4,6 +4,7 @@
 //! and one that does read connects again without a gap.
 
 mod entrance;
+mod room;
 mod routes;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use axum::{Extension, Router};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustls::pki_types::CertificateDer;
@@ -146,12 +148,16 @@ async fn secure(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Rout
 }
 
 async fn answer(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer, router: Router) {
-    let closing = peer.closing.clone();
+    let (closing, routes) = (peer.closing.clone(), TowerToHyperService::new(router.layer(Extension(peer))));
+    let service = service_fn(move |mut request| {
+        room::take_from(&mut request);
+        routes.call(request)
+    });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(64 << 10)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.layer(Extension(peer))));
+        .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     if timeout(LIFETIME, connection.as_mut()).await.is_err() {
         closing.cancel();

@@ -1,0 +1,46 @@
+//! Keeps a session's cookie from the other ports of loopback.
+//!
+//! A browser sends a host's cookies to all its ports, where any user of the machine may listen. But it sends them only
+//! for the folder in which they were set. So each session has its pages in a room: a folder whose name nobody can guess,
+//! and that is told only for the token. The name alone lets nobody in.
+
+use std::net::IpAddr;
+
+use axum::http::Request;
+
+use crate::access::host_name;
+
+const MARK: char = '~';
+const DIGITS: usize = 32;
+
+/// The room that a request was made in.
+#[derive(Clone, Default)]
+pub(super) struct Room(pub(super) Option<String>);
+
+pub(super) fn of_cookie(cookie: &str) -> String {
+    let name = blake3::Hash::from(blake3::derive_key("groundswell web room 1", cookie.as_bytes()));
+    format!("{MARK}{}", &name.to_hex()[..DIGITS])
+}
+
+/// Under another name, the browser talks to a proxy.
+pub(super) fn is_loopback(host: &str) -> bool {
+    let name = host_name(host);
+    name == "localhost"
+        || name.ends_with(".localhost")
+        || name.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
+}
+
+/// Moves the room from the path into a [`Room`]. All links are relative, so no page knows of it.
+pub(super) fn take_from<B>(request: &mut Request<B>) {
+    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
+    let found = target.strip_prefix('/').and_then(|target| {
+        let (room, rest) = target.split_at_checked(1 + DIGITS)?;
+        let is_room = room.starts_with(MARK) && rest.starts_with('/');
+        Some((room.to_owned(), rest.parse().ok().filter(|_| is_room)?))
+    });
+    let room = found.map(|(room, rest)| {
+        *request.uri_mut() = rest;
+        room
+    });
+    request.extensions_mut().insert(Room(room));
+}
