@@ -143,12 +143,19 @@ pub(super) fn encode_document(signed: &SignedFact) -> String {
     BASE64.encode(&codec::encode(signed))
 }
 
+/// Follows the words of an approval.
+pub(crate) fn ring_sentence(ring: &str) -> String {
+    format!(" That is ring {ring}.")
+}
+
 impl Entry {
     pub fn new(kind: Kind, what: String) -> Self {
         Self { kind, what, unix_ms: crate::clock::unix_ms(), ..Self::default() }
     }
 
     /// `None` unless people signed it. A census can have megabytes, so only its id is kept.
+    ///
+    /// Verifying compares the words with those in old logs, so they never change for a document that an old agent took.
     pub fn of_document(fact: &Fact, signed_by: Vec<SignedBy>) -> Option<Self> {
         let entry = match &fact.statement {
             Statement::Policy(policy) => {

@@ -6,8 +6,10 @@
 //! | [`mod@line`] | the file's format, and reading it |
 //! | [`writer`] | appends on its own thread, and waits out a full disk |
 //! | [`verify`] | checks a file against a fleet bundle |
+//! | `claims` | checks that an entry says what its document says |
 //! | [`dora`] | delivery figures by component and month |
 
+mod claims;
 pub mod dora;
 pub mod entry;
 pub mod line;

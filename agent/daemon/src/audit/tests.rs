@@ -25,9 +25,13 @@ fn note(text: &str) -> Entry {
     Entry::new(Kind::Service, text.to_owned())
 }
 
+fn by(role: &str, keys: &[&KeyPair]) -> Vec<SignedBy> {
+    keys.iter().map(|key| SignedBy { key: key.public(), role: role.to_owned() }).collect()
+}
+
 fn release(bundle: &FleetBundle, key: &KeyPair) -> Entry {
     let fact = Fact::read(bundle.fleet(), released(bundle, "web", key).1).unwrap();
-    Entry::of_document(&fact, vec![SignedBy { key: key.public(), role: "release".to_owned() }]).unwrap()
+    Entry::of_document(&fact, by("release", &[key])).unwrap()
 }
 
 fn append(path: &Path, bundle: &FleetBundle, key: KeyPair, entries: Vec<Entry>) -> Vec<u8> {
@@ -108,6 +112,67 @@ fn a_stranger_cannot_write_a_history_and_a_member_cannot_invent_a_release() {
 }
 
 #[test]
+fn an_entry_says_no_more_and_no_less_than_its_document() {
+    let (keys, bundle) = small_fleet();
+    let release = release(&bundle, &keys.release);
+    let command = |instruction| {
+        let command =
+            Command { rollout: release.rollout.unwrap(), policy: 1, instruction, note: "ok".to_owned() };
+        let fact = Fact::sign(bundle.fleet(), Statement::Command(command), &[&keys.operator]);
+        Entry::of_document(&fact, by("operator", &[&keys.operator])).unwrap()
+    };
+    let census = Entry::of_document(bundle.census_fact().unwrap(), by("enrol", &[&keys.enrol])).unwrap();
+    let honest = [release.clone(), command(Instruction::Stop), command(Instruction::Approve(0)), census];
+    let check = |entries: &[Entry]| verified(&bundle, &written(&bundle, member(), entries.to_vec()), None);
+    assert_eq!(check(&honest).fault, None);
+    let lies: [fn(&mut Entry); 8] = [
+        |entry| entry.what = entry.what.replacen(' ', " not ", 1),
+        |entry| entry.what += " That is ring production.",
+        |entry| entry.kind = Kind::Service,
+        |entry| entry.signed_by.clear(),
+        |entry| entry.signed_by[0].role = "approval:security".to_owned(),
+        |entry| entry.signed_by.push(entry.signed_by[0].clone()),
+        |entry| (entry.kind, entry.document) = (Kind::Release, None),
+        |entry| entry.signed_by[0].key = member().public(),
+    ];
+    for (number, lie) in lies.iter().enumerate() {
+        for (index, line) in (0..honest.len()).zip(1..) {
+            let mut entries = honest.clone();
+            lie(&mut entries[index]);
+            assert_eq!(check(&entries).fault.map(|fault| fault.line), Some(line), "lie {number}");
+        }
+    }
+    assert!(!check(&[Entry { rolls_back: true, ..release.clone() }]).ok);
+    assert!(!check(&[release.clone(), Entry { version: Some("9".to_owned()), ..honest[1].clone() }]).ok);
+    let unproven = check(&[Entry { document: None, signed_by: Vec::new(), ..release }]);
+    assert!(unproven.ok && unproven.notes[0].contains("only the machine's word"), "{unproven:?}");
+}
+
+/// Logs of released agents would otherwise no longer verify.
+#[test]
+fn the_words_for_documents_never_change() {
+    let (keys, bundle) = small_fleet();
+    let words = |statement| {
+        Entry::of_document(&Fact::sign(bundle.fleet(), statement, &[&keys.operator]), Vec::new())
+            .unwrap()
+            .what
+    };
+    let (rollout, note) = (sample::rollout("web", 1).rollout, "why?".to_owned());
+    for (instruction, said) in [
+        (Instruction::Stop, "abort"),
+        (Instruction::Promote(3), "promote to 3 nodes"),
+        (Instruction::Approve(1), "approve the plan's ring number 2"),
+    ] {
+        let command = Command { rollout, policy: 1, instruction, note: note.clone() };
+        assert_eq!(words(Statement::Command(command)), format!("An operator ordered: {said}: why."));
+    }
+    let old = include_bytes!("../../tests/released/audit.jsonl");
+    let bundle = FleetBundle::decode(include_bytes!("../../tests/released/fleet.bundle")).unwrap();
+    let found = verified(&bundle, old, None);
+    assert!(found.ok && found.notes.is_empty(), "{found:?}");
+}
+
+#[test]
 fn a_retired_machine_and_later_keys_verify_with_any_bundle_of_the_fleet() {
     let (keys, old) = small_fleet();
     let (mut new, next) = (old.clone(), Keys::new(9));
@@ -118,9 +183,10 @@ fn a_retired_machine_and_later_keys_verify_with_any_bundle_of_the_fleet() {
     let abort = Command { rollout, policy: 2, instruction: Instruction::Stop, note: String::new() };
     let abort = Fact::sign(old.fleet(), Statement::Command(abort), &[&next.operator]);
     let entries = vec![
-        Entry::of_membership(old.census_fact().unwrap(), Vec::new(), member().public()).unwrap(),
-        Entry::of_document(&policy, Vec::new()).unwrap(),
-        Entry::of_document(&abort, Vec::new()).unwrap(),
+        Entry::of_membership(old.census_fact().unwrap(), by("enrol", &[&keys.enrol]), member().public())
+            .unwrap(),
+        Entry::of_document(&policy, by("root", &[&keys.root, &next.root])).unwrap(),
+        Entry::of_document(&abort, by("operator", &[&next.operator])).unwrap(),
     ];
     let file = written(&old, member(), entries);
     for bundle in [old, new] {

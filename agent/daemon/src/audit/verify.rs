@@ -9,6 +9,7 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use serde::Serialize;
 
+use super::claims::{self, Releases};
 use super::line::Line;
 use super::{Entry, Kind};
 
@@ -43,6 +44,7 @@ pub struct Verifier {
     /// Each key that signed entries, and its first line.
     signers: BTreeMap<NodeId, u64>,
     members: BTreeSet<NodeId>,
+    releases: Releases,
     /// A hash that was noted earlier and has not come yet.
     expected: Option<Digest>,
     last_unix_ms: u64,
@@ -51,8 +53,16 @@ pub struct Verifier {
 impl Verifier {
     /// A chain shows no loss at its end, unless an `expected` hash was noted before.
     pub fn new(bundle: FleetBundle, expected: Option<Digest>) -> Self {
-        let (signers, members) = Default::default();
-        Self { bundle, result: Verification::default(), signers, members, expected, last_unix_ms: 0 }
+        let (signers, members, releases) = Default::default();
+        Self {
+            bundle,
+            result: Verification::default(),
+            signers,
+            members,
+            releases,
+            expected,
+            last_unix_ms: 0,
+        }
     }
 
     /// Lines after a fault are ignored.
@@ -90,7 +100,10 @@ impl Verifier {
                 .and_then(|signed| self.check_document(entry, signed))
                 .map_err(|why| format!("its document: {why}"))?;
             self.result.documents += 1;
+        } else if claims::check_without_document(entry, &self.bundle)? {
+            self.note(format!("entry {number} has no document, so it is only the machine's word"));
         }
+        self.releases.check_subject(entry)?;
         // A verdict may have its time from before the log began.
         if !entry.kind.is_verdict() {
             if entry.unix_ms.saturating_add(60_000) < self.last_unix_ms {
@@ -116,17 +129,13 @@ impl Verifier {
         }
     }
 
-    /// The agent's key alone must not suffice to put words into a signer's mouth.
     fn check_document(&mut self, entry: &Entry, signed: SignedFact) -> Result<(), String> {
         let fact = Fact::read(self.bundle.fleet(), signed).map_err(|why| why.to_string())?;
-        let has_signed = |key| fact.signed.signatures.iter().any(|one| one.key == key && fact.is_signed(one));
-        if let Some(claimed) = entry.signed_by.iter().find(|claimed| !has_signed(claimed.key)) {
-            return Err(format!("{} has not signed it", claimed.key.short()));
-        }
         let (policy, role) = match &fact.statement {
             // So a bundle that is older than the log still serves.
             Statement::Policy(policy) if policy.version > self.bundle.newest_policy().version => {
-                return self.bundle.add(fact);
+                self.bundle.add(fact.clone())?;
+                (policy.version - 1, RoleName::Root)
             }
             Statement::Policy(policy) => {
                 if self.bundle.policy(policy.version) != Some(policy) {
@@ -141,16 +150,8 @@ impl Verifier {
                 self.members.extend(entry.node.filter(|node| census.member(node).is_some()));
                 (census.policy, RoleName::Enrol)
             }
-            Statement::Manifest(manifest) => {
-                let is_named = entry.rollout.is_some_and(|rollout| rollout.0 == fact.id)
-                    && entry.component.as_ref() == Some(&manifest.component)
-                    && entry.version.as_ref() == Some(&manifest.version);
-                is_named.then_some((manifest.policy, RoleName::Release)).ok_or("it is another release")?
-            }
-            Statement::Command(command) => {
-                let is_named = entry.rollout == Some(command.rollout);
-                is_named.then_some((command.policy, RoleName::Operator)).ok_or("it is for another rollout")?
-            }
+            Statement::Manifest(manifest) => (manifest.policy, RoleName::Release),
+            Statement::Command(command) => (command.policy, RoleName::Operator),
             Statement::Pin(pin) => (pin.policy, RoleName::Operator),
             Statement::Kill(kill) => (kill.policy, RoleName::Operator),
             _ => return Err("it is not one that people sign".to_owned()),
@@ -159,10 +160,18 @@ impl Verifier {
             .bundle
             .policy(policy)
             .ok_or_else(|| format!("it names policy {policy}, which is not known"))?;
-        match fact.role_signed(named.role(role)) {
-            true => Ok(()),
-            false => Err(format!("too few {} keys of policy {policy} have signed it", role.as_str())),
+        if !fact.role_signed(named.role(role)) {
+            return Err(format!("too few {} keys of policy {policy} have signed it", role.as_str()));
         }
+        claims::check_signers(entry, &fact, named, role, &self.bundle)?;
+        match self.releases.check_words(entry, &fact)? {
+            "" => {}
+            rest => self.note(format!(
+                "entry {}: its release is not in the log, so {rest:?} is only the machine's word",
+                entry.number
+            )),
+        }
+        Ok(())
     }
 
     pub fn finish(self) -> Verification {

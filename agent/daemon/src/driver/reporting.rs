@@ -133,7 +133,7 @@ impl Reporting {
         {
             let manifest = node.manifests_of(component).find(|(id, _)| id == rollout);
             let ring = manifest.and_then(|(_, manifest)| manifest.plan.rings.get(*ring as usize));
-            entry.what.extend(ring.map(|ring| format!(" That is ring {}.", ring.name)));
+            entry.what.extend(ring.map(|ring| audit::entry::ring_sentence(&ring.name)));
         }
         if let Some(rollout) = entry.rollout.filter(|_| entry.rolls_back) {
             self.notifier.note_rollback(rollout);
