@@ -8,6 +8,7 @@ mod component;
 mod hints;
 mod keys;
 mod maintenance;
+mod prometheus;
 pub mod receivers;
 #[cfg(test)]
 mod tests;
@@ -147,7 +148,7 @@ struct ConfigFile {
     notifications: receivers::NotificationsFile,
     #[serde(default)]
     receiver: Vec<Spanned<receivers::ReceiverFile>>,
-    prometheus: Option<PrometheusServer>,
+    prometheus: Option<Spanned<web::Short<prometheus::PrometheusFile>>>,
     /// These two duplicate `upload` and `download` in `[transfer]`; still read so that older files keep working.
     upload_bytes_per_second: Option<Spanned<u64>>,
     download_bytes_per_second: Option<Spanned<u64>>,
@@ -248,6 +249,10 @@ impl Config {
             let (span, checked) = (traces.span(), traces.into_inner().check(base));
             checked.map_err(|why| diagnostics.add_error(Some(span), format!("traces: {why}"))).ok()
         });
+        let prometheus = file.prometheus.and_then(|server| {
+            let (span, checked) = (server.span(), server.into_inner().check(base));
+            checked.map_err(|why| diagnostics.add_error(Some(span), format!("prometheus: {why}"))).ok()
+        });
         let peers = listen.iter().filter_map(warnings::tcp_address);
         let mut listens: Vec<warnings::ListenSetting> =
             peers.map(|address| ("`listen` for peers".to_owned(), address)).collect();
@@ -304,7 +309,7 @@ impl Config {
             web,
             traces,
             notifications: receivers::check(file.notifications, &file.receiver, base, diagnostics),
-            prometheus: file.prometheus,
+            prometheus,
             transfer: check_caps(
                 [file.upload_bytes_per_second, file.download_bytes_per_second],
                 file.transfer,

@@ -1,6 +1,7 @@
-//! One POST request over a connection of its own. Errors name the host alone, since a URL's path may be the secret.
+//! One request over a connection of its own, usually a POST. Errors name the host alone, since a URL's path may be the secret.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
@@ -9,7 +10,7 @@ use hyper::client::conn::http1;
 use hyper::header::{
     AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT,
 };
-use hyper::{Request, Response};
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
@@ -67,7 +68,7 @@ pub(crate) fn host_of(url: &Url) -> &str {
 }
 
 /// The URL's user and password as a header's value.
-pub(crate) fn basic_authorization(url: &Url) -> Option<String> {
+fn basic_authorization(url: &Url) -> Option<String> {
     let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
     let bytes: Vec<u8> = percent_decode_str(&pair).collect();
     (pair != ":").then(|| format!("Basic {}", data_encoding::BASE64.encode(&bytes)))
@@ -81,7 +82,12 @@ pub(crate) struct Target {
     pub(crate) url: Url,
     headers: Vec<(HeaderName, HeaderValue)>,
     proxy: Option<Url>,
+    /// Without this file, those of the system are trusted.
+    pub(crate) authorities: Option<PathBuf>,
 }
+
+/// Dropping it closes the connection.
+pub(crate) type Connection = AbortOnDropHandle<hyper::Result<()>>;
 
 impl Endpoint {
     pub(crate) fn read(&self) -> Result<Target, String> {
@@ -94,6 +100,7 @@ impl Endpoint {
             url: parse_url(&self.url.read()?, &["https", "http"])?,
             headers: self.headers.iter().map(header).collect::<Result<_, String>>()?,
             proxy: proxy.map_err(|why| format!("proxy: {why}"))?,
+            authorities: tls::file_of_environment(),
         })
     }
 }
@@ -107,17 +114,23 @@ impl Target {
         sent.map_err(|error| SendError { why: format!("{host}: {}", error.why), ..error })
     }
 
-    async fn send(&self, content_type: &'static str, body: Vec<u8>) -> Result<(), SendError> {
+    /// Sends a request with these headers, and `more` unless they replace it.
+    pub(crate) async fn ask(
+        &self,
+        method: Method,
+        more: (HeaderName, &'static str),
+        body: Vec<u8>,
+    ) -> Result<(Response<Incoming>, Connection), String> {
         let (url, is_plain) = (&self.url, self.url.scheme() == "http");
         let (host, path) = (
             &url[Position::BeforeHost..Position::AfterPort],
             &url[Position::BeforePath..Position::AfterQuery],
         );
         let mut request = match self.proxy.as_ref().filter(|_| is_plain) {
-            Some(proxy) => with_proxy_login(Request::post(format!("http://{host}{path}")), proxy),
-            None => Request::post(path),
+            Some(proxy) => with_proxy_login(Request::builder().uri(format!("http://{host}{path}")), proxy),
+            None => Request::builder().uri(path),
         };
-        request = request.header(HOST, host).header(CONTENT_TYPE, content_type);
+        request = request.method(method).header(HOST, host).header(more.0, more.1);
         request = request.header(USER_AGENT, concat!("groundswell/", env!("CARGO_PKG_VERSION")));
         request = basic_authorization(url)
             .into_iter()
@@ -126,7 +139,19 @@ impl Target {
         for (name, value) in &self.headers {
             request.headers_mut().insert(name, value.clone());
         }
-        let (answer, _connection) = exchange(self.connect().await?, request).await?;
+        exchange(self.connect().await?, request).await
+    }
+
+    /// Some servers repeat the request in their error.
+    pub(crate) fn without_secrets(&self, said: &str) -> String {
+        let values = self.headers.iter().filter_map(|(_, value)| value.to_str().ok());
+        let paths = [&self.url[Position::BeforePath..Position::AfterQuery], self.url.path()];
+        let secrets = values.flat_map(str::split_whitespace).chain(paths).filter(|secret| secret.len() > 8);
+        secrets.fold(said.to_owned(), |said, secret| said.replace(secret, "***"))
+    }
+
+    async fn send(&self, content_type: &'static str, body: Vec<u8>) -> Result<(), SendError> {
+        let (answer, _connection) = self.ask(Method::POST, (CONTENT_TYPE, content_type), body).await?;
         let status = answer.status();
         if status.is_success() {
             return Ok(());
@@ -139,13 +164,7 @@ impl Target {
             .await
             .and_then(|frame| frame.ok()?.into_data().ok())
             .unwrap_or_default();
-        let mut said = String::from_utf8_lossy(&start).into_owned();
-        // Some servers repeat the request in their error.
-        let secrets =
-            self.headers.iter().filter_map(|(_, value)| value.to_str().ok()).flat_map(str::split_whitespace);
-        for secret in secrets.chain([path, url.path()]).filter(|secret| secret.len() > 8) {
-            said = said.replace(secret, "***");
-        }
+        let said = self.without_secrets(&String::from_utf8_lossy(&start));
         let said: String =
             said.split_whitespace().flat_map(|word| word.chars().chain([' '])).take(QUOTED_MAX).collect();
         let said = match said.trim() {
@@ -183,7 +202,8 @@ impl Target {
                 Box::new(TokioIo::new(hyper::upgrade::on(answer).await.map_err(|error| error.to_string())?));
         }
         let name = ServerName::try_from(host_of(&self.url).to_owned()).map_err(|error| error.to_string())?;
-        let connector = tokio::task::spawn_blocking(|| tls::connector(tls::file_of_environment())).await;
+        let authorities = self.authorities.clone();
+        let connector = tokio::task::spawn_blocking(|| tls::connector(authorities)).await;
         let secured = connector.map_err(|error| error.to_string())??.connect(name, stream.compat()).await;
         let secured = secured.map_err(|error| tls::describe_failure(&error.to_string()))?;
         Ok(Box::new(secured.compat()))
@@ -208,7 +228,7 @@ fn with_proxy_login(request: hyper::http::request::Builder, proxy: &Url) -> hype
 async fn exchange(
     stream: Box<dyn Stream>,
     request: Request<Full<Bytes>>,
-) -> Result<(Response<Incoming>, AbortOnDropHandle<hyper::Result<()>>), String> {
+) -> Result<(Response<Incoming>, Connection), String> {
     let failed = |error: hyper::Error| format!("no HTTP answer: {error}");
     let mut builder = http1::Builder::new();
     let handshake = builder.title_case_headers(true).max_buf_size(64 << 10).handshake(TokioIo::new(stream));

@@ -3,11 +3,13 @@
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONNECTION, HOST, HeaderName, USER_AGENT};
-use hyper::{HeaderMap, Request, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::task::AbortOnDropHandle;
 use url::{Position, Url};
+
+use crate::outbound::post::Connection;
 
 /// Longest response head in bytes, and the most that is read at once.
 const BUFFER_MAX: usize = 64 << 10;
@@ -17,7 +19,7 @@ pub(super) struct Answer {
     pub(super) status: StatusCode,
     headers: HeaderMap,
     body: Incoming,
-    _connection: AbortOnDropHandle<hyper::Result<()>>,
+    _connection: Connection,
 }
 
 pub(super) async fn get(
@@ -35,11 +37,15 @@ pub(super) async fn get(
         .header(CONNECTION, "close");
     let request = headers.iter().fold(request, |request, (name, value)| request.header(name, *value));
     let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
-    let (head, body) = sender.send_request(request).await.map_err(|error| describe(&error))?.into_parts();
-    Ok(Answer { status: head.status, headers: head.headers, body, _connection: connection })
+    Ok(Answer::new(sender.send_request(request).await.map_err(|error| describe(&error))?, connection))
 }
 
 impl Answer {
+    pub(super) fn new(response: Response<Incoming>, connection: Connection) -> Self {
+        let (head, body) = response.into_parts();
+        Self { status: head.status, headers: head.headers, body, _connection: connection }
+    }
+
     /// Empty if there is none.
     pub(super) fn header(&self, name: &HeaderName) -> String {
         let value = self.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));

@@ -1,31 +1,34 @@
 //! Asks a Prometheus server for one number.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use groundswell_protocol::measure::{Missing, Value};
-use hyper::StatusCode;
-use hyper::header::{ACCEPT, AUTHORIZATION, LOCATION};
-use rustls::pki_types::ServerName;
-use serde::{Deserialize, Deserializer};
-use tokio::net::TcpStream;
-use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+use hyper::header::{ACCEPT, LOCATION};
+use hyper::{Method, StatusCode};
 use url::{Position, Url};
 
-use super::http::{self, Answer};
-use super::{Failure, off_runtime, quote, to_value};
-use crate::outbound::post::basic_authorization;
+use super::http::Answer;
+use super::{Failure, quote, to_value};
+use crate::outbound::post::{Endpoint, Target};
+use crate::outbound::secret::Secret;
 use crate::outbound::tls;
 
 /// Bytes of an answer. One series needs a few hundred.
 const ANSWER_MAX: usize = 64 << 10;
+/// Begins advice on style, which servers before `infos` existed put among their warnings.
+const ADVICE: &str = "PromQL info";
 
 /// `http[s]://[user:password@]host[:port][/prefix]`. Neither `Display` nor `Debug` shows the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PrometheusServer {
     url: Url,
+    pub(crate) token: Option<Secret>,
+    pub(crate) headers: BTreeMap<String, Secret>,
+    pub(crate) proxy: Option<Secret>,
 }
 
 impl FromStr for PrometheusServer {
@@ -54,13 +57,7 @@ impl FromStr for PrometheusServer {
         let prefix = prefix.to_owned();
         url.set_path(&prefix);
         url.set_fragment(None);
-        Ok(Self { url })
-    }
-}
-
-impl<'de> Deserialize<'de> for PrometheusServer {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+        Ok(Self { url, token: None, headers: BTreeMap::new(), proxy: None })
     }
 }
 
@@ -104,7 +101,12 @@ impl PrometheusServer {
         // With the timeout the server stops working on an answer that nobody waits for.
         let seconds = timeout.as_secs_f64().to_string();
         url.query_pairs_mut().append_pair("query", promql).append_pair("timeout", &seconds);
-        let ask = async { read(self.send(&url, authorities).await?).await };
+        let ask = async {
+            let target = self.target(&url, authorities).map_err(|why| misconfigured(&why))?;
+            let asked = target.ask(Method::GET, (ACCEPT, "application/json"), Vec::new()).await;
+            let (response, connection) = asked.map_err(|why| misconfigured(&why))?;
+            read(Answer::new(response, connection), &target).await
+        };
         let result = tokio::time::timeout(timeout, ask).await.unwrap_or_else(|_| {
             let why = format!("no answer within {timeout:?}; check the server, or make the query cheaper");
             Err(Failure::new(Missing::TooSlow, why))
@@ -114,30 +116,18 @@ impl PrometheusServer {
         })
     }
 
-    async fn send(&self, url: &Url, authorities: Option<PathBuf>) -> Result<Answer, Failure> {
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        let port = url.port_or_known_default().unwrap_or_default();
-        let stream = TcpStream::connect((host, port)).await;
-        let stream = stream.map_err(|error| misconfigured(&format!("no connection: {error}")))?;
-        let authorization = basic_authorization(&self.url);
-        let mut headers = vec![(ACCEPT, "application/json")];
-        headers.extend(authorization.as_deref().map(|value| (AUTHORIZATION, value)));
-        let answer = if url.scheme() == "https" {
-            let name =
-                ServerName::try_from(host.to_owned()).map_err(|error| misconfigured(&error.to_string()))?;
-            let connector =
-                off_runtime(move || tls::connector(authorities)).await?.map_err(|why| failed(&why))?;
-            let stream = connector.connect(name, stream.compat()).await.map_err(|error| {
-                failed(&format!(
-                    "TLS failed: {error}; the server needs a certificate for this name from an \
-                     authority of the system or in SSL_CERT_FILE"
-                ))
-            })?;
-            http::get(stream.compat(), url, &headers).await
-        } else {
-            http::get(stream, url, &headers).await
-        };
-        answer.map_err(|error| misconfigured(&format!("no HTTP answer: {error}")))
+    /// Reads the files anew, since tokens expire.
+    fn target(&self, url: &Url, authorities: Option<PathBuf>) -> Result<Target, String> {
+        let mut headers = self.headers.clone();
+        if let Some(token) = self.token.as_ref().map(Secret::read).transpose()? {
+            let bare = token.split_once(' ').filter(|(word, _)| word.eq_ignore_ascii_case("bearer"));
+            let value = format!("Bearer {}", bare.map_or(&*token, |(_, bare)| bare.trim()));
+            headers.insert("Authorization".to_owned(), Secret::Text(value));
+        }
+        let mut target =
+            Endpoint { url: Secret::Text(url.to_string()), headers, proxy: self.proxy.clone() }.read()?;
+        target.authorities = authorities;
+        Ok(target)
     }
 }
 
@@ -149,7 +139,8 @@ fn misconfigured(cause: &str) -> Failure {
     failed(&format!("{cause}; check `prometheus` in agent.toml"))
 }
 
-async fn read(mut answer: Answer) -> Result<Value, Failure> {
+async fn read(mut answer: Answer, target: &Target) -> Result<Value, Failure> {
+    let said = |text: &str| quote(&target.without_secrets(text));
     let status = answer.status;
     if status.is_redirection() {
         let to = quote(&answer.header(&LOCATION));
@@ -158,7 +149,7 @@ async fn read(mut answer: Answer) -> Result<Value, Failure> {
     }
     if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
         return Err(failed(&format!(
-            "it answered {status}; check user:password@ of `prometheus` in agent.toml"
+            "it answered {status}; check user:password@, `token` or the tenant in `headers` of `prometheus` in agent.toml"
         )));
     }
     let body = answer
@@ -172,16 +163,29 @@ async fn read(mut answer: Answer) -> Result<Value, Failure> {
     }
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     match json["status"].as_str() {
-        Some("success") => number(&json["data"]),
+        Some("success") => match doubt(&json) {
+            Some(doubt) => {
+                Err(failed(&format!("the answer may lack data, and does not count: {}", said(doubt))))
+            }
+            None => number(&json["data"]),
+        },
         Some("error") if json["errorType"] == "timeout" => {
             Err(Failure::new(Missing::TooSlow, "the query timed out; make it cheaper"))
         }
         Some("error") => {
-            let error = quote(json["error"].as_str().unwrap_or_default());
+            let error = said(json["error"].as_str().unwrap_or_default());
             Err(failed(&format!("the query failed: {error}; correct it in the plan")))
         }
         _ => Err(misconfigured(&format!("it answered {status}, and not as Prometheus does"))),
     }
+}
+
+/// A server that could not reach all of its stores answers with the rest, and says so beside the result.
+fn doubt(answer: &serde_json::Value) -> Option<&str> {
+    let warnings = answer["warnings"].as_array().into_iter().flatten();
+    let mut warnings = warnings.map(|warning| warning.as_str().unwrap_or("a warning"));
+    let partial = (answer["isPartial"] == true).then_some("the server calls it partial");
+    warnings.find(|warning| !warning.starts_with(ADVICE)).or(partial)
 }
 
 fn number(data: &serde_json::Value) -> Result<Value, Failure> {

@@ -15,6 +15,19 @@ fn server(url: &str) -> PrometheusServer {
     url.parse().expect("URL")
 }
 
+fn configured(lines: &str, folder: &Path) -> Result<PrometheusServer, String> {
+    let config = crate::config::Config::parse(&format!("data = 'd'\nfleet = 'f'\n{lines}"), folder);
+    config.map(|config| config.prometheus.expect("a server")).map_err(|mistakes| format!("{mistakes:?}"))
+}
+
+fn one_with(more: &str) -> Vec<u8> {
+    response(
+        200,
+        "",
+        format!(r#"{{"status":"success",{more}"data":{{"resultType":"scalar","result":[0,"1"]}}}}"#),
+    )
+}
+
 /// Starts `prometheus` with the files in `folder`. `None` if it is not installed.
 fn start_prometheus(folder: &Path, config: &str, arguments: &[&str]) -> Option<(Child, SocketAddr)> {
     fs::write(folder.join("prometheus.yml"), config).expect("configuration");
@@ -142,6 +155,52 @@ async fn other_answers_are_named_and_a_redirect_is_not_followed() {
     assert_fails(result, Missing::TooSlow, "100ms");
 }
 
+#[tokio::test]
+async fn an_answer_that_may_lack_data_is_no_number() {
+    for (more, doubt) in [
+        (r#""warnings":["PromQL info: a name","store eu is down"],"#, Some("store eu is down")),
+        (r#""isPartial":true,"#, Some("partial")),
+        (r#""warnings":["PromQL info: metric might not be a counter"],"infos":["a"],"#, None),
+        (r#""warnings":[],"isPartial":false,"#, None),
+    ] {
+        let fake = Server::answering(vec![one_with(more)]).await;
+        let result = server(&format!("http://{}", fake.address)).query("1", PATIENCE).await;
+        match doubt {
+            Some(words) => assert_fails(result, Missing::QueryFailed, words),
+            None => assert_eq!(result, Ok(ONE)),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_query_takes_its_token_and_tenant_through_a_proxy() {
+    let echo = response(400, "", r#"{"status":"error","error":"sesame-second is too old"}"#);
+    let (proxy, folder) =
+        (Server::answering(vec![one_with(""), echo]).await, tempfile::tempdir().expect("folder"));
+    let lines = format!(
+        "[prometheus]\nurl = 'http://mimir.invalid/prometheus'\ntoken = 'file:token'\nproxy = 'http://{}'\n\
+         headers = {{ X-Scope-OrgID = 'shop' }}",
+        proxy.address
+    );
+    let mimir = configured(&lines, folder.path()).expect("a server");
+    assert_fails(mimir.query("1", PATIENCE).await, Missing::QueryFailed, "token");
+    fs::write(folder.path().join("token"), "sesame-first\n").expect("file");
+    assert_eq!(mimir.query("1", PATIENCE).await, Ok(ONE));
+    fs::write(folder.path().join("token"), "Bearer sesame-second").expect("file");
+    assert_fails(mimir.query("1", PATIENCE).await, Missing::QueryFailed, "*** is too old");
+    for (request, token) in proxy.requests().iter().zip(["first", "second"]) {
+        let request = request.to_lowercase();
+        assert!(
+            request.starts_with("get http://mimir.invalid/prometheus/api/v1/query?query=1&"),
+            "{request}"
+        );
+        assert!(request.contains(&format!("\nauthorization: bearer sesame-{token}\r")), "{request}");
+        assert!(request.contains("\nx-scope-orgid: shop\r"), "{request}");
+    }
+    let twice = configured(&lines.replace("X-Scope-OrgID", "authorization"), folder.path());
+    assert!(twice.expect_err("a mistake").contains("keep one"));
+}
+
 #[test]
 fn a_url_is_read_as_people_write_it_and_its_password_is_never_shown() {
     let cases = [
@@ -158,5 +217,5 @@ fn a_url_is_read_as_people_write_it_and_its_password_is_never_shown() {
         let why = text.parse::<PrometheusServer>().expect_err(text);
         assert!(why.contains("write it like") && !why.contains("secret"), "{why}");
     }
-    assert_eq!(serde_json::from_str("\"http://host\"").ok(), Some(server("http://host/")));
+    assert_eq!(configured("prometheus = 'http://host'", Path::new("/")), Ok(server("http://host/")));
 }
