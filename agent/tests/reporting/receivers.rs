@@ -92,6 +92,11 @@ pub(crate) async fn smtp_server() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
                         "354 go on\r\n"
                     }
                     (None, "RCPT TO:<gone@example.org>") => "550 no such user\r\n",
+                    (None, line)
+                        if line.starts_with("EHLO") && (line.contains('[') || !line.contains('.')) =>
+                    {
+                        "504 need a fully qualified name\r\n"
+                    }
                     (None, _) => "250 ok\r\n",
                     (Some(_), ".") => {
                         kept.lock().unwrap().extend(mail.take());

@@ -7,6 +7,7 @@ use lettre::transport::smtp::authentication::Credentials;
 use lettre::transport::smtp::client::{
     Certificate, CertificateStore, Tls, TlsParameters, TlsParametersBuilder,
 };
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use percent_encoding::percent_decode_str;
 use tokio::time::{Instant, timeout_at};
@@ -17,6 +18,31 @@ use crate::outbound::secret::Secret;
 use crate::outbound::tls;
 
 type Transport = AsyncSmtpTransport<Tokio1Executor>;
+
+/// The name for `EHLO`. Servers refuse one without a dot, `localhost` and `[127.0.0.1]`.
+fn own_name(hostname: &str, hosts: &str, sender_domain: &str) -> String {
+    let is_name = |name: &str| {
+        let is_label = |label: &str| {
+            !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        };
+        name.split('.').all(is_label) && !name.starts_with("localhost")
+    };
+    let is_full = |name: &&str| {
+        is_name(name)
+            && name.contains('.')
+            && ![".local", ".localdomain"].iter().any(|end| name.ends_with(end))
+    };
+    // As `hostname --fqdn` finds it.
+    let lines =
+        hosts.lines().map(|line| line.split('#').next().unwrap_or_default().split_whitespace().skip(1));
+    let listed = lines.filter(|names| names.clone().any(|name| name == hostname)).flatten();
+    let short = hostname.split('.').next().filter(|short| is_name(short)).unwrap_or("groundswell");
+    [hostname]
+        .into_iter()
+        .chain(listed)
+        .find(is_full)
+        .map_or_else(|| format!("{short}.{sender_domain}"), str::to_owned)
+}
 
 /// Also returns its host and port.
 fn transport(mail: &Mail) -> Result<(Transport, String), String> {
@@ -37,7 +63,16 @@ fn transport(mail: &Mail) -> Result<(Transport, String), String> {
         _ => (25, Tls::None),
     };
     let port = url.port().unwrap_or(port);
-    let mut transport = Transport::builder_dangerous(host).port(port).tls(security);
+    let name = match url.path().trim_matches('/') {
+        "" => own_name(
+            &rustix::system::uname().nodename().to_string_lossy(),
+            &std::fs::read_to_string("/etc/hosts").unwrap_or_default(),
+            with_ascii_domain(&mail.from.email).domain(),
+        ),
+        named => named.to_owned(),
+    };
+    let mut transport =
+        Transport::builder_dangerous(host).port(port).tls(security).hello_name(ClientId::Domain(name));
     if !url.username().is_empty() {
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let password = mail
@@ -64,6 +99,11 @@ fn describe(error: &Error) -> String {
         }
         why if why.contains("InvalidContentType") => {
             "it does not begin with TLS; write smtp:// for STARTTLS".to_owned()
+        }
+        why if ["HELO", "EHLO"].iter().any(|word| why.to_uppercase().contains(word)) => {
+            format!(
+                "{why}; name this machine after the server in `smtp`, as in smtp://HOST/web-1.example.org"
+            )
         }
         why if why.contains("certificate") => tls::describe_failure(&why),
         why => why,
@@ -112,5 +152,25 @@ pub(super) async fn send(
     match refused.len() {
         all if all == mail.to.len() => Err(format!("{server}: {why}").into()),
         some => Ok((some > 0).then(|| refused.join("; "))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_greeting_has_a_full_name() {
+        let hosts = "127.0.0.1 localhost localhost.localdomain db\n127.0.1.1\tweb-1.lan.example web-1 # db.example\r\n";
+        for (hostname, name) in [
+            ("a.example.net", "a.example.net"),
+            ("web-1", "web-1.lan.example"),
+            ("db", "db.example.org"),
+            ("pi.local", "pi.example.org"),
+            ("localhost.localdomain", "groundswell.example.org"),
+            ("(none)", "groundswell.example.org"),
+        ] {
+            assert_eq!(own_name(hostname, hosts, "example.org"), name);
+        }
     }
 }
