@@ -21,7 +21,7 @@ clean_up() {
 trap clean_up EXIT
 
 mkdir context data node token
-cp "$binaries/swell" context/
+cp "$binaries/swell" /etc/ssl/certs/ca-certificates.crt context/
 quietly podman build --layers=false --timestamp 0 --tag "$SWELL_IMAGE" --file "$deploy/Containerfile" context
 podman image inspect --format '{{.Size}} bytes: the image' "$SWELL_IMAGE"
 mapfile -t libraries < <(ldd context/swell 2>/dev/null | grep -o '/[^ ]*' | sed 's/.*/&:&:ro/')
@@ -55,6 +55,8 @@ start chart 192.0.2.3 --add-host=swell-shop.default.svc:192.0.2.{3,1} --volume "
 step "three containers join, and one runs a service"
 eventually podman exec "$name-chart" swell status
 eventually admitted 3
+podman cp "$name-plain:/etc/ssl/certs/ca-certificates.crt" authorities.crt
+cmp authorities.crt context/ca-certificates.crt
 quietly podman healthcheck run "${name}_agent_1"
 write_plan 1
 release web 1.0.0 8080
