@@ -281,7 +281,9 @@ impl CheckReport {
             }
             _ => "write it like /ip4/0.0.0.0/udp/7946/quic-v1",
         };
-        self.add_unmet(setting, format!("cannot listen on {address}: {error}"), todo);
+        let taken = address.parse().ok().filter(|_| error.kind() == io::ErrorKind::AddrInUse);
+        let todo = format!("{todo}{}", taken.as_ref().map_or("", groundswell_agent::link::usual_owners));
+        self.add_unmet(setting, format!("cannot listen on {address}: {error}"), &todo);
     }
 
     fn render(&self, screen: Screen) -> String {

@@ -74,6 +74,7 @@ pub use route::{Route, RouteKind};
 pub use settings::{
     ADDRESSES_MAX, CONFIGURED_ADDRESSES_MAX, CONNECTIONS_TARGET, DIRECT_FRAME_BYTES_MAX,
     GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings, MEMORY_BYTES_MAX, parse_address, peer_addresses,
+    usual_owners,
 };
 pub(crate) use start::parse_bootstrap;
 pub use strangers::{JoinHandler, send_join_request};

@@ -117,7 +117,10 @@ pub enum LinkError {
     )]
     NotListenable { address: Multiaddr },
     /// Another process, perhaps another agent, has the port.
-    #[error("cannot listen on {address}: the port is in use; stop the other process or choose another port")]
+    #[error(
+        "cannot listen on {address}: the port is in use; stop the other process or choose another port{}",
+        usual_owners(address)
+    )]
     AddressInUse { address: Multiaddr },
     /// The system refused the address for another reason.
     #[error("cannot listen on {address}: {source}")]
@@ -142,6 +145,17 @@ pub enum LinkError {
     /// The system has no randomness, or the network stack cannot be set up.
     #[error("the network cannot be set up: {0}")]
     Setup(String),
+}
+
+/// To follow the advice for a port that is taken: who else has it by default.
+pub fn usual_owners(address: &Multiaddr) -> &'static str {
+    match port_of(address) {
+        Some(groundswell_release::joining::peer::DEFAULT_PORT) => {
+            ". Docker Swarm and MetalLB use 7946 too: beside them, use `swell join --listen 7947`, or change \
+             `listen` in agent.toml, and name that port in the addresses that others have of this machine"
+        }
+        _ => "",
+    }
 }
 
 /// Parses a configured address. `/p2p/` may be followed by a node id or a peer id.
@@ -296,5 +310,12 @@ mod tests {
         let address = parse_address(&format!(" /ip4/192.0.2.7/tcp/1/p2p/{node}\n")).unwrap();
         assert_eq!(address.to_string(), format!("/ip4/192.0.2.7/tcp/1/p2p/{}", peer_of(node)));
         assert_eq!(split_bootstrap(&address).unwrap().0, node);
+    }
+
+    #[test]
+    fn the_usual_port_names_its_other_users_when_it_is_taken() {
+        let said = |address: &str| LinkError::AddressInUse { address: address.parse().unwrap() }.to_string();
+        assert!(said("/ip4/0.0.0.0/udp/7946/quic-v1").contains("Docker Swarm and MetalLB"));
+        assert!(said("/ip4/0.0.0.0/tcp/7947").ends_with("choose another port"));
     }
 }

@@ -111,7 +111,18 @@ impl Destination {
         Ok(Client::through(tunnel))
     }
 
+    /// sudo compares the arguments too. A wildcard would open every socket of the machine.
+    fn sudoers_line(&self) -> String {
+        let escaped =
+            |letter: char| ["\\".repeat(" ,:=\\#*?[]!".contains(letter).into()), letter.to_string()];
+        let socket = self.socket.as_ref().map(|path| path.chars().flat_map(escaped).collect::<String>());
+        let socket = socket.map(|path| format!(" --socket {path}")).unwrap_or_default();
+        let user = self.user.as_deref().unwrap_or("USER");
+        format!("{user} ALL=(root) NOPASSWD: /usr/bin/swell control-bridge{socket}")
+    }
+
     fn failure(&self, code: Option<i32>) -> CliError {
+        let allow = format!("log in as root, or add to sudoers there: {}", self.sudoers_line());
         let (why, todo) = match code {
             Some(255) => ("ssh could not log in", "check that plain ssh to that host works"),
             Some(127) => ("there is no `swell` in the PATH there", "install it, or link it into /usr/bin"),
@@ -119,10 +130,7 @@ impl Destination {
                 "its `swell` is older than 0.2.0",
                 "update it, or forward the socket with ssh -L and use --socket",
             ),
-            Some(1) => (
-                "this user may not use the agent's socket",
-                "log in as root, or allow `sudo swell control-bridge` without a password",
-            ),
+            Some(1) => ("this user may not use the agent's socket", &*allow),
             _ => ("no agent answers there", "start it, or name its socket: ssh://HOST/PATH/agent.sock"),
         };
         CliError::new(Code::Unreachable, format!("cannot reach the agent on {}", self.host), why, todo)
@@ -162,5 +170,14 @@ mod tests {
         for text in ["", "-oProxyCommand=x", "a;b", "`x`@web", "me:secret@web", "web:ssh"] {
             assert!(line(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn the_line_for_sudoers_has_the_arguments_that_are_sent() {
+        let line = |text: &str| text.parse::<Destination>().unwrap().sudoers_line();
+        assert_eq!(line("deploy@web-1"), "deploy ALL=(root) NOPASSWD: /usr/bin/swell control-bridge");
+        assert!(
+            line("web-1/srv/a b:c/agent.sock").ends_with(r"control-bridge --socket /srv/a\ b\:c/agent.sock")
+        );
     }
 }
