@@ -19,12 +19,16 @@ pub const MEMBERS_MAX: usize = 105_000;
 pub const LABELS_MAX: usize = 4_096;
 /// Deltas in one chain. Each bridges a skipped version and adds work.
 pub const DELTA_CHAIN_MAX: usize = 4;
-/// Rollouts of one component that are kept beside the newest that is done.
+/// Rollouts for one audience that are kept beside the newest that is done.
 pub const ROLLOUTS_MAX: usize = 2;
-/// Rollouts of one component that are accepted at all, allowing for those whose ballots are still in flight.
+/// Rollouts for one audience that are accepted at all, allowing for those whose ballots are still in flight.
 pub const ROLLOUTS_KEPT_MAX: usize = 16;
-/// Peak number of rollouts of one component: adds the newest done one, one on trial here, and a duplicate of each.
+/// Peak number of rollouts for one audience: adds the newest done one, one on trial here, and a duplicate of each.
 pub const ROLLOUTS_HELD_MAX: usize = ROLLOUTS_KEPT_MAX + 4;
+/// Done releases of one component that are kept, each the newest for some machines. Beyond that the oldest goes.
+pub const AUDIENCES_MAX: usize = 64;
+/// Other rollouts of one component that are accepted, over all audiences.
+pub const ROLLOUTS_OF_COMPONENT_MAX: usize = 4 * AUDIENCES_MAX;
 /// Components with a tracked rollout.
 pub const COMPONENTS_MAX: usize = 256;
 /// Remembered documents that need a newer agent.
@@ -269,7 +273,7 @@ pub const LEASE_ROUND_KEPT: Span = Span::seconds(60);
 pub const DOWN_AFTER_MIN: Span = Span::seconds(10);
 
 const _: () = assert!(SUMMARY_ENTRIES_MAX * 24 + 256 <= FRAME_MAX, "a page of a summary fits a frame");
-const _: () = assert!(ROLLOUTS_MAX < ROLLOUTS_KEPT_MAX);
+const _: () = assert!(ROLLOUTS_MAX < ROLLOUTS_KEPT_MAX && ROLLOUTS_KEPT_MAX <= AUDIENCES_MAX);
 const _: () =
     assert!(STATEMENT_MAX + SIGNATURES_MAX * 96 + 256 <= FRAME_MAX, "small facts fit a gossiped frame");
 const _: () =

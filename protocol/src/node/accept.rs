@@ -139,7 +139,7 @@ impl Node {
 
     fn check_manifest(&self, fact: &Arc<Fact>, manifest: &Manifest) -> Result<(), Refusal> {
         let Key::Manifest(component, order, rollout) = &fact.key else { return Err(Refusal::BadFact) };
-        if self.is_obsolete(component, *order, *rollout, self.needs_with_parents(fact)) {
+        if self.is_obsolete(manifest, *rollout, self.needs_with_parents(fact)) {
             return Err(Refusal::Collected);
         }
         let policy = self.trust.policy(manifest.policy).ok_or(Refusal::MissingParent)?;
@@ -152,7 +152,10 @@ impl Node {
         }
         let of_component: Vec<_> =
             self.rollouts.of_component(component).filter(|r| self.ruling(r) != Some(Ruling::Void)).collect();
-        let duplicates = of_component.iter().filter(|r| r.manifest.order == *order).count();
+        // Two with its very audience already stop everything that it would.
+        let is_duplicate =
+            |other: &Manifest| other.order == *order && other.select.is_same_as(&manifest.select);
+        let duplicates = of_component.iter().filter(|r| is_duplicate(&r.manifest)).count();
         let components: BTreeSet<_> = self.rollouts.iter().map(|r| &r.manifest.component).collect();
         mark!(ThirdTwinRefused if duplicates >= 2);
         if duplicates >= 2 || (of_component.is_empty() && components.len() >= COMPONENTS_MAX) {

@@ -56,11 +56,7 @@ impl Node {
         done.sort_by_key(|rollout| (&rollout.manifest.component, std::cmp::Reverse(rollout.manifest.order)));
         for member in census.members.iter().filter(|member| member.node != self.me && !done.is_empty()) {
             let heard = self.heard_of(member.node, now);
-            let is_for_it = |rollout: &&&Rollout| {
-                rollout.roster.rank(&member.node).is_some()
-                    || rollout.manifest.select.includes(census, member)
-                        && self.was_left_out(rollout, &member.node) != Some(false)
-            };
+            let is_for_it = |rollout: &&&Rollout| rollout.manifest.select.includes(census, member);
             for releases in done.chunk_by(|one, next| one.manifest.component == next.manifest.component) {
                 let Some(target) = releases.iter().find(is_for_it) else { continue };
                 let why = self.why_other_lacks(target, &heard);

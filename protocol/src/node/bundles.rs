@@ -7,6 +7,7 @@ use super::event::{Event, Stage};
 use super::outbox::Outbox;
 use super::record::Ending;
 use super::rollout::Rollout;
+use super::tombstones::Tombstone;
 use crate::bounds::PART_REVERT_MARGIN;
 use crate::facts::{Ballot, BallotValue, Statement, StopReason, VoteState};
 use crate::mutations::swappable;
@@ -72,9 +73,27 @@ impl Node {
         })
     }
 
-    /// Whether a done release, the part itself or a later one, makes waiting for it needless.
-    fn is_part_done(&self, part: &Part) -> bool {
-        self.done_order(&part.component).is_some_and(|done| done >= part.order)
+    /// Whether done releases, the part itself or later ones for its machines, make waiting for it needless.
+    fn is_part_done(&self, rollout: &Rollout, part: &Part) -> bool {
+        let done = self.done_releases(&part.component).filter(|(order, _)| *order >= part.order);
+        let mut done = done.map(|(_, audience)| audience);
+        if let Some(other) = self.part_of(rollout, part) {
+            return other.has_lost_members || other.manifest.select.is_covered_by(done);
+        }
+        match self.retired_part(rollout, part) {
+            Some(retired) => retired.audience().is_covered_by(done),
+            // No part is done before all are complete.
+            None if rollout.is_done() => done.next().is_some(),
+            None => rollout.manifest.select.is_covered_by(done),
+        }
+    }
+
+    fn retired_part(&self, rollout: &Rollout, part: &Part) -> Option<&Tombstone> {
+        let retired = self.tombstones.iter().filter(|one| {
+            (&one.component, one.order) == (&part.component, part.order)
+                && one.manifest.as_ref().is_none_or(|manifest| manifest.bundle == rollout.manifest.bundle)
+        });
+        retired.max_by_key(|one| one.ending == Ending::Stopped)
     }
 
     pub(super) fn bundle_progress(&self, rollout: &Rollout) -> Option<BundleProgress> {
@@ -88,7 +107,11 @@ impl Node {
             OtherPart {
                 index,
                 is_earlier: index < own,
-                rings: if self.is_part_done(part) { Some((usize::MAX, usize::MAX)) } else { tracked },
+                rings: if self.is_part_done(rollout, part) {
+                    Some((usize::MAX, usize::MAX))
+                } else {
+                    tracked
+                },
                 is_live: tracked.is_some() || live.any(|other| other.manifest.order > part.order),
             }
         };
@@ -102,9 +125,7 @@ impl Node {
         let (earlier, later) = rollout.other_parts();
         earlier.iter().chain(later).any(|part| match self.part_of(rollout, part) {
             Some(other) => other.derived.stop.is_some_and(|stop| stop != Stop::Bundle),
-            None => self.tombstones.iter().any(|one| {
-                (&one.component, one.order, one.ending) == (&part.component, part.order, Ending::Stopped)
-            }),
+            None => self.retired_part(rollout, part).is_some_and(|one| one.ending == Ending::Stopped),
         })
     }
 
@@ -136,7 +157,7 @@ impl Node {
             });
             let done = done.max_by_key(|other| other.manifest.order);
             let Some(other) = done.or_else(|| self.part_of(rollout, part)) else {
-                return (!self.is_part_done(part)).then_some((part, false));
+                return (!self.is_part_done(rollout, part)).then_some((part, false));
             };
             let is_stuck = matches!(other.install.stage, Stage::Failed | Stage::Skipped | Stage::Stuck)
                 || self.own_pin(other, now).is_some()

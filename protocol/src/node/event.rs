@@ -62,6 +62,9 @@ pub enum Refusal {
     /// The frame's version is newer than this node supports.
     NewerFrame,
     NeedsAgent,
+    /// A submitted release has the order of a known one, so both would be stopped. Between peers it is accepted, as
+    /// the proof of that.
+    SequenceTaken,
 }
 
 impl Refusal {
@@ -73,7 +76,7 @@ impl Refusal {
             | Self::Unsigned
             | Self::NoSeat
             | Self::OutOfRange => Blame::Peer,
-            Self::BrokenChain | Self::StalePolicy => Blame::Signer,
+            Self::BrokenChain | Self::StalePolicy | Self::SequenceTaken => Blame::Signer,
             Self::NotKept => Blame::Disk,
             Self::NotAMember
             | Self::MissingParent
@@ -108,6 +111,9 @@ impl Refusal {
             Self::NewerFrame => "the frame is of a later version than this agent speaks: update this agent",
             Self::NeedsAgent => {
                 "it needs a later agent than this one: update this agent, or submit it to a later one"
+            }
+            Self::SequenceTaken => {
+                "another release of the component with the same sequence came first: build it again with --socket, so that it gets a later one"
             }
             Self::NotKept => {
                 "this agent could not store it: free some space on its disk, and submit it again"

@@ -9,7 +9,7 @@ use super::record::Record;
 use super::rollout::Rollout;
 use super::rollouts::Position;
 use super::writes::AfterWrite;
-use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_TIMEOUT, SEQUENCE_LEAD_MAX};
+use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_TIMEOUT};
 use crate::facts::{Ballot, BallotKind, BallotValue, Key, Propose, Registers, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -20,9 +20,7 @@ use crate::rollout::derived::ballot_of;
 use crate::rollout::gate::{Ceiling, GateBlockers, allowed, room, runs_somewhere};
 use crate::rollout::view::{Deferral, ViewContext};
 use crate::time::{Span, Time};
-use crate::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Requirement};
-use crate::trust::names::ComponentName;
-use crate::version::AgentVersion;
+use crate::trust::manifest::{ComponentKind, Manifest, Requirement};
 
 /// What a recount needs to know beyond its own rollout.
 struct Surroundings {
@@ -83,13 +81,12 @@ impl Node {
 
     fn gate_blockers(&self, tracked: &Rollout, now: Time) -> GateBlockers {
         let (id, manifest) = (tracked.id, &tracked.manifest);
-        let bound = self.bindings.get(&(manifest.component.clone(), manifest.order));
         let opened = ballot_of(&self.registers, id, self.me, BallotKind::Open).is_some();
         let newer_census = self.trust.newest_census().is_some_and(|(newest, _)| newest != manifest.census);
         let hold = manifest.plan.hold_time();
-        let requirement_not_done = self.unmet_requirements(manifest).next().is_some();
+        let requirement_not_done = self.unmet_requirements(tracked).next().is_some();
         GateBlockers {
-            bound: bound.is_some_and(|rollout| *rollout != id),
+            bound: self.is_bound_to_another(tracked, opened),
             superseded: self.superseded(tracked),
             signers_revoked: tracked.policy_check.as_ref().is_some_and(|review| !review.accepts_signers),
             outside_limits: tracked.is_limited_at(tracked.roster.count().saturating_sub(1)),
@@ -99,25 +96,20 @@ impl Node {
             expired: self.clocks.corrected(now).is_some_and(|wall| wall > manifest.expires),
             sequence_too_far: self.is_too_far_ahead(&manifest.component, manifest.order),
             requirement_not_done,
-            requirements_in_progress: requirement_not_done && self.requirements_in_progress(manifest),
+            requirements_in_progress: requirement_not_done && self.requirements_in_progress(tracked),
             ..GateBlockers::default()
         }
     }
 
-    pub(super) fn unmet_requirements<'a>(
-        &self,
-        manifest: &'a Manifest,
-    ) -> impl Iterator<Item = &'a Requirement> {
-        manifest.requires.iter().filter(|required| {
-            self.done_order(&required.component).is_none_or(|done| done.sequence < required.min_sequence)
-        })
+    fn unmet_requirements<'a>(&self, rollout: &'a Rollout) -> impl Iterator<Item = &'a Requirement> {
+        rollout.manifest.requires.iter().filter(move |required| !self.is_met(rollout, required))
     }
 
     /// Whether every requirement is done or being rolled out. False for cyclic requirements.
-    fn requirements_in_progress(&self, manifest: &Manifest) -> bool {
+    fn requirements_in_progress(&self, rollout: &Rollout) -> bool {
         let mut live: Vec<&Manifest> = Vec::new();
-        let are_live = |manifest: &Manifest, live: &[&Manifest]| {
-            self.unmet_requirements(manifest).all(|required| {
+        let are_live = |rollout: &Rollout, live: &[&Manifest]| {
+            self.unmet_requirements(rollout).all(|required| {
                 live.iter().any(|other| {
                     other.component == required.component && other.order.sequence >= required.min_sequence
                 })
@@ -127,56 +119,16 @@ impl Node {
         loop {
             let before = live.len();
             others.retain(|other| {
-                let goes_live = are_live(&other.manifest, &live);
+                let goes_live = are_live(other, &live);
                 if goes_live {
                     live.push(&other.manifest);
                 }
                 !goes_live
             });
             if live.len() == before {
-                return are_live(manifest, &live);
+                return are_live(rollout, &live);
             }
         }
-    }
-
-    /// The order of the component's newest done release.
-    pub(super) fn done_order(&self, component: &ComponentName) -> Option<ReleaseOrder> {
-        let kept = self.rollouts.of_component(component).filter(|r| r.is_done());
-        kept.map(|r| r.manifest.order).chain(self.tombstones.newest_done(component)).max()
-    }
-
-    /// Like `done_order`, ignoring releases that left out agents of this version.
-    pub(super) fn done_order_for(
-        &self,
-        component: &ComponentName,
-        agent: AgentVersion,
-    ) -> Option<ReleaseOrder> {
-        if !self.has_later_rollouts() {
-            return self.done_order(component);
-        }
-        // No tombstones needed: the newest done release for each agent version is still tracked.
-        let done = self.rollouts.of_component(component).filter(|r| r.is_done());
-        done.filter(|r| r.is_for(agent)).map(|r| r.manifest.order).max()
-    }
-
-    /// Whether a sequence is so far ahead of the newest done one that it must be a mistake or a theft.
-    fn is_too_far_ahead(&self, component: &ComponentName, order: ReleaseOrder) -> bool {
-        let done = self.done_order(component).unwrap_or_default();
-        let base = if done.epoch == order.epoch { done.sequence } else { 0 };
-        order.sequence > base.saturating_add(SEQUENCE_LEAD_MAX)
-    }
-
-    /// Whether a later release can proceed. One that leaves out old agents does not count, because this rollout must
-    /// still finish for them.
-    pub(super) fn superseded(&self, rollout: &Rollout) -> bool {
-        let manifest = &rollout.manifest;
-        self.rollouts.of_component(&manifest.component).any(|other| {
-            other.is_for(rollout.needs)
-                && other.manifest.order.supersedes(manifest.order)
-                && !other.is_stopped()
-                && other.policy_check.as_ref().is_none_or(|review| review.outside_limits.is_none())
-                && !self.is_too_far_ahead(&other.manifest.component, other.manifest.order)
-        })
     }
 
     fn cast_ballot(&mut self, rollout: &Rollout, value: BallotValue, out: &mut impl Outbox) -> bool {
@@ -267,12 +219,29 @@ impl Node {
         }
     }
 
+    /// Whether this juror has opened another release of the same order that may share machines with this one.
+    fn is_bound_to_another(&self, rollout: &Rollout, has_opened: bool) -> bool {
+        let manifest = &rollout.manifest;
+        let bound = self.bindings.get(&(manifest.component.clone(), manifest.order));
+        bound.is_some_and(|bound| {
+            let other = self.twins(rollout.id, manifest).find(|(id, ..)| id == bound);
+            match other {
+                _ if *bound == rollout.id => false,
+                Some((_, audience, _)) => audience.overlaps(&manifest.select),
+                // Its audience is forgotten. It was known, and another one, when this juror first opened this release.
+                None => !has_opened || manifest.select.is_everybody(),
+            }
+        })
+    }
+
     /// Binds the component's order to this rollout, before the first opening and for ever (S8). The
     /// record goes to disk before the ballot does, so the ballot's durability covers it.
     fn bind(&mut self, rollout: &Rollout, out: &mut impl Outbox) -> bool {
         let key = (rollout.manifest.component.clone(), rollout.manifest.order);
         if let Some(bound) = self.bindings.get(&key) {
-            return *bound == rollout.id;
+            // An order has one such record. For a second audience the manifest serves, which stops every rival.
+            return *bound == rollout.id
+                || self.writes.write(Record::Fact(rollout.fact.signed.clone()), AfterWrite::Nothing, out);
         }
         let record = Record::Binding { component: key.0.clone(), order: key.1, rollout: rollout.id };
         let taken = self.writes.write(record, AfterWrite::Nothing, out);

@@ -211,7 +211,8 @@ impl Node {
         let limits = measured.alarms.iter().filter(|(rule, _)| !rule.is_comparison());
         let rules: Vec<_> = limits.map(|(rule, alarm)| measured.condition_of(rule, alarm, now)).collect();
         let budget = measured.served.and_then(|served| {
-            let objectives = self.rollouts.of_component(name).filter_map(|rollout| {
+            let own = self.rollouts.of_component(name).filter(|rollout| self.is_in(&rollout.manifest.select));
+            let objectives = own.filter_map(|rollout| {
                 let objective = rollout.manifest.plan.objective.filter(|one| one.over_s == served.over_s)?;
                 Some(((!rollout.is_stopped(), rollout.manifest.order), objective))
             });

@@ -8,7 +8,6 @@ use super::outbox::Outbox;
 use super::record::Record;
 use super::rollout::Rollout;
 use super::rollouts::Position;
-use super::withdrawn::Ruling;
 use super::writes::AfterWrite;
 use crate::facts::{BallotKind, BallotValue, Beacon, Fact, Key, RolloutId, SignedFact, Statement};
 use crate::identity::NodeId;
@@ -241,24 +240,17 @@ impl Node {
         Some(Box::new(rollout))
     }
 
-    /// Whether another manifest has the same component and order.
+    /// Whether another manifest has the same component and order, and a machine could be in both audiences.
     pub(super) fn conflicts(&self, this: &Rollout) -> bool {
         swappable!(conflicts());
-
-        let is_duplicate = |other: &Rollout| {
-            other.id != this.id
-                && other.manifest.order == this.manifest.order
-                && other.manifest.component == this.manifest.component
-                && self.ruling(other) != Some(Ruling::Void)
-        };
-
         // A retired duplicate still counts: a stop is never undone.
-        let retired = self.tombstones.iter().any(|t| {
-            t.rollout != this.id && t.order == this.manifest.order && t.component == this.manifest.component
-        });
-        mark!(TwinOfBuried if retired);
-        mark!(TwinsMeet if self.rollouts.iter().any(is_duplicate));
-        retired || self.rollouts.iter().any(is_duplicate)
+        let duplicates = || {
+            let twins = self.twins(this.id, &this.manifest);
+            twins.filter(|(_, audience, _)| audience.overlaps(&this.manifest.select))
+        };
+        mark!(TwinOfBuried if duplicates().any(|(_, _, is_retired)| is_retired));
+        mark!(TwinsMeet if duplicates().any(|(_, _, is_retired)| !is_retired));
+        duplicates().next().is_some()
     }
 
     /// Re-derives stale rollouts and persists the ballots behind each change.

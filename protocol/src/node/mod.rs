@@ -21,7 +21,7 @@
 //! | `versions`, `large_fleet` | mixed agent versions; drawn juries |
 //! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
 //! | `signers`, `withdrawn` | who signed a document; the effect of removing keys |
-//! | `retention`, `tombstones` | retiring old rollouts |
+//! | `succession`, `retention`, `tombstones` | which release supersedes which; retiring old rollouts |
 //! | `restore`, `report`, `sizes` | start from records; status; table sizes |
 
 mod accept;
@@ -59,6 +59,7 @@ mod signing;
 mod signing_source;
 mod sizes;
 pub mod status;
+mod succession;
 mod syncing;
 mod timers;
 mod tombstones;

@@ -259,7 +259,7 @@ impl Node {
             my_stage: rollout.install.stage,
             trial_wait: self.trial_wait(rollout),
             local_error: rollout.install.local_error(rollout.is_stopped(), now),
-            requires: self.requirement_statuses(manifest),
+            requires: self.requirement_statuses(rollout),
             trial_left_ms: rollout.install.trial_ends().map(|at| at.since(now).0),
             votes: roster
                 .members
@@ -291,13 +291,13 @@ impl Node {
         Some(panel.summary(&tried, rollout.counts_votes(), now))
     }
 
-    fn requirement_statuses(&self, manifest: &Manifest) -> Vec<RequirementStatus> {
+    fn requirement_statuses(&self, rollout: &Rollout) -> Vec<RequirementStatus> {
         let status = |required: &Requirement| RequirementStatus {
             component: required.component.clone(),
             min_sequence: required.min_sequence,
-            done: self.unmet_requirements(manifest).all(|missing| missing != required),
+            done: self.is_met(rollout, required),
         };
-        manifest.requires.iter().map(status).collect()
+        rollout.manifest.requires.iter().map(status).collect()
     }
 
     fn left_out(&self, manifest: &Manifest) -> Vec<NodeId> {

@@ -21,7 +21,7 @@ use super::syncing::Syncs;
 use super::tombstones::{Tombstone, Tombstones};
 use super::versions::Versions;
 use super::writes::Writes;
-use crate::facts::{BadFact, Fact, Registers, SignedFact, Statement};
+use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, Statement};
 use crate::lease::book::Book;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::SmallSet;
@@ -103,7 +103,7 @@ impl Node {
                 }
                 Record::Lease { node, round, claim } => self.restore_lease(node, round, claim),
                 Record::Tombstone { component, order, rollout, ending } => {
-                    self.tombstones.add(Tombstone { rollout, component, order, ending });
+                    self.tombstones.add(Tombstone { rollout, component, order, ending, manifest: None });
                 }
             }
         }
@@ -121,6 +121,11 @@ impl Node {
             }
         }
         readable.sort_by(|a, b| a.key.cmp(&b.key));
+        for fact in &readable {
+            if let Statement::Manifest(manifest) = &fact.statement {
+                self.tombstones.restore_manifest(RolloutId(fact.id), manifest);
+            }
+        }
         for fact in readable {
             if let Ok(Some(fact)) = self.validate_decoded_if_new(Ok(fact)) {
                 self.restore_fact(&fact);

@@ -1,52 +1,70 @@
 //! Retires old rollouts and censuses, with their facts and records.
 
+use std::sync::Arc;
+
 use super::Node;
+use super::event::{Event, Hold};
 use super::outbox::Outbox;
 use super::record::{Ending, Record};
 use super::rollout::Rollout;
 use super::tombstones::Tombstone;
 use super::withdrawn::Ruling;
 use super::writes::AfterWrite;
-use crate::bounds::{CENSUSES_MAX, RETIRE_AFTER, ROLLOUTS_KEPT_MAX, ROLLOUTS_MAX};
+use crate::bounds::{
+    AUDIENCES_MAX, CENSUSES_MAX, RETIRE_AFTER, ROLLOUTS_KEPT_MAX, ROLLOUTS_MAX, ROLLOUTS_OF_COMPONENT_MAX,
+};
+use crate::digest::Digest;
 use crate::facts::{Key, RolloutId};
 use crate::marks::mark;
 use crate::mutations::swappable;
+use crate::small_map::SmallSet;
 use crate::time::Time;
-use crate::trust::manifest::ReleaseOrder;
+use crate::trust::manifest::Manifest;
 use crate::trust::names::ComponentName;
 use crate::version::AgentVersion;
 
 impl Node {
-    /// Whether a rollout was retired, precedes a done one, or has too many successors. Such manifests are refused.
+    /// Whether a rollout was retired, is replaced by done ones, or has too many successors. Such manifests are refused.
     ///
     /// Only rollouts that agent version `needs` understands count, so that all such agents agree and their syncs
     /// converge.
-    pub(super) fn is_obsolete(
-        &self,
-        component: &ComponentName,
-        order: ReleaseOrder,
-        id: RolloutId,
-        needs: AgentVersion,
-    ) -> bool {
-        let done = self.done_order_for(component, needs);
-        mark!(TombstoneKeepsOut if self.tombstones.contains(id) && done.is_none_or(|done| order >= done));
-        mark!(OlderThanDone if done.is_some_and(|done| order < done) && self.rollouts.get(id).is_none());
-        self.tombstones.contains(id)
-            || done.is_some_and(|done| done.supersedes(order))
-            || (done != Some(order) && self.successor_count(component, order, needs) >= ROLLOUTS_KEPT_MAX)
+    pub(super) fn is_obsolete(&self, manifest: &Manifest, id: RolloutId, needs: AgentVersion) -> bool {
+        let is_replaced = self.is_replaced(manifest, needs);
+        mark!(TombstoneKeepsOut if self.tombstones.contains(id) && !is_replaced);
+        mark!(OlderThanDone if is_replaced && self.rollouts.get(id).is_none());
+        self.tombstones.contains(id) || is_replaced || self.is_beyond_bounds(manifest, id, needs)
     }
 
-    fn successor_count(&self, component: &ComponentName, order: ReleaseOrder, needs: AgentVersion) -> usize {
-        self.rollouts.of_component(component).filter(|r| r.needs <= needs && r.manifest.order > order).count()
+    fn is_beyond_bounds(&self, manifest: &Manifest, id: RolloutId, needs: AgentVersion) -> bool {
+        let known = self.rollouts.of_component(&manifest.component).filter(|r| r.needs <= needs);
+        let later = known.clone().filter(|r| (r.manifest.order, r.id) > (manifest.order, id));
+        let count = later.clone().count();
+        if count < ROLLOUTS_KEPT_MAX {
+            return false;
+        }
+        let is_needed = |r: &&Rollout| r.is_done() && !self.is_replaced(&r.manifest, r.needs);
+        let is_done = known.clone().any(|r| {
+            r.is_done() && r.manifest.order == manifest.order && r.manifest.select.overlaps(&manifest.select)
+        });
+        count >= AUDIENCES_MAX && later.filter(is_needed).count() >= AUDIENCES_MAX
+            || !is_done
+                && (count >= ROLLOUTS_OF_COMPONENT_MAX
+                    || self.successor_count(manifest, needs) >= ROLLOUTS_KEPT_MAX)
     }
 
-    /// The newest done rollout stays, for late joiners and nodes that were offline. A stopped one stays until it is
-    /// displaced, so that its stop spreads.
+    /// Later releases for its whole audience.
+    fn successor_count(&self, manifest: &Manifest, needs: AgentVersion) -> usize {
+        let all = self.rollouts.of_component(&manifest.component).filter(|r| r.needs <= needs);
+        all.filter(|r| r.manifest.order > manifest.order && r.manifest.select.covers(&manifest.select))
+            .count()
+    }
+
+    /// The newest done rollout of each audience stays, for late joiners and nodes that were offline. A stopped one stays
+    /// until it is displaced, so that its stop spreads.
     fn is_displaced(&self, rollout: &Rollout, now: Time) -> bool {
         !rollout.is_done()
             && now >= rollout.timers.since + RETIRE_AFTER
-            && self.successor_count(&rollout.manifest.component, rollout.manifest.order, rollout.needs)
-                > ROLLOUTS_MAX
+            && self.successor_count(&rollout.manifest, rollout.needs) > ROLLOUTS_MAX
     }
 
     /// When the next rollout becomes old enough to be displaced.
@@ -65,7 +83,7 @@ impl Node {
             .iter()
             .filter(|r| !r.install.is_in_progress())
             .filter(|r| {
-                self.is_obsolete(&r.manifest.component, r.manifest.order, r.id, r.needs)
+                self.is_obsolete(&r.manifest, r.id, r.needs)
                     || self.is_displaced(r, now)
                     || r.settled_at.is_some() && self.ruling(r) == Some(Ruling::Void)
             })
@@ -73,7 +91,7 @@ impl Node {
             .collect();
         mark!(PutAwayWaits if self.rollouts.iter().any(|r| r.install.is_in_progress()
             && (self.is_displaced(r, now)
-                || self.is_obsolete(&r.manifest.component, r.manifest.order, r.id, r.needs))));
+                || self.is_obsolete(&r.manifest, r.id, r.needs))));
         for id in &over {
             self.retire(*id, out);
         }
@@ -82,19 +100,77 @@ impl Node {
         if !over.is_empty() || self.trust.census_count() > CENSUSES_MAX + awaited {
             self.collect_censuses(out);
         }
+        self.review_audiences(now, out);
+    }
+
+    /// Updates what follows from releases that are not for everybody.
+    fn review_audiences(&mut self, now: Time, out: &mut impl Outbox) {
+        let is_plain = |r: &Rollout| r.manifest.select.is_everybody() && !r.has_lost_members;
+        if self.rollouts.iter().all(is_plain) {
+            return self.registers.withhold(SmallSet::default());
+        }
+        for position in self.rollouts.positions() {
+            let has_lost_members = self.has_lost_its_members(self.rollouts.at(position));
+            let rollout = self.rollouts.at_mut(position);
+            if std::mem::replace(&mut rollout.has_lost_members, has_lost_members) != has_lost_members {
+                rollout.review_at = now;
+            }
+            if has_lost_members
+                && std::mem::replace(&mut rollout.timers.hold, Hold::Superseded) != Hold::Superseded
+            {
+                out.report(Event::Holding { rollout: rollout.id, hold: Hold::Superseded });
+            }
+        }
+        if self.versions.own() >= AgentVersion::AUDIENCES {
+            self.registers.withhold(self.dropped_by_older_agents());
+        }
+    }
+
+    /// The manifests and censuses that are kept here only for their audiences' sake.
+    fn dropped_by_older_agents(&self) -> SmallSet<Digest> {
+        let is_dropped = |rollout: &Rollout| {
+            let later = self.rollouts.of_component(&rollout.manifest.component).filter(|other| {
+                other.manifest.order > rollout.manifest.order && other.needs < AgentVersion::AUDIENCES
+            });
+            later.clone().any(|other| other.is_done() && other.is_for(rollout.needs))
+                || !rollout.is_done()
+                    && later.filter(|other| other.needs <= rollout.needs).count() > ROLLOUTS_MAX
+        };
+        let mut dropped = SmallSet::default();
+        self.rollouts.iter().filter(|r| is_dropped(r)).for_each(|r| dropped.insert(r.id.0));
+        for (_, census) in self.older_censuses() {
+            if self.rollouts.iter().all(|r| r.manifest.census != census || dropped.contains(&r.id.0)) {
+                dropped.insert(census);
+            }
+        }
+        dropped
+    }
+
+    /// Those that are kept only while a manifest pins them.
+    fn older_censuses(&self) -> Vec<(u32, Digest)> {
+        let mut names = self.trust.census_ids();
+        names.truncate(names.len().saturating_sub(CENSUSES_MAX));
+        names.retain(|(_, id)| self.trust.newest_census().is_none_or(|(newest, _)| newest != *id));
+        names
     }
 
     fn retire(&mut self, id: RolloutId, out: &mut impl Outbox) {
         let Some(position) = self.rollouts.position(id) else { return };
         let rollout = self.rollouts.at(position);
         mark!(PushedOut if !rollout.ended()
-            && !self.is_obsolete(&rollout.manifest.component, rollout.manifest.order, id, rollout.needs));
+            && !self.is_obsolete(&rollout.manifest, id, rollout.needs));
         let is_void = self.ruling(rollout) == Some(Ruling::Void);
         let rollout = self.rollouts.remove(position);
         out.cancel(id);
         let ending = rollout.ending().unwrap_or(Ending::Superseded);
         let component = rollout.manifest.component.clone();
-        let tombstone = Tombstone { rollout: id, component, order: rollout.manifest.order, ending };
+        let keeps_manifest = !is_void && !rollout.manifest.select.is_everybody();
+        let manifest = keeps_manifest.then(|| Arc::clone(&rollout.manifest));
+        let tombstone = Tombstone { rollout: id, component, order: rollout.manifest.order, ending, manifest };
+        if keeps_manifest {
+            // Again, in case the queue was full when it arrived: without it the tombstone would count for everybody.
+            self.writes.write(Record::Fact(rollout.fact.signed.clone()), AfterWrite::Nothing, out);
+        }
         // A withdrawn release cannot be resubmitted and must not block its sequence, so it gets no tombstone.
         if is_void {
             self.forget_slot(&tombstone.component, id, out);
@@ -114,7 +190,9 @@ impl Node {
         keys.sort_unstable();
         for key in keys {
             self.registers.remove(&key);
-            out.forget(Record::fact_key(&key));
+            if !(keeps_manifest && key == rollout.fact.key) {
+                out.forget(Record::fact_key(&key));
+            }
         }
         self.registers.include_votes_in_sync(id);
         self.registers.forget_needs(id.0);
@@ -125,17 +203,21 @@ impl Node {
         swappable!(add_tombstone());
         self.writes.write(tombstone.record(), AfterWrite::Nothing, out);
         if let Some(oldest) = self.tombstones.add(tombstone) {
+            if oldest.manifest.is_some() {
+                out.forget(Record::fact_key(&Key::Manifest(oldest.component, oldest.order, oldest.rollout)));
+            }
             out.forget(Record::tombstone_key(oldest.rollout));
         }
     }
 
-    /// Bindings below the newest done order are redundant: such manifests are refused.
+    /// Below the newest done order, only a rollout that is kept for its audience still needs its binding.
     fn forget_bindings(&mut self, component: &ComponentName, out: &mut impl Outbox) {
         let Some(done) = self.done_order(component) else { return };
         let old: Vec<_> = self
             .bindings
             .iter()
             .filter(|((bound, order), _)| bound == component && *order < done)
+            .filter(|(_, id)| self.rollouts.get(**id).is_none_or(|r| self.is_replaced(&r.manifest, r.needs)))
             .map(|((_, order), rollout)| (*order, *rollout))
             .collect();
         for (order, rollout) in old {
@@ -147,11 +229,8 @@ impl Node {
     }
 
     fn collect_censuses(&mut self, out: &mut impl Outbox) {
-        let names = self.trust.census_ids();
-        let older = names.len().saturating_sub(CENSUSES_MAX);
-        for (version, id) in names.into_iter().take(older) {
-            let newest = self.trust.newest_census().is_some_and(|(newest, _)| newest == id);
-            if !newest && self.rollouts.iter().all(|r| r.manifest.census != id) {
+        for (version, id) in self.older_censuses() {
+            if self.rollouts.iter().all(|r| r.manifest.census != id) {
                 self.trust.remove_census(version, id);
                 let key = Key::Census(version, id);
                 self.registers.remove(&key);

@@ -39,6 +39,10 @@ pub(super) struct Rollout {
     pub(super) policy_check: Option<PolicyCheck>,
     pub(super) signed_by: OnceCell<Vec<SignedBy>>,
     pub(super) roster: Arc<Roster>,
+    /// The distinct indexes of zone, ring and class among the members.
+    pub(super) member_labels: OnceCell<Box<[[u16; 3]]>>,
+    /// Later releases, each for a part of its audience, are done for all its members.
+    pub(super) has_lost_members: bool,
     pub(super) my_rank: Option<u32>,
     pub(super) is_juror: bool,
     pub(super) ballots: BallotBox,
@@ -121,6 +125,8 @@ impl Rollout {
             policy_check: None,
             signed_by: OnceCell::new(),
             roster,
+            member_labels: OnceCell::new(),
+            has_lost_members: false,
             ballots: BallotBox::default(),
             derived: Derived::default(),
             stale: true,
@@ -165,9 +171,8 @@ impl Rollout {
         ViewContext { roster: &self.roster, plan: &self.manifest.plan, me, open: self.derived.open, now }
     }
 
-    /// Stopped or done.
     pub(super) fn ended(&self) -> bool {
-        self.derived.stop.is_some() || self.is_done()
+        self.ending().is_some()
     }
 
     /// Whether it applies to members with this agent version: they understand it, or none was left out.
@@ -213,6 +218,11 @@ impl Rollout {
     }
 
     pub(super) fn ending(&self) -> Option<Ending> {
+        self.ending_by_facts().or(self.has_lost_members.then_some(Ending::Superseded))
+    }
+
+    /// Stopped or done.
+    pub(super) fn ending_by_facts(&self) -> Option<Ending> {
         if self.is_stopped() { Some(Ending::Stopped) } else { self.is_done().then_some(Ending::Done) }
     }
 

@@ -86,7 +86,7 @@ impl Rollouts {
         self.all.iter_mut().map(|(_, rollout)| &mut **rollout)
     }
 
-    pub(super) fn of_component(&self, name: &ComponentName) -> impl Iterator<Item = &Rollout> {
+    pub(super) fn of_component(&self, name: &ComponentName) -> impl Iterator<Item = &Rollout> + Clone {
         let hash = name_hash(name);
         let from = &self.by_component[self.by_component.partition_point(|(other, _)| *other < hash)..];
         let alike = from.iter().take_while(move |(other, _)| *other == hash);

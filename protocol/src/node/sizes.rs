@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Node;
+use super::rollout::Rollout;
 use crate::bounds::{
-    CENSUSES_MAX, COMPONENTS_MAX, JURY_MAX, KILLS_MAX, MEMBERS_MAX, PENDING_MAX, PINS_MAX, POLICIES_MAX,
-    ROLLOUTS_HELD_MAX, SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
+    AUDIENCES_MAX, CENSUSES_MAX, COMPONENTS_MAX, JURY_MAX, KILLS_MAX, MEMBERS_MAX, PENDING_MAX, PINS_MAX,
+    POLICIES_MAX, ROLLOUTS_HELD_MAX, ROLLOUTS_OF_COMPONENT_MAX, SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
 };
 use crate::trust::names::ComponentName;
 
@@ -29,6 +30,11 @@ impl Node {
         for rollout in self.rollouts.iter() {
             *of_component.entry(&rollout.manifest.component).or_default() += 1;
         }
+        let alike = |rollout: &Rollout| {
+            let all = self.rollouts.of_component(&rollout.manifest.component);
+            all.filter(|other| other.manifest.select == rollout.manifest.select).count()
+        };
+        let of_audience = self.rollouts.iter().map(alike).max();
         let bound: BTreeSet<&ComponentName> = self.bindings.keys().map(|(component, _)| component).collect();
         let lead = usize::try_from(SEQUENCE_LEAD_MAX).unwrap_or(usize::MAX);
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
@@ -36,10 +42,11 @@ impl Node {
         let seen =
             self.rollouts.iter().map(|r| r.view.member_count().saturating_sub(r.roster.members.len())).max();
         vec![
+            size("rollouts of an audience", of_audience.unwrap_or(0), ROLLOUTS_HELD_MAX),
             size(
                 "rollouts of a component",
                 of_component.values().copied().max().unwrap_or(0),
-                ROLLOUTS_HELD_MAX,
+                ROLLOUTS_OF_COMPONENT_MAX + AUDIENCES_MAX + ROLLOUTS_HELD_MAX,
             ),
             size("components with rollouts", of_component.len(), COMPONENTS_MAX),
             size("registers", self.registers.len(), registers),

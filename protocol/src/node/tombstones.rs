@@ -1,11 +1,12 @@
 //! The outcomes of retired rollouts.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::record::{Ending, Record};
 use crate::bounds::TOMBSTONES_MAX;
 use crate::facts::RolloutId;
-use crate::trust::manifest::ReleaseOrder;
+use crate::trust::manifest::{Manifest, ReleaseOrder, Select};
 use crate::trust::names::ComponentName;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,9 +15,17 @@ pub(super) struct Tombstone {
     pub(super) component: ComponentName,
     pub(super) order: ReleaseOrder,
     pub(super) ending: Ending,
+    /// Only of a release that was not for everybody. Its record stays on the disk as long as the tombstone's, whose
+    /// format older agents must be able to read.
+    pub(super) manifest: Option<Arc<Manifest>>,
 }
 
 impl Tombstone {
+    pub(super) fn audience(&self) -> &Select {
+        static EVERYBODY: Select = Select { zones: Vec::new(), rings: Vec::new(), classes: Vec::new() };
+        self.manifest.as_ref().map_or(&EVERYBODY, |manifest| &manifest.select)
+    }
+
     pub(super) fn record(&self) -> Record {
         Record::Tombstone {
             component: self.component.clone(),
@@ -51,12 +60,13 @@ impl Tombstones {
         self.kept.iter().find(|t| t.rollout == rollout)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Tombstone> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Tombstone> + Clone {
         self.kept.iter()
     }
 
-    pub(super) fn newest_done(&self, component: &ComponentName) -> Option<ReleaseOrder> {
-        let done = |t: &&Tombstone| t.component == *component && t.ending == Ending::Done;
-        self.kept.iter().filter(done).map(|t| t.order).max()
+    pub(super) fn restore_manifest(&mut self, rollout: RolloutId, manifest: &Arc<Manifest>) {
+        if let Some(tombstone) = self.kept.iter_mut().find(|t| t.rollout == rollout) {
+            tombstone.manifest = Some(Arc::clone(manifest));
+        }
     }
 }

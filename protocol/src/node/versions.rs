@@ -97,6 +97,10 @@ impl Versions {
         self.peers.get(peer).copied()
     }
 
+    pub(super) fn has_peer_before(&self, version: AgentVersion) -> bool {
+        self.peers.values().any(|runs| *runs < version)
+    }
+
     pub(super) fn own(&self) -> AgentVersion {
         self.own
     }
@@ -151,7 +155,11 @@ impl Node {
         if version < AgentVersion::EXTENSIBLE || version >= self.versions.own {
             return;
         }
-        let live = self.rollouts.iter().filter(|rollout| !rollout.is_stopped()).map(|rollout| &rollout.fact);
+        let live = self
+            .rollouts
+            .iter()
+            .filter(|rollout| !rollout.is_stopped() && rollout.needs > version)
+            .map(|rollout| &rollout.fact);
         let newest = self.trust.newest_census().map(|(id, census)| Key::Census(census.version, id));
         let policy = self.trust.newest_policy().map(|policy| policy.version);
         let policies = policy
@@ -240,7 +248,7 @@ impl Node {
     pub(super) fn is_overtaken(&self, name: &DocumentName) -> bool {
         match name {
             DocumentName::Release { component, order, .. } => {
-                self.done_order(component).is_some_and(|done| done > *order)
+                self.own_done_order(component).is_some_and(|done| done > *order)
             }
             DocumentName::Policy { version } => {
                 self.trust.newest_policy().is_some_and(|policy| policy.version >= *version)

@@ -32,6 +32,11 @@ impl Select {
         })
     }
 
+    /// Whether it is for any machine of that ring.
+    pub(crate) fn reaches_ring_of(&self, [_, ring, _]: LabelNames<'_>) -> bool {
+        self.rings.is_empty() || self.rings.iter().any(|listed| Some(listed.as_str()) == ring)
+    }
+
     pub fn matches(&self, labels: &Labels) -> bool {
         self.contains([Some(&labels.zone), Some(&labels.ring), Some(&labels.class)])
     }

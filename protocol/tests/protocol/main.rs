@@ -1,6 +1,7 @@
 //! Integration tests of the protocol core through its public API.
 #![allow(missing_docs, reason = "tests")]
 
+mod audiences;
 mod budgets;
 mod bundles;
 mod catching_up;

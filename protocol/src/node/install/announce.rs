@@ -64,9 +64,10 @@ impl<O: Outbox> Installer<'_, O> {
         if self.active_slot().is_some_and(|active| active.order.supersedes(rollout.manifest.order)) {
             return self.skip(SkipReason::Newer, "a later release runs here");
         }
-        if rollout.install.is_waiting(self.now) || !self.may_activate() {
+        if self.stand_aside() || self.state().is_waiting(self.now) || !self.may_activate() {
             return;
         }
+        let rollout = self.rollout();
         if let Some(at) = self.old_version_measured_at().filter(|at| self.now < *at) {
             self.state_mut().deadline = Some(at);
             return;
@@ -205,10 +206,10 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    /// Jurors then retire this rollout and no longer acknowledge its votes.
+    /// For this machine. Jurors may then retire this rollout and no longer acknowledge its votes.
     pub(super) fn successor_is_done(&self) -> bool {
         let manifest = &self.rollout().manifest;
-        self.node.done_order(&manifest.component).is_some_and(|done| done > manifest.order)
+        self.node.own_done_order(&manifest.component).is_some_and(|done| done > manifest.order)
     }
 
     pub(super) fn abandon_trial(&mut self) {
@@ -282,7 +283,7 @@ impl Node {
             && self.may_switch(rollout, now)
             && self.unconfirmed_requirement(rollout, now).is_none()
             && self.missing_part(rollout, now).is_none()
-            && self.done_order(&manifest.component).is_none_or(|done| !done.supersedes(manifest.order))
+            && self.own_done_order(&manifest.component).is_none_or(|done| !done.supersedes(manifest.order))
     }
 
     /// Checked until the last moment before the switch.

@@ -222,7 +222,7 @@ impl Install {
 enum Participation {
     /// With its rank.
     Member(u32),
-    /// A guest, or enrolled after the manifest's census: takes the release when it is done.
+    /// A guest, or in the audience only since the manifest's census: takes the release when it is done.
     Late,
     None,
 }
@@ -249,7 +249,8 @@ impl<O: Outbox> Installer<'_, O> {
         self.report_readings();
         let rollout = self.node.rollouts.at_mut(self.position);
         rollout.install.clear_expired_deadline(self.now);
-        let is_settled = rollout.ended() && rollout.install.is_settled(rollout.is_stopped());
+        let is_settled = rollout.ended() && rollout.install.is_settled(rollout.is_stopped())
+            || rollout.has_lost_members && !rollout.install.is_in_progress();
         rollout.settled_at = is_settled.then(|| rollout.settled_at.unwrap_or(self.now));
     }
 
@@ -434,22 +435,16 @@ impl Node {
     }
 
     fn participation(&self, rollout: &Rollout) -> Participation {
-        if let Some(labels) = self.guest_labels() {
-            let is_selected = rollout.my_rank.is_none() && rollout.manifest.select.matches(labels);
-            return if is_selected { Participation::Late } else { Participation::None };
+        if !self.is_in(&rollout.manifest.select) {
+            return Participation::None;
         }
-        if let Some(rank) = rollout.my_rank {
-            return Participation::Member(rank);
+        match (rollout.my_rank, self.guest_labels()) {
+            (Some(rank), None) => Participation::Member(rank),
+            (None, Some(_)) => Participation::Late,
+            // It was enrolled or got these labels later, or it was left out and has since upgraded its agent.
+            (None, None) if self.enrolled => Participation::Late,
+            _ => Participation::None,
         }
-        let pinned = self.trust.census(rollout.manifest.census);
-        // A node that was left out but tracks the release has since upgraded its agent.
-        let is_left_out = |index| rollout.manifest.left_out.contains(index);
-        let index = pinned.and_then(|census| census.index_of(&self.me));
-        let was_there = index.is_some_and(|index| !is_left_out(index));
-        let late = self.trust.newest_census().is_some_and(|(_, census)| {
-            census.member(&self.me).is_some_and(|member| rollout.manifest.select.includes(census, member))
-        });
-        if late && !was_there { Participation::Late } else { Participation::None }
     }
 
     fn persist_installed(&mut self, name: &ComponentName, out: &mut impl Outbox) {

@@ -52,7 +52,7 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         // The trial would delay the later release, which may be the fix. If that is stopped, this one goes on.
-        if !is_done && self.node.superseded(self.rollout()) && !self.successor_is_done() {
+        if !is_done && self.node.is_superseded_here(self.rollout()) && !self.successor_is_done() {
             self.state_mut().deadline = Some(now + DOUBT_BACKOFF);
             return;
         }

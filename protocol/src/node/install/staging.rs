@@ -22,6 +22,10 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.is_stopped() || rollout.install.is_waiting(self.now) && !has_part_come {
             return;
         }
+        if !self.is_active() && self.stand_aside() {
+            return;
+        }
+        let rollout = self.rollout();
         match self.node.participation(rollout) {
             Participation::Member(_) => {}
             Participation::Late if rollout.admits_late_joiners() => {
@@ -45,7 +49,9 @@ impl<O: Outbox> Installer<'_, O> {
             return self.skip(SkipReason::Newer, "what runs here is not older");
         }
         let slots: Vec<Digest> = component.slots().map(|slot| slot.tree).collect();
-        let earlier: Vec<&Manifest> = self.node.rollouts.earlier_than(manifest).collect();
+        // The deltas of other audiences are not with this release's holders.
+        let earlier: Vec<&Manifest> =
+            self.node.rollouts.earlier_than(manifest).filter(|one| self.node.is_in(&one.select)).collect();
         let choices = recipes(manifest, &earlier, &slots);
         let Some(recipe) = choices.get(rollout.install.recipe_index % choices.len()).cloned() else { return };
         let work = Work {
@@ -69,6 +75,29 @@ impl<O: Outbox> Installer<'_, O> {
         self.state_mut().awaited_part = awaits_part;
     }
 
+    /// Leaves a release alone if it is not for this machine, or a later one that is has completed. Returns whether
+    /// it did.
+    pub(super) fn stand_aside(&mut self) -> bool {
+        let rollout = self.rollout();
+        let (reason, note) = if !self.node.is_for_me(rollout) {
+            (SkipReason::NoComponent, "its labels have changed since the release was built")
+        } else if self.successor_is_done() {
+            (SkipReason::Newer, "a later release is for this machine")
+        } else {
+            return false;
+        };
+        if rollout.install.stage == Stage::Fetching {
+            self.out.cancel(self.rollout().id);
+        }
+        if self.rollout().my_rank.is_some() && !self.rollout().ended() {
+            // Jurors would wait for it.
+            self.skip(reason, note);
+        } else {
+            self.enter(Stage::NotMine, None, "not for this node, or not yet");
+        }
+        true
+    }
+
     /// Whether an earlier part of its bundle is still to come here.
     fn awaits_earlier_part(&self) -> bool {
         matches!(self.node.missing_part(self.rollout(), self.now), Some((_, false)))
@@ -85,6 +114,9 @@ impl<O: Outbox> Installer<'_, O> {
     /// Passes new holders to the fetch. If none turns up in time it tries the linked peers: the release may have been
     /// published to a node that takes no part in it.
     pub(super) fn update_holders(&mut self) {
+        if self.stand_aside() {
+            return;
+        }
         let grew = std::mem::take(&mut self.state_mut().holders_grew);
         let timed_out = self.state().is_due(self.now);
         if !grew && !timed_out {

@@ -9,7 +9,7 @@ use groundswell_protocol::node::Record;
 use groundswell_protocol::node::reader::Reader;
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::manifest::ReleaseOrder;
+use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::frame::Frame;
@@ -20,6 +20,7 @@ use super::machine::{DiskOp, Machine};
 pub(crate) struct Published {
     pub(crate) component: ComponentName,
     pub(crate) order: ReleaseOrder,
+    pub(crate) select: Select,
     pub(crate) version: String,
     pub(crate) tree: Digest,
     pub(crate) roster: Roster,
@@ -159,6 +160,10 @@ impl Checker {
         }
         let same_sequence = self.activated.entry((component.clone(), published.order)).or_default();
         same_sequence.insert(*rollout);
-        assert!(same_sequence.len() <= 1, "S8: two releases of one sequence activated");
+        let overlaps = |other: &&RolloutId| self.published[other].select.overlaps(&published.select);
+        assert!(
+            same_sequence.iter().filter(overlaps).count() <= 1,
+            "S8: two releases of one sequence activated"
+        );
     }
 }

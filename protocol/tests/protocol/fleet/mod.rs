@@ -287,8 +287,8 @@ impl Fleet {
 
     fn register_release_for(&mut self, rollout: RolloutId, manifest: Manifest, census: &Census) {
         let roster = Roster::draw(rollout, &manifest, census);
-        let Manifest { component, order, version, tree, .. } = manifest;
-        self.checker.published.insert(rollout, Published { component, order, version, tree, roster });
+        let Manifest { component, order, select, version, tree, .. } = manifest;
+        self.checker.published.insert(rollout, Published { component, order, select, version, tree, roster });
     }
 
     /// Signs a release and submits it to node `at`.

@@ -1,0 +1,203 @@
+//! Which release of a component supersedes which. A higher one does so only on the machines that it is for.
+
+use super::Node;
+use super::record::Ending;
+use super::rollout::Rollout;
+use super::withdrawn::Ruling;
+use crate::bounds::SEQUENCE_LEAD_MAX;
+use crate::facts::{RolloutId, SignedFact, Statement};
+use crate::trust::audience::{LabelNames, Select, names_in};
+use crate::trust::manifest::{Manifest, ReleaseOrder, Requirement};
+use crate::trust::names::ComponentName;
+use crate::version::AgentVersion;
+
+impl Node {
+    /// The order and audience of each of the component's done releases, retired ones too.
+    pub(super) fn done_releases<'a>(
+        &'a self,
+        component: &'a ComponentName,
+    ) -> impl Iterator<Item = (ReleaseOrder, &'a Select)> + Clone {
+        self.done_releases_for(component, None)
+    }
+
+    /// With an agent version, it ignores releases that left out such agents.
+    fn done_releases_for<'a>(
+        &'a self,
+        component: &'a ComponentName,
+        agent: Option<AgentVersion>,
+    ) -> impl Iterator<Item = (ReleaseOrder, &'a Select)> + Clone {
+        let kept = self.rollouts.of_component(component);
+        let kept = kept.filter(move |one| one.is_done() && agent.is_none_or(|agent| one.is_for(agent)));
+        // A tombstone does not say whom it left out, and the newest done release for each agent version is tracked.
+        let retired = self
+            .tombstones
+            .iter()
+            .filter(move |one| agent.is_none() && one.ending == Ending::Done && one.component == *component);
+        kept.map(|one| (one.manifest.order, &one.manifest.select))
+            .chain(retired.map(|one| (one.order, one.audience())))
+    }
+
+    /// The order of the component's newest done release, whomever it is for.
+    pub(super) fn done_order(&self, component: &ComponentName) -> Option<ReleaseOrder> {
+        self.done_releases(component).map(|(order, _)| order).max()
+    }
+
+    /// The order of the newest done release that is for this machine.
+    pub(super) fn own_done_order(&self, component: &ComponentName) -> Option<ReleaseOrder> {
+        let own = self.done_releases(component).filter(|(_, audience)| self.is_in(audience));
+        own.map(|(order, _)| order).max()
+    }
+
+    /// By its present labels. A machine that has none is in every audience: it goes by its rank alone.
+    pub(super) fn is_in(&self, audience: &Select) -> bool {
+        if audience.is_everybody() {
+            return true;
+        }
+        if let Some(labels) = self.guest_labels() {
+            return audience.matches(labels);
+        }
+        let Some((_, census)) = self.trust.newest_census() else { return true };
+        census.member(&self.me).is_none_or(|me| audience.includes(census, me))
+    }
+
+    /// The audiences of higher done releases, as far as they count for agents of this version.
+    fn done_after<'a>(
+        &'a self,
+        manifest: &'a Manifest,
+        needs: AgentVersion,
+    ) -> impl Iterator<Item = &'a Select> + Clone {
+        let done = self.done_releases_for(&manifest.component, self.has_later_rollouts().then_some(needs));
+        done.filter(|(order, _)| order.supersedes(manifest.order)).map(|(_, audience)| audience)
+    }
+
+    /// Whether a higher done release is for every machine that could ever be in its audience.
+    pub(super) fn is_replaced(&self, manifest: &Manifest, needs: AgentVersion) -> bool {
+        manifest.select.is_covered_by(self.done_after(manifest, needs))
+    }
+
+    /// Whether higher done releases are for all members of an unfinished rollout, though not for its whole audience.
+    /// It cannot be retired: another node may know that it completed, and then machines that join still need it.
+    pub(super) fn has_lost_its_members(&self, rollout: &Rollout) -> bool {
+        rollout.ending_by_facts().is_none()
+            && self.are_members_in(rollout, self.done_after(&rollout.manifest, rollout.needs))
+            && !self.is_replaced(&rollout.manifest, rollout.needs)
+    }
+
+    /// Whether each of the rollout's members is in one of the audiences.
+    fn are_members_in<'a>(
+        &self,
+        rollout: &Rollout,
+        audiences: impl Iterator<Item = &'a Select> + Clone,
+    ) -> bool {
+        let own = &rollout.manifest.select;
+        let is_in_one = |labels| audiences.clone().any(|audience| audience.contains(labels));
+        audiences.clone().any(|audience| audience.covers(own))
+            || audiences.clone().any(|audience| audience.overlaps(own))
+                && self.labels_of_members(rollout).all(is_in_one)
+    }
+
+    /// Each combination of labels among the rollout's members, once.
+    fn labels_of_members<'a>(&'a self, rollout: &'a Rollout) -> impl Iterator<Item = LabelNames<'a>> {
+        self.trust.census(rollout.manifest.census).into_iter().flat_map(move |census| {
+            let distinct = rollout.member_labels.get_or_init(|| {
+                let members = rollout.roster.members.iter().filter_map(|node| census.member(node));
+                let mut all: Vec<_> = members.map(|one| [one.zone, one.ring, one.class]).collect();
+                all.sort_unstable();
+                all.dedup();
+                all.into()
+            });
+            distinct.iter().map(|indexes| names_in(census, *indexes))
+        })
+    }
+
+    /// Whether a sequence is so far ahead of the newest done one that it must be a mistake or a theft.
+    pub(super) fn is_too_far_ahead(&self, component: &ComponentName, order: ReleaseOrder) -> bool {
+        let done = self.done_order(component).unwrap_or_default();
+        let base = if done.epoch == order.epoch { done.sequence } else { 0 };
+        order.sequence > base.saturating_add(SEQUENCE_LEAD_MAX)
+    }
+
+    /// Higher releases that can proceed. One that leaves out old agents does not count, because this rollout must
+    /// still finish for them.
+    fn successors<'a>(&'a self, rollout: &'a Rollout) -> impl Iterator<Item = &'a Select> + Clone {
+        let manifest = &rollout.manifest;
+        let later = self.rollouts.of_component(&manifest.component).filter(move |other| {
+            other.is_for(rollout.needs)
+                && other.manifest.order.supersedes(manifest.order)
+                && !other.is_stopped()
+                && other.policy_check.as_ref().is_none_or(|review| review.outside_limits.is_none())
+                && !self.is_too_far_ahead(&other.manifest.component, other.manifest.order)
+        });
+        later.map(|other| &other.manifest.select)
+    }
+
+    /// Whether a later release can proceed on each of its members.
+    pub(super) fn superseded(&self, rollout: &Rollout) -> bool {
+        self.are_members_in(rollout, self.successors(rollout))
+    }
+
+    /// Whether a later release can proceed on this machine.
+    pub(super) fn is_superseded_here(&self, rollout: &Rollout) -> bool {
+        self.successors(rollout).any(|audience| self.is_in(audience))
+    }
+
+    /// Whether what the rollout requires of another component is done where its members are.
+    ///
+    /// The other component may run on other classes or in other zones, so only a ring is waited for as a whole. A
+    /// machine that has the component also checks for itself.
+    pub(super) fn is_met(&self, rollout: &Rollout, required: &Requirement) -> bool {
+        let suffices = |order: ReleaseOrder| order.sequence >= required.min_sequence;
+        let kept = self.rollouts.of_component(&required.component).filter(|one| !one.is_stopped());
+        let epoch = self.done_order(&required.component).map(|order| order.epoch);
+        let is_current = |order: ReleaseOrder| {
+            Some(order.epoch) == epoch || kept.clone().any(|one| one.manifest.order == order && one.is_done())
+        };
+        let done = self.done_releases(&required.component);
+        let done =
+            done.filter(|(order, _)| suffices(*order) && is_current(*order)).map(|(_, audience)| audience);
+        if done.clone().any(|audience| audience.covers(&rollout.manifest.select)) {
+            return true;
+        }
+        let must_wait = |labels: LabelNames<'_>| {
+            let is_coming = |one: &Rollout| {
+                !one.ended() && suffices(one.manifest.order) && one.manifest.select.contains(labels)
+            };
+            let is_ring_behind = kept.clone().any(|one| one.manifest.select.reaches_ring_of(labels))
+                && !done.clone().any(|audience| audience.reaches_ring_of(labels));
+            !done.clone().any(|audience| audience.contains(labels))
+                && (is_ring_behind || kept.clone().any(is_coming))
+        };
+        done.clone().next().is_some() && !self.labels_of_members(rollout).any(must_wait)
+    }
+
+    /// The component's other releases with the same order, each with its audience, and whether it is retired.
+    pub(super) fn twins<'a>(
+        &'a self,
+        id: RolloutId,
+        manifest: &'a Manifest,
+    ) -> impl Iterator<Item = (RolloutId, &'a Select, bool)> {
+        let kept = self.rollouts.of_component(&manifest.component).filter(move |other| {
+            other.id != id
+                && other.manifest.order == manifest.order
+                && self.ruling(other) != Some(Ruling::Void)
+        });
+        let retired = self.tombstones.iter().filter(move |other| {
+            other.rollout != id && other.order == manifest.order && other.component == manifest.component
+        });
+        kept.map(|other| (other.id, &other.manifest.select, false))
+            .chain(retired.map(|other| (other.rollout, other.audience(), true)))
+    }
+
+    /// Whether a release that is new here and a known one would stop each other (S8). Agents before
+    /// [`AgentVersion::AUDIENCES`] stop any two of one order, so with such a member audiences make no difference.
+    pub fn would_conflict(&self, signed: &SignedFact) -> bool {
+        let Ok(fact) = self.reader.fact(self.fleet, signed) else { return false };
+        let (id, Statement::Manifest(manifest)) = (RolloutId(fact.id), &fact.statement) else { return false };
+        let has_older = self.versions.has_peer_before(AgentVersion::AUDIENCES);
+        self.rollouts.get(id).is_none()
+            && !self.tombstones.contains(id)
+            && self
+                .twins(id, manifest)
+                .any(|(_, audience, _)| has_older || audience.overlaps(&manifest.select))
+    }
+}
