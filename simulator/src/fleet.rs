@@ -66,6 +66,9 @@ pub struct ReleaseSpec {
     pub thief: Thief,
     #[serde(default = "usual_component", skip_serializing_if = "is_usual_component")]
     pub component: ComponentName,
+    /// Its audience, as in a manifest.
+    #[serde(default, skip_serializing_if = "Select::is_everybody")]
+    pub select: Select,
     /// Another component's release that must be done first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requires: Option<RequiredRelease>,
@@ -410,7 +413,7 @@ impl Fleet {
                 .into_iter()
                 .collect(),
             requires: spec.requires.iter().map(required).collect(),
-            select: Select::default(),
+            select: spec.select.clone(),
             plan: plan.clone(),
             expires: self.calendar.expires_at(),
             note: String::new(),

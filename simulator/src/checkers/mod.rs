@@ -44,7 +44,6 @@ use groundswell_protocol::node::reader::{DecodedFrame, Reader as _};
 use groundswell_protocol::node::{Event, TableSize};
 use groundswell_protocol::rollout::derived::Stop;
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::trust::policy::FleetId;
@@ -150,8 +149,9 @@ pub struct Checkers {
     trials: BTreeMap<(u32, ComponentName), (Digest, u8)>,
     /// Machines that abandoned a trial after too many power failures.
     given_up: BTreeSet<u32>,
-    activated: BTreeMap<(ComponentName, ReleaseOrder), RolloutId>,
-    bound: BTreeMap<(u32, (ComponentName, ReleaseOrder)), RolloutId>,
+    activated: BTreeSet<RolloutId>,
+    /// Each juror with each release that it has opened.
+    bound: BTreeSet<(u32, RolloutId)>,
     /// Deduplicates `record_violation_once`.
     recorded_once: BTreeSet<(Property, Option<u32>)>,
     rotation: KeyRotation,
@@ -195,8 +195,8 @@ impl Checkers {
             anchors: BTreeMap::new(),
             trials: BTreeMap::new(),
             given_up: BTreeSet::new(),
-            activated: BTreeMap::new(),
-            bound: BTreeMap::new(),
+            activated: BTreeSet::new(),
+            bound: BTreeSet::new(),
             recorded_once: BTreeSet::new(),
             rotation: KeyRotation::default(),
             violations: Vec::new(),
@@ -388,8 +388,14 @@ impl Checkers {
                         violations.push((Property::S4, what));
                     }
                     model.record_open(now, ballot.juror, open);
-                    let other = *self.bound.entry((machine, model.order_key())).or_insert(ballot.rollout);
-                    if other != ballot.rollout {
+                    self.bound.insert((machine, ballot.rollout));
+                    let rivals = self
+                        .releases
+                        .values()
+                        .filter(|one| one.conflicts_with(&self.releases[&ballot.rollout]));
+                    if let Some(other) =
+                        rivals.map(|one| one.rollout).find(|one| self.bound.contains(&(machine, *one)))
+                    {
                         violations.push((
                             Property::S8,
                             format!(

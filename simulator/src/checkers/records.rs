@@ -7,7 +7,6 @@ use groundswell_protocol::node::Record;
 use groundswell_protocol::node::reader::Reader as _;
 use groundswell_protocol::node::record::{Ending, Installed};
 use groundswell_protocol::trust::command::Instruction;
-use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::{Checkers, NodeRollout, Property, machine_range};
@@ -69,7 +68,7 @@ impl Checkers {
 
     fn stored_rollouts(&self, records: &[Record]) -> BTreeMap<RolloutId, StoredRollout> {
         let mut stored: BTreeMap<RolloutId, StoredRollout> = BTreeMap::new();
-        let mut by_order: BTreeMap<(ComponentName, ReleaseOrder), BTreeSet<RolloutId>> = BTreeMap::new();
+        let (mut kept, mut retired) = (BTreeSet::new(), BTreeSet::new());
         for record in records {
             match record {
                 // Manifests, ballots, commands: see the table of `facts::fact`.
@@ -90,25 +89,22 @@ impl Checkers {
                                 Instruction::Promote(_) | Instruction::Approve(_) => {}
                             }
                         }
-                        Some((Statement::Manifest(manifest), id)) => {
-                            stored.entry(RolloutId(id)).or_default().manifest = true;
-                            let key = (manifest.component.clone(), manifest.order);
-                            by_order.entry(key).or_default().insert(RolloutId(id));
-                        }
+                        Some((Statement::Manifest(_), id)) => drop(kept.insert(RolloutId(id))),
                         _ => {}
                     }
                 }
-                Record::Tombstone { component, rollout, ending, order } => {
+                Record::Tombstone { rollout, ending, .. } => {
                     stored.entry(*rollout).or_default().stopped |= *ending == Ending::Stopped;
-                    by_order.entry((component.clone(), *order)).or_default().insert(*rollout);
+                    retired.insert(*rollout);
                 }
                 _ => {}
             }
         }
-        for duplicates in by_order.values().filter(|twins| twins.len() > 1) {
-            for duplicate in duplicates {
-                stored.entry(*duplicate).or_default().stopped = true;
-            }
+        // A retired release's manifest may stay for the sake of its audience.
+        kept.difference(&retired).for_each(|rollout| stored.entry(*rollout).or_default().manifest = true);
+        let known = || kept.union(&retired).filter_map(|rollout| self.releases.get(rollout));
+        for model in known().filter(|model| known().any(|other| other.conflicts_with(model))) {
+            stored.entry(model.rollout).or_default().stopped = true;
         }
         for (rollout, stored) in &mut stored {
             stored.stopped |= self.releases.get(rollout).is_some_and(|model| stored.stops >= model.stoppers);

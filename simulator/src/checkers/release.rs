@@ -11,7 +11,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::{Action, Rule, RuleState};
 use groundswell_protocol::search::NodeIndex;
 use groundswell_protocol::time::Span;
-use groundswell_protocol::trust::manifest::ReleaseOrder;
+use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::schedule::Schedule;
@@ -40,6 +40,7 @@ pub(super) struct ReleaseModel {
     pub(super) rollout: RolloutId,
     pub(super) component: ComponentName,
     pub(super) order: ReleaseOrder,
+    pub(super) select: Select,
     pub(super) tree: Digest,
     pub(super) signed: bool,
     /// It is critical, and only the emergency role has not signed it.
@@ -114,6 +115,7 @@ impl ReleaseModel {
             rollout: release.rollout,
             component: release.spec.component.clone(),
             order: release.order,
+            select: release.spec.select.clone(),
             tree: release.tree,
             signed: release.spec.signed,
             plan: release.plan.clone(),
@@ -138,9 +140,11 @@ impl ReleaseModel {
         }
     }
 
-    /// Two releases with the same key conflict (S8).
-    pub(super) fn order_key(&self) -> (ComponentName, ReleaseOrder) {
-        (self.component.clone(), self.order)
+    /// Whether the two must never both activate (S8).
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        self.rollout != other.rollout
+            && (&self.component, self.order) == (&other.component, other.order)
+            && self.select.overlaps(&other.select)
     }
 
     pub(super) fn members(&self) -> u32 {

@@ -1,7 +1,5 @@
 //! Checks slot operations: activation, revert, confirmation and boot.
 
-use std::collections::BTreeSet;
-
 use groundswell_protocol::bounds::TRIAL_BOOTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -98,21 +96,20 @@ impl Checkers {
         if self.node_rollouts.get(&(machine, id)).is_some_and(|state| state.stopped) {
             violations.push((Property::S5, "activates a release that it knows to be stopped".to_owned()));
         }
-        let duplicates =
-            self.releases.values().filter(|duplicate| duplicate.order_key() == model.order_key());
-        let met: BTreeSet<RolloutId> = duplicates
-            .map(|duplicate| duplicate.rollout)
-            .filter(|duplicate| {
-                self.node_rollouts.get(&(machine, *duplicate)).is_some_and(|state| state.knows_manifest)
-            })
-            .collect();
+        if !self.labels[machine as usize].is_in(&model.select) {
+            violations.push((Property::S2, "activates a release that is not for it".to_owned()));
+        }
+        let duplicates = || self.releases.values().filter(|other| other.conflicts_with(model));
+        let knows = |id| self.node_rollouts.get(&(machine, id)).is_some_and(|state| state.knows_manifest);
         // A release that the newest policy lists as done no longer conflicts with a duplicate sequence.
         let is_settled = self.rotation.done.contains(&id) && self.rotation.informed.contains(&machine);
-        if met.len() > 1 && !is_settled {
+        if knows(id) && duplicates().any(|other| knows(other.rollout)) && !is_settled {
             violations.push((Property::S8, "activates one of two releases with the same order".to_owned()));
         }
-        let first = *self.activated.entry(model.order_key()).or_insert(id);
-        if first != id {
+        self.activated.insert(id);
+        if let Some(first) =
+            duplicates().map(|other| other.rollout).find(|other| self.activated.contains(other))
+        {
             let what = format!("activates {id:?}; {first:?} of the same order ran before");
             violations.push((Property::S8, what));
         }

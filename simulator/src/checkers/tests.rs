@@ -36,8 +36,12 @@ impl Fixture {
     fn new() -> Self {
         let fleet = Fleet::new(4, &Generator::new(1));
         let mut specs =
-            [release("1.0.0", 1), release("2.0.0", 2), release("3.0.0", 3), release("2.0.0-twin", 2)];
+            vec![release("1.0.0", 1), release("2.0.0", 2), release("3.0.0", 3), release("2.0.0-twin", 2)];
         specs[2].signed = false;
+        for zone in ["zone-0", "zone-1"] {
+            specs.push(release(&format!("4.0.0-{zone}"), 4));
+            specs.last_mut().expect("just added").select.zones.push(zone.to_owned());
+        }
         let releases: Vec<Release> = specs.iter().map(|spec| fleet.release(spec, &plan(), &[])).collect();
         let checkers = Checkers::new(&fleet, &releases, BTreeSet::new(), CachingReader::new(8, None));
         Self { fleet, releases, checkers }
@@ -398,6 +402,18 @@ fn oversized_tables_and_leaked_writes_violate_s7_once() {
     fixture.checkers.check_sizes(NOW, 0, &size(66), 3, 3);
     fixture.checkers.check_sizes(NOW, 1, &size(1), 4, 3);
     assert_eq!(fixture.violated(), [Property::S7, Property::S7]);
+}
+
+#[test]
+fn one_sequence_may_go_to_two_audiences_and_to_no_machine_outside_them() {
+    let mut fixture = Fixture::new();
+    for release in [4, 5] {
+        let ballot = fixture.ballot(0, release, BallotValue::Open(1));
+        fixture.persist(0, &ballot);
+    }
+    assert_eq!(fixture.violated(), []);
+    fixture.activate(1, Some(0), 4);
+    assert!(fixture.violated().contains(&Property::S2));
 }
 
 #[test]

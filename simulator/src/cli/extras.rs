@@ -11,10 +11,13 @@ pub(crate) struct ExtrasArgs {
     /// Adds windows, rings, budgets, lanes, pins and bundles.
     #[arg(long)]
     gates: bool,
+    /// Adds releases for single zones, rings and classes, and a machine that is off meanwhile.
+    #[arg(long)]
+    audiences: bool,
 }
 
 impl From<ExtrasArgs> for Extras {
-    fn from(ExtrasArgs { rules, gates }: ExtrasArgs) -> Self {
-        Self { rules, gates }
+    fn from(ExtrasArgs { rules, gates, audiences }: ExtrasArgs) -> Self {
+        Self { rules, gates, audiences }
     }
 }

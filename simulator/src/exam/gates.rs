@@ -29,7 +29,7 @@ const RARE: [(&str, Variation); 8] = [
 /// The first seeds play those, and the others are generated.
 pub fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
     let Some((_, (name, vary))) = (1..).zip(RARE).find(|(number, _)| *number == seed) else {
-        return swarm::generate(seed, sizes, Extras { rules: false, gates: true });
+        return swarm::generate(seed, sizes, Extras { gates: true, ..Extras::default() });
     };
     let mut scenario = catalogue::find(name, None).and_then(Result::ok).expect("BUG: it is shipped");
     vary(&mut scenario);

@@ -1,5 +1,6 @@
 //! The shipped scenarios: the files in `simulator/scenarios`, embedded in the binary.
 
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::version::AgentVersion;
 
 use super::load::Regression;
@@ -39,6 +40,7 @@ shipped![
     "abort",
     "promote",
     "twins",
+    "audiences",
     "stolen-key",
     "removed-key",
     "slow-leak",
@@ -107,6 +109,7 @@ pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
         signed: true,
         thief: Thief::default(),
         component: usual_component(),
+        select: Select::default(),
         requires: None,
         trial_s: None,
         needs_agent: AgentVersion::FIRST,

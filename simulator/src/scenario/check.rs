@@ -224,6 +224,9 @@ impl Scenario {
             if release.sequence == 0 {
                 return Err(invalid(part, &0, "sequences count from 1".to_owned(), Some("1".to_owned())));
             }
+            if !release.select.is_everybody() && !self.labels().iter().any(|one| one.is_in(&release.select)) {
+                return Err(invalid(part, &"select", "no machine has these labels".to_owned(), None));
+            }
             if release.worse.errors > Some(Share::ALL) {
                 return Err(invalid(part, &"errors", TOO_MUCH.to_owned(), Some("100%".to_owned())));
             }

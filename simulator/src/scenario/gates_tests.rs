@@ -148,7 +148,7 @@ fn mistakes_about_gates_are_refused_with_their_line() {
 
 fn check_seeds(seeds: std::ops::RangeInclusive<u64>) {
     for seed in seeds {
-        let scenario = generate(seed, &(4..=12), Extras { rules: false, gates: true });
+        let scenario = generate(seed, &(4..=12), Extras { gates: true, ..Extras::default() });
         let outcome = run_twice(&scenario, seed).unwrap_or_else(|parting| panic!("{parting}"));
         assert!(outcome.violations.is_empty(), "seed {seed}: {}", outcome.summary());
     }

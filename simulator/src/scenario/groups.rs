@@ -1,5 +1,6 @@
 //! Groups of machines that share a zone, ring, hardware class and elector flag.
 
+use groundswell_protocol::trust::manifest::Select;
 use serde::{Deserialize, Serialize};
 
 use super::Scenario;
@@ -41,6 +42,12 @@ fn usual_class() -> String {
 }
 
 impl Group {
+    pub fn is_in(&self, audience: &Select) -> bool {
+        [(&audience.zones, &self.zone), (&audience.rings, &self.ring), (&audience.classes, &self.class)]
+            .iter()
+            .all(|(listed, label)| listed.is_empty() || listed.contains(label))
+    }
+
     /// So many machines, evenly over the default zones.
     pub fn spread(nodes: u32) -> Vec<Self> {
         let of_zone =

@@ -6,6 +6,7 @@
 //! Scenarios scale with the fleet: machines are selected by index, share or role ([`Selector`]), and a number of
 //! machines may be a share ([`Count`]).
 
+pub mod audiences;
 pub mod calendar;
 pub mod catalogue;
 mod check;

@@ -246,8 +246,11 @@ fn a_release_waits_for_the_error_budget() {
 #[test]
 fn properties_hold_under_rules_for_seeds_1_to_6() {
     for seed in 1..=6 {
-        let scenario =
-            crate::swarm::generate(seed, &(4..=12), crate::swarm::Extras { rules: true, gates: false });
+        let scenario = crate::swarm::generate(
+            seed,
+            &(4..=12),
+            crate::swarm::Extras { rules: true, ..Default::default() },
+        );
         let outcome = run_twice(&scenario, seed).unwrap_or_else(|parting| panic!("{parting}"));
         assert!(outcome.violations.is_empty(), "{}", outcome.summary());
     }

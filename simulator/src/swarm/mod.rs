@@ -28,6 +28,8 @@ pub struct Extras {
     pub rules: bool,
     /// Windows, rings, budgets, lanes, pins and bundles.
     pub gates: bool,
+    /// Releases for parts of the fleet.
+    pub audiences: bool,
 }
 
 /// A range of seeds to run.
@@ -66,6 +68,10 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> Scena
     if extras.rules {
         scenario::rules::add(&mut scenario, seed);
     }
+    // Before the gates, which approve every release's rings.
+    if extras.audiences {
+        scenario::audiences::add(&mut scenario, seed);
+    }
     if extras.gates {
         scenario::gates::add(&mut scenario, seed);
     }
@@ -76,11 +82,12 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> Scena
 pub fn command(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> String {
     let rules = if extras.rules { " --rules" } else { "" };
     let gates = if extras.gates { " --gates" } else { "" };
+    let audiences = if extras.audiences { " --audiences" } else { "" };
     let range = format!("{}..{}", sizes.start(), sizes.end());
     if range == SIZES {
-        format!("swell-sim replay {seed}{rules}{gates}")
+        format!("swell-sim replay {seed}{rules}{gates}{audiences}")
     } else {
-        format!("swell-sim replay {seed} --nodes {range}{rules}{gates}")
+        format!("swell-sim replay {seed} --nodes {range}{rules}{gates}{audiences}")
     }
 }
 
@@ -182,7 +189,7 @@ mod tests {
     fn replay_command_omits_default_sizes() {
         assert_eq!(command(7, &(4..=12), Extras::default()), "swell-sim replay 7");
         assert_eq!(
-            command(7, &(4..=50), Extras { rules: true, gates: true }),
+            command(7, &(4..=50), Extras { rules: true, gates: true, audiences: false }),
             "swell-sim replay 7 --nodes 4..50 --rules --gates"
         );
     }

@@ -16,6 +16,7 @@ use crate::scenario::Scenario;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::measure::{ONE, Objective};
 use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
 
 /// The partition side of permanently isolated machines.
 const OUTSIDE: u8 = 255;
@@ -119,7 +120,12 @@ impl World {
 
     /// A reason outside the protocol's control why the machines cannot settle, if there is one.
     pub(super) fn why_impossible(&self) -> Option<Impossible> {
-        let goal = &self.releases[self.scenario.goal.release()];
+        let rivals = self.outstanding().filter(|one| self.has_audiences(one));
+        std::iter::once(self.goal()).chain(rivals).find_map(|release| self.why_impossible_for(release))
+    }
+
+    fn why_impossible_for(&self, goal: &Release) -> Option<Impossible> {
+        let ending = self.ending_of(goal);
         let version = goal.spec.version.to_owned();
         let running: Vec<u32> = (0..self.scenario.nodes)
             .filter(|node| self.must_settle(*node) && self.machines[*node as usize].is_on())
@@ -152,24 +158,23 @@ impl World {
         reach_counts.sort_unstable_by(|one, other| other.cmp(one));
         let reaching = |least: usize| reach_counts.iter().filter(|count| **count >= least).count();
         let most = reach_counts.iter().copied().filter(|least| reaching(*least) >= *least).max().unwrap_or(0);
-        if self.ending().is_none() && most < quorum.quorum as usize {
+        if ending.is_none() && most < quorum.quorum as usize {
             let (of, quorum) = (jurors.len(), quorum.quorum as usize);
             return Some(Impossible::TooFewElectors { there: most, of, quorum });
         }
         if let Some(machine) = running.iter().copied().find(|node| others(*node) < needed) {
             return Some(Impossible::CannotRecover { machine, needed });
         }
-        if self.ending().is_none() && self.is_paused(goal.rollout) {
+        if ending.is_none() && self.is_paused(goal.rollout) {
             return Some(Impossible::Paused { version });
         }
-        if self.ending().is_none() && self.is_budget_beyond_reach(goal) {
+        if ending.is_none() && self.is_budget_beyond_reach(goal) {
             return Some(Impossible::BudgetUsedUp { version });
         }
         if let Some(gate) = self.closed_gates() {
             return Some(gate);
         }
-        let stopped = self.ending() == Some(groundswell_protocol::node::record::Ending::Stopped);
-        if stopped {
+        if matches!(ending, Some(Ending::Stopped | Ending::Superseded)) {
             return None;
         }
         let reachable: Vec<u32> = (0..self.scenario.nodes)

@@ -10,6 +10,7 @@
 //! - `gates` plays approvals, pins and ring checks; `skip` jumps over long waits; `settled` judges the final state.
 //! - `closed_gates` tells when the plan or the operator keeps a fleet from settling.
 
+mod audiences;
 mod closed_gates;
 mod event;
 mod faults;
@@ -147,6 +148,7 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
             || has_gates
             || is_tied
             || !plan.lane.is_normal()
+            || !release.select.is_everybody()
             || !release.needs_agent.is_first()
     };
     scenario.emergency.is_some()

@@ -19,6 +19,13 @@ impl World {
     }
 
     pub(super) fn ending_of(&self, release: &Release) -> Option<Ending> {
+        self.known_ending(release).or_else(|| {
+            (self.has_audiences(release) && self.has_lost_its_members(release)).then_some(Ending::Superseded)
+        })
+    }
+
+    /// Done or stopped.
+    pub(super) fn known_ending(&self, release: &Release) -> Option<Ending> {
         let mut known = (0..self.scenario.nodes)
             .filter(|node| self.must_settle(*node))
             .filter_map(|node| self.endings.get(&(node, release.rollout)));
@@ -32,11 +39,14 @@ impl World {
         first.into_iter().chain(self.releases.iter().skip(1).filter(|one| one.spec.installed)).collect()
     }
 
-    /// The goal's release, the other parts of its bundle, and the releases with an expected ending.
+    /// The goal's release, the other parts of its bundle, and the releases with an expected ending or among audiences.
     fn judged(&self) -> impl Iterator<Item = &Release> {
         let goal = self.goal();
         let others = self.releases.iter().filter(move |one| {
-            one.rollout != goal.rollout && (one.spec.expect.is_some() || one.is_bundled_with(goal))
+            let has_rivals =
+                one.spec.signed && self.narrator.publisher(one.rollout).is_some() && self.has_audiences(one);
+            one.rollout != goal.rollout
+                && (one.spec.expect.is_some() || one.is_bundled_with(goal) || has_rivals)
         });
         std::iter::once(goal).chain(others)
     }
@@ -116,11 +126,14 @@ impl World {
 
     /// Machines whose state does not match this ending.
     fn unsettled_for<'a>(&'a self, release: &'a Release, ending: Ending) -> impl Iterator<Item = u32> + 'a {
-        let wanted = self.expected(release, ending);
+        let (wanted, has_audiences) = (self.expected(release, ending), self.has_audiences(release));
         self.machines
             .iter()
             .filter(|machine| !machine.awaits_power_on && self.must_settle(machine.index))
             .filter(move |machine| {
+                if has_audiences {
+                    return !self.is_settled_with_audiences(machine, release, ending);
+                }
                 let knows = self.endings.get(&(machine.index, release.rollout)) == Some(&ending);
                 !machine.is_on()
                     || !knows
@@ -154,7 +167,7 @@ impl World {
 
     /// Whether `tree` belongs to an older release that the machine does not know to be stopped, even one that was
     /// superseded before it completed.
-    fn is_valid_fallback(&self, node: u32, of: &Release, tree: Digest) -> bool {
+    pub(super) fn is_valid_fallback(&self, node: u32, of: &Release, tree: Digest) -> bool {
         let stopped =
             |release: &Release| self.endings.get(&(node, release.rollout)) == Some(&Ending::Stopped);
         let mut older = self.releases.iter().filter(|release| release.order < of.order);
