@@ -10,6 +10,7 @@
 //! and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
 
 pub mod acl;
+pub mod audiences;
 pub mod build;
 pub mod bundle;
 pub mod census;

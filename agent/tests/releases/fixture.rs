@@ -150,7 +150,7 @@ impl Operator {
         let documents = self.fleet.directory().read_bundle().expect("the fleet's documents");
         for client in (0..self.fleet.machines().len()).map(|index| self.fleet.client(index)) {
             while Past::verify(&component, &client.releases(&component).await.unwrap_or_default(), &documents)
-                .named(version)
+                .named(version, &Default::default())
                 .is_err()
             {
                 assert!(began.elapsed() < DEADLINE, "{component} {version} is not archived");

@@ -46,3 +46,23 @@ async fn bad_input_and_a_second_operator_change_nothing_unseen() {
     ));
     assert_eq!(shown, "# kept\npool: 2\nname: a\n");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_folder_keeps_its_audience_and_none_is_guessed() {
+    let story = Story::begin(2, "", SETTINGS).await;
+    let socket = story.fleet.machines()[0].socket();
+    let node = story.fleet.machines()[0].node();
+    story.swell(&format!("fleet enrol {node} --ring staging --dir FLEET --socket {}", socket.display()));
+    for folder in ["site", "staging"] {
+        story.write(&format!("{folder}/component.toml"), "kind = 'config'");
+        story.write(&format!("{folder}/app.yaml"), &format!("name: {folder}\n"));
+    }
+    let of_staging = "--tree staging --component site --wait --dir FLEET";
+    story.swell("config publish --tree site --wait --dir FLEET");
+    story.swell(&format!("config publish --ring staging --replace {of_staging}"));
+    story.swell(&format!("config set name next {of_staging}"));
+    let served = |machine| read(story.current(machine, "site").join("app.yaml"));
+    assert!(served(0).contains("next") && served(1).contains("site"));
+    let said = story.refused("config set name other --tree site --publish --replace --dir FLEET", 6);
+    assert!(said.contains("3 for ring staging; 1 for all machines"), "{said}");
+}

@@ -1,5 +1,6 @@
 //! End-to-end tests with real agent processes. They share one test binary so that concurrent fleets can be limited.
 
+mod audiences;
 mod base_versions;
 mod corrupt_pieces;
 mod crashes;

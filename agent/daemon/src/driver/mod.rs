@@ -332,6 +332,10 @@ impl Agent {
 
     /// Acknowledges a submitted fact only once it is durable (S9).
     fn submit(&mut self, fact: SignedFact, answer: oneshot::Sender<InputVerdict>) {
+        // Here, between two inputs, so that of two publishers at the same moment one wins and the other is told.
+        if self.node.would_conflict(&fact) {
+            return drop(answer.send(InputVerdict::Refused(Refusal::SequenceTaken)));
+        }
         let mut effects = self.handle(Input::Submitted(fact));
         let verdict = effects.verdict.take().unwrap_or(InputVerdict::Known);
         match effects.last_write().filter(|_| verdict == InputVerdict::Accepted) {

@@ -49,6 +49,13 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
     let (release, ending, why) = match (rollout, past) {
         (Some(other), _) => match other.ending {
             None => return format!("{} has not ended ({})", name(other), describe_hold(other.hold)),
+            Some(Ending::Done) if !other.select.is_everybody() => {
+                let audience = groundswell_release::audiences::describe(&other.select);
+                return format!(
+                    "{} is done only for {audience}, so it must be released for these machines too",
+                    name(other)
+                );
+            }
             Some(ending) => (name(other), ending, other.stopped_why.as_deref()),
         },
         (None, Some(other)) => (format!("sequence {}", other.order.sequence), other.ending, None),

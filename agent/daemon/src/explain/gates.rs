@@ -11,6 +11,7 @@ use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, PinStatu
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::pin::Machines;
+use groundswell_release::audiences::name_for_commands;
 
 use super::formatting::{count, span, truncated_list};
 use super::unpin_command;
@@ -52,12 +53,7 @@ impl Gates<'_> {
 
     fn command(&self, verb: &str) -> String {
         let Self { status, rollout, .. } = self;
-        let is_newest = status
-            .rollouts
-            .iter()
-            .all(|other| other.component != rollout.component || other.order <= rollout.order);
-        let id = if is_newest { rollout.component.to_string() } else { rollout.rollout.0.short() };
-        format!("swell rollout {verb} {id}")
+        format!("swell rollout {verb} {}", name_for_commands(status, rollout))
     }
 
     fn window(&self) -> Reason {

@@ -355,7 +355,7 @@ fn superseding_name(status: &Status, rollout: &RolloutStatus) -> String {
     status
         .rollouts
         .iter()
-        .filter(|other| other.component == rollout.component && other.order > rollout.order)
+        .filter(|other| groundswell_release::audiences::follows(other, rollout))
         .filter(|other| other.ending != Some(Ending::Stopped))
         .max_by_key(|other| other.order)
         .map_or_else(|| "a later release".to_owned(), name)

@@ -5,17 +5,18 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fs, io};
 
-use groundswell_protocol::bounds::MANIFEST_MAX;
+use groundswell_protocol::bounds::{AUDIENCES_MAX, MANIFEST_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::trust::manifest::ReleaseOrder;
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::disk::{parent, read_bounded, sync_directory, write_atomic};
@@ -23,6 +24,8 @@ use groundswell_release::rollback::ArchivedRelease;
 
 /// For each component, this many completed releases are kept and as many others, which so never displace them.
 const KEPT_MAX: usize = 64;
+/// Beyond those, so many completed releases of each audience stay, so that a busy one displaces no other's way back.
+const KEPT_OF_AUDIENCE: usize = 4;
 const QUEUE_MAX: usize = 4_096;
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 const MANIFEST: &str = "manifest";
@@ -89,12 +92,32 @@ pub fn read(
     has_tree: impl Fn(&Digest) -> bool,
 ) -> io::Result<Vec<ArchivedRelease>> {
     let release = |path: PathBuf| {
-        let signed = read_bounded(&path, 2 * MANIFEST_MAX).ok()?;
-        let fact: SignedFact = codec::decode(&signed).ok()?;
-        let (_, Statement::Manifest(manifest)) = Fact::read_body(&fact.body, None).ok()? else { return None };
+        let (signed, manifest) = read_manifest(&path)?;
         Some(ArchivedRelease { signed, completed: is_completed(&path), has_files: has_tree(&manifest.tree) })
     };
     Ok(manifests(&folder(data, component))?.into_iter().filter_map(release).collect())
+}
+
+fn read_manifest(path: &Path) -> Option<(Vec<u8>, Arc<Manifest>)> {
+    let signed = read_bounded(path, 2 * MANIFEST_MAX).ok()?;
+    let fact: SignedFact = codec::decode(&signed).ok()?;
+    let (_, Statement::Manifest(manifest)) = Fact::read_body(&fact.body, None).ok()? else { return None };
+    Some((signed, manifest))
+}
+
+/// Of the completed releases, which come newest first, those that may go.
+fn surplus(done: &[PathBuf]) -> Vec<&PathBuf> {
+    if done.len() <= KEPT_MAX {
+        return Vec::new();
+    }
+    let audiences: Vec<Option<Select>> =
+        done.iter().map(|path| Some(read_manifest(path)?.1.select.clone())).collect();
+    let may_go = |index: &usize| {
+        let covers = |later: &&Select| audiences[*index].as_ref().is_none_or(|own| later.covers(own));
+        *index >= KEPT_MAX + AUDIENCES_MAX * KEPT_OF_AUDIENCE
+            || audiences[..*index].iter().flatten().filter(covers).count() >= KEPT_OF_AUDIENCE
+    };
+    (KEPT_MAX..done.len()).filter(may_go).map(|index| &done[index]).collect()
 }
 
 fn folder(data: &Path, component: &ComponentName) -> PathBuf {
@@ -148,7 +171,7 @@ fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
     }
     let (done, others): (Vec<_>, Vec<_>) =
         manifests(folder)?.into_iter().rev().partition(|path| is_completed(path));
-    for old in done.iter().skip(KEPT_MAX) {
+    for old in surplus(&done) {
         fs::remove_file(old.with_extension(COMPLETED))?;
         fs::remove_file(old)?;
     }
@@ -179,5 +202,28 @@ mod tests {
         let kept = read(data.path(), &web.component, |_| false).unwrap();
         assert_eq!(kept.len(), KEPT_MAX + 1);
         assert!(kept[0].completed && !kept[1].completed);
+    }
+
+    #[test]
+    fn many_releases_for_one_audience_displace_none_of_another() {
+        let data = tempfile::tempdir().unwrap();
+        let (keys, bundle) = small_fleet();
+        let (web, for_all) = released(&bundle, "web", &keys.release);
+        let Ok((_, Statement::Manifest(base))) = Fact::read_body(&for_all.body, None) else {
+            panic!("a manifest")
+        };
+        let select = Select { rings: vec!["staging".to_owned()], ..Select::default() };
+        let statement = Statement::Manifest(Manifest { select, ..Manifest::clone(&base) }.into());
+        let for_staging = Fact::sign(bundle.fleet(), statement, &[&keys.release]).signed;
+        let mut archive = Archive::start(data.path()).unwrap();
+        for sequence in 1..70 {
+            let mut one = rollout("web", sequence);
+            one.ending = Some(Ending::Done);
+            let signed = if sequence == 1 { &for_all } else { &for_staging };
+            archive.update(&status(vec![one]), |_| Some(signed.clone()));
+        }
+        archive.finish();
+        let kept = read(data.path(), &web.component, |_| false).unwrap();
+        assert_eq!((kept.len(), &kept[0].signed), (KEPT_MAX + 1, &codec::encode(&for_all)));
     }
 }

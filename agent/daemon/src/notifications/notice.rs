@@ -10,6 +10,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{MemberStatus, RolloutStatus, Signing, Status};
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
 use serde::{Deserialize, Serialize};
 
 use crate::control::approval::next_unapproved;
@@ -181,7 +182,7 @@ impl Notice {
         }
     }
 
-    /// A stop is open until its component has a later release, and `swell rollback` until it has ended.
+    /// A stop is open until its machines have a later release, and `swell rollback` until it has ended.
     pub(super) fn is_unanswered_rollback(&self, status: &Status) -> bool {
         if self.key.starts_with(BY_RELEASE) {
             let id = self.release.as_ref().map(|release| release.rollout);
@@ -191,6 +192,10 @@ impl Notice {
         let mut known = kept.chain(status.ended.iter().map(|one| (&one.component, one.order)));
         let stopped = self.release.as_ref().filter(|_| self.event == EventKind::RolledBack);
         stopped.is_some_and(|stopped| {
+            // One that is not kept any more has been followed by others for all its machines.
+            if let Some(kept) = status.rollouts.iter().find(|one| one.rollout == stopped.rollout) {
+                return !status.rollouts.iter().any(|later| audiences::follows(later, kept));
+            }
             !known.any(|(name, order)| *name == stopped.component && order > stopped.order)
         })
     }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Requirement};
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
 
 use crate::definition::{Need, find_cycle, needs_of};
@@ -27,6 +27,7 @@ pub struct KnownRelease {
     pub component: ComponentName,
     pub version: String,
     pub order: ReleaseOrder,
+    pub select: Select,
     pub requires: Vec<Requirement>,
     pub needs: Vec<Need>,
     pub bundle: Option<Digest>,
@@ -54,6 +55,7 @@ impl KnownRelease {
             component: manifest.component.clone(),
             version: manifest.version.clone(),
             order: manifest.order,
+            select: manifest.select.clone(),
             requires: manifest.requires.clone(),
             needs: needs_of(manifest),
             bundle: manifest.bundle.as_ref().map(|bundle| bundle.id),
@@ -154,6 +156,7 @@ pub fn check(known: &[KnownRelease], knows_fleet: bool) -> Vec<Finding> {
         findings.extend(
             one.dependencies().filter_map(|dependency| find_unmet(known, one, dependency, knows_fleet)),
         );
+        findings.extend(one.needs.iter().filter_map(|need| find_partly_unmet(known, one, need)));
         findings.extend(find_broken(known, one));
     }
     findings
@@ -267,16 +270,42 @@ fn find_unmet(
     Some(Finding { why: format!("{release} {dependency}, and {why}"), todo, is_fatal: false })
 }
 
+/// A need that is met for one audience, while some of the release's machines have an older version.
+fn find_partly_unmet(known: &[KnownRelease], release: &KnownRelease, need: &Need) -> Option<Finding> {
+    let dependency = Dependency::OnMachine(need);
+    let published = known
+        .iter()
+        .filter(|one| one.component == need.component && !matches!(one.standing, Standing::Local(_)));
+    let meeting = published.clone().filter(|one| dependency.is_met_by(one));
+    let other = meeting.clone().next()?;
+    let is_left = |one: &&KnownRelease| {
+        let later = meeting.clone().filter(|later| later.order > one.order).map(|later| &later.select);
+        let shared = one.select.intersection(&release.select);
+        one.standing == Standing::Done
+            && !dependency.is_met_by(one)
+            && shared.is_some_and(|shared| !shared.is_covered_by(later))
+    };
+    let old = published.clone().find(is_left)?;
+    let why = format!(
+        "{release} {dependency}, and some of its machines have {}: {other} is for {}",
+        old.described(),
+        crate::audiences::describe(&other.select)
+    );
+    Some(Finding { why, todo: "they wait until such a version is released for them", is_fatal: false })
+}
+
 fn find_broken(known: &[KnownRelease], release: &KnownRelease) -> Vec<Finding> {
     let earlier_parts = known.iter().take_while(|one| !std::ptr::eq(*one, release));
     let replaced: Vec<_> = earlier_parts.filter(|one| one.standing == Standing::Checked).collect();
     let runs = |one: &&KnownRelease| {
         let is_published = |one: &&KnownRelease| matches!(one.standing, Standing::Done | Standing::UnderWay);
-        let later = known
-            .iter()
-            .filter(is_published)
-            .any(|other| other.component == one.component && other.order > one.order);
-        is_published(one) && !later && replaced.iter().all(|part| part.component != one.component)
+        let later = known.iter().filter(is_published).any(|other| {
+            other.component == one.component && other.order > one.order && other.select.covers(&one.select)
+        });
+        is_published(one)
+            && !later
+            && one.select.overlaps(&release.select)
+            && replaced.iter().all(|part| part.component != one.component)
     };
     let broken = |other: &KnownRelease| {
         let need = other

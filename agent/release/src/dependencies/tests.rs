@@ -15,6 +15,7 @@ fn release(name: &str, number: u64, wants: &[&str], standing: Standing) -> Known
         }
     };
     KnownRelease {
+        select: Select::default(),
         component: ComponentName::new(name).unwrap(),
         version: format!("{number}.0"),
         order: ReleaseOrder { epoch: 0, sequence: number },
@@ -110,4 +111,19 @@ fn a_lower_version_breaks_a_need_unless_an_earlier_part_replaces_it() {
     let running = release("web", 2, &["db >= 2"], Done);
     finds(&[db.clone(), web.clone(), running.clone()], true, false, &["web 2.0", "refuse db 1.0"]);
     assert_eq!(check(&[web, db, running], true), []);
+}
+
+#[test]
+fn a_need_that_is_met_only_for_another_audience_is_reported() {
+    let staging = Select { rings: vec!["staging".to_owned()], ..Select::default() };
+    let findings = |select: &Select| {
+        let known = [
+            KnownRelease { select: select.clone(), ..release("web", 1, &["db >= 2"], Checked) },
+            release("db", 1, &[], Done),
+            KnownRelease { select: staging.clone(), ..release("db", 2, &[], Done) },
+        ];
+        check(&known, true).iter().map(ToString::to_string).collect::<String>()
+    };
+    assert_eq!(findings(&staging), "");
+    assert!(findings(&Select::default()).contains("is for ring staging"));
 }

@@ -18,7 +18,7 @@ use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
-use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::rings::Ring;
 use groundswell_protocol::trust::schedule::Schedule;
@@ -48,6 +48,8 @@ pub struct Rollback<'a> {
     pub bundle: &'a FleetBundle,
     pub past: &'a Past,
     pub target: &'a PastRelease,
+    /// The target's, or a part of it.
+    pub audience: &'a Select,
     /// The releases that machines may be running.
     pub leaving: &'a [&'a PastRelease],
     /// Of all the component's releases that the agent has heard of.
@@ -97,7 +99,7 @@ impl Rollback<'_> {
         let (census, pinned) = self.bundle.census().zip(self.bundle.census_fact()).ok_or_else(nobody)?;
         let has_jury = census.electors().any(|node| !left_out.contains(&node));
         let left_out: LeftOut = left_out.iter().filter_map(|node| census.index_of(node)).collect();
-        let members = members_of(census, &old.select, &left_out);
+        let members = members_of(census, self.audience, &left_out);
         if members == 0 || !has_jury {
             return Err(nobody());
         }
@@ -124,6 +126,7 @@ impl Rollback<'_> {
             left_out,
             rolls_back: self.rolls_back(),
             bundle: None,
+            select: self.audience.clone(),
             ..old.clone()
         };
         limits::check(policy, &manifest, census, WHAT)?;
@@ -212,7 +215,7 @@ pub(crate) fn check_original(
     let signed = read_bounded(&ReleasePaths(release.path()).original(), 2 * MANIFEST_MAX)?;
     let new = release.manifest();
     let original = PastRelease::verify(&ArchivedRelease { signed, ..ArchivedRelease::default() }, bundle)
-        .filter(|old| old.is_same_as(new) && old.manifest.plan.probes == new.plan.probes)
+        .filter(|old| old.is_repeated_by(new) && old.manifest.plan.probes == new.plan.probes)
         .filter(|old| measures_no_more(&new.plan, &old.manifest.plan))
         .ok_or_else(|| {
             let what = format!("cannot verify the rollback {}", release.path().display());

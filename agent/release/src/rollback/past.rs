@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
-use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
 
 use super::NOTE;
+use crate::audiences::describe;
 use crate::bundle::FleetBundle;
 use crate::nearest::nearest;
 use crate::problem::Problem;
@@ -70,11 +71,16 @@ impl PastRelease {
         })
     }
 
-    /// Whether both put the same thing on the same machines.
+    /// Whether both put the same thing on their machines.
     pub fn is_same_as(&self, other: &Manifest) -> bool {
         let own = &self.manifest;
-        (&own.component, &own.version, own.tree, &own.definition, &own.select)
-            == (&other.component, &other.version, other.tree, &other.definition, &other.select)
+        (&own.component, &own.version, own.tree, &own.definition)
+            == (&other.component, &other.version, other.tree, &other.definition)
+    }
+
+    /// Whether `other` is the same thing again, for all of its machines or some of them.
+    pub fn is_repeated_by(&self, other: &Manifest) -> bool {
+        self.is_same_as(other) && self.manifest.select.covers(&other.select)
     }
 
     /// Like [`Self::is_same_as`], or it is the rollback to `other` with newer secrets.
@@ -116,14 +122,25 @@ impl Past {
         Self { component: component.clone(), rejected: archived.len() - releases.len(), releases }
     }
 
-    /// The release that has this version, or else whose rollout's id begins so.
-    pub fn named(&self, name: &str) -> Result<PastRelease, Problem> {
+    /// The release for machines of `scope` that has this version, or else whose rollout's id begins so.
+    pub fn named(&self, name: &str, scope: &Select) -> Result<PastRelease, Problem> {
         let mut found: Vec<_> = self.releases.iter().filter(|one| one.manifest.version == name).collect();
         if found.is_empty() && name.len() >= 8 {
             found.extend(self.releases.iter().filter(|one| one.rollout.to_string().starts_with(name)));
         }
         let what = format!("cannot go back to {} {name}", self.component);
-        let Some(newest) = found.first() else {
+        if let Some(other) =
+            found.first().filter(|_| found.iter().all(|one| !one.manifest.select.overlaps(scope)))
+        {
+            let why = format!(
+                "it was released for {}, not for {}",
+                describe(&other.manifest.select),
+                describe(scope)
+            );
+            return Err(Problem::refused(what, why, "build and publish it for those machines"));
+        }
+        found.retain(|one| one.manifest.select.overlaps(scope));
+        if found.is_empty() {
             let todo = nearest(name, &self.versions()).map_or_else(
                 || {
                     "name one of those, or ask an agent that has been in the fleet longer, with --socket"
@@ -132,42 +149,69 @@ impl Past {
                 |near| format!("did you mean `{near}`?"),
             );
             return Err(Problem::not_found(what, self.describe(), todo));
+        }
+        let repeats = |one: &PastRelease, other: &PastRelease| {
+            self.original(one).is_same_as(&self.original(other).manifest)
+                && other
+                    .manifest
+                    .select
+                    .intersection(scope)
+                    .is_some_and(|part| one.manifest.select.covers(&part))
         };
-        if found.iter().all(|other| self.original(newest).is_same_as(&self.original(other).manifest)) {
-            return Ok(self.target(newest));
+        if let Some(widest) = found.iter().find(|one| found.iter().all(|other| repeats(one, other))) {
+            return Ok(self.target(widest));
         }
         let describe = |one: &&PastRelease| {
             let ending = if one.completed { "completed" } else { "not completed" };
-            format!("{} (sequence {}, {ending})", one.rollout.0.short(), one.manifest.order.sequence)
+            let Manifest { order, select, .. } = one.manifest.as_ref();
+            let audience =
+                if select.is_everybody() { String::new() } else { format!(", for {}", describe(select)) };
+            format!("{} (sequence {}, {ending}{audience})", one.rollout.0.short(), order.sequence)
         };
         let all: Vec<String> = found.iter().take(LISTED_MAX).map(describe).collect();
         let why = format!("different releases have that version: {}", all.join(", "));
         Err(Problem::usage(what, why, "name one by its id instead of the version"))
     }
 
-    /// The last other release that completed before `current`. From a rollback, it goes further back.
-    pub fn before(&self, current: &PastRelease) -> Result<PastRelease, Problem> {
+    /// The last other release for machines of `audience` that completed before `current`. From a rollback, it goes
+    /// further back.
+    pub fn before(&self, current: &PastRelease, audience: &Select) -> Result<PastRelease, Problem> {
         let current = &self.original(current).manifest;
         let mut earlier =
             self.releases.iter().filter(|one| one.completed && one.manifest.order < current.order);
-        earlier.find(|one| !one.stands_for(current)).map(|one| self.target(one)).ok_or_else(|| {
-            let what = format!(
-                "no release of {} is known to have completed before {}",
-                self.component, current.version
-            );
-            Problem::not_found(what, self.describe(), "name a version, or ask another agent with --socket")
-        })
+        earlier
+            .find(|one| !one.stands_for(current) && one.manifest.select.overlaps(audience))
+            .map(|one| self.target(one))
+            .ok_or_else(|| {
+                let what = format!(
+                    "no release of {} is known to have completed before {}",
+                    self.component, current.version
+                );
+                Problem::not_found(
+                    what,
+                    self.describe(),
+                    "name a version, or ask another agent with --socket",
+                )
+            })
     }
 
     /// The release that a rollback repeated. Its plan is the one that people wrote.
     fn original<'a>(&'a self, release: &'a PastRelease) -> &'a PastRelease {
         let mut earlier = self.releases.iter().filter(|one| one.manifest.order <= release.manifest.order);
-        earlier.find(|one| !one.is_rollback() && release.stands_for(&one.manifest)).unwrap_or(release)
+        earlier
+            .find(|one| {
+                !one.is_rollback()
+                    && release.stands_for(&one.manifest)
+                    && one.manifest.select.covers(&release.manifest.select)
+            })
+            .unwrap_or(release)
     }
 
     fn target(&self, release: &PastRelease) -> PastRelease {
-        let completed = self.releases.iter().any(|one| one.completed && one.is_same_as(&release.manifest));
-        PastRelease { completed, ..self.original(release).clone() }
+        let original = self.original(release);
+        let completed =
+            self.releases.iter().any(|one| one.completed && one.is_repeated_by(&original.manifest));
+        PastRelease { completed: completed || release.completed, ..original.clone() }
     }
 
     fn versions(&self) -> Vec<&str> {

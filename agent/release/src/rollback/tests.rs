@@ -56,8 +56,9 @@ impl Fleet {
 
     fn rollback<T>(&self, version: &str, act: impl FnOnce(Rollback<'_>) -> T) -> T {
         let past = &self.past();
-        let (target, leaving) = (&past.named(version).unwrap(), &[&past.releases[0]]);
+        let (target, leaving) = (&past.named(version, &Select::default()).unwrap(), &[&past.releases[0]]);
         act(Rollback {
+            audience: &target.manifest.select,
             bundle: &self.bundle,
             past,
             target,
@@ -173,10 +174,10 @@ fn going_back_twice_does_not_return_to_the_bad_version() {
     fleet.archive[2].completed = false;
     for expected in ["2", "1"] {
         let past = fleet.past();
-        assert_eq!(past.before(&past.releases[0]).unwrap().manifest.version, expected);
+        assert_eq!(past.before(&past.releases[0], &Select::default()).unwrap().manifest.version, expected);
         fleet.add(fleet.back_to(expected, false));
     }
-    assert!(fleet.past().before(&fleet.past().releases[0]).is_err());
+    assert!(fleet.past().before(&fleet.past().releases[0], &Select::default()).is_err());
 }
 
 #[test]
@@ -185,8 +186,8 @@ fn a_version_used_twice_is_named_by_its_id() {
     fleet.add(Manifest { tree: Digest([9; 32]), ..fleet.draft("1") });
     let past = fleet.past();
     let id = past.releases[1].rollout.0.short();
-    assert!(past.named("1").unwrap_err().why.contains(&id));
-    assert_eq!(past.named(&id).unwrap().manifest.tree, Digest::of(b"1"));
+    assert!(past.named("1", &Select::default()).unwrap_err().why.contains(&id));
+    assert_eq!(past.named(&id, &Select::default()).unwrap().manifest.tree, Digest::of(b"1"));
 }
 
 #[test]
@@ -211,4 +212,25 @@ fn a_later_signer_notices_a_tree_that_the_original_does_not_name() {
     assert!(crate::review::review(&release, &fleet.bundle, 0).is_ok());
     std::fs::write(ReleasePaths(out.path()).original(), &fleet.archive[1].signed).unwrap();
     assert!(crate::review::review(&release, &fleet.bundle, 0).is_err());
+}
+
+#[test]
+fn each_audience_goes_back_to_its_own_release() {
+    let ring = |name: &str| Select { rings: vec![name.to_owned()], ..Select::default() };
+    let mut fleet = Fleet::with(&["1"]);
+    for (version, name) in [("2", "production"), ("2", "staging"), ("3", "staging"), ("4", "production")] {
+        fleet.add(Manifest { select: ring(name), ..fleet.draft(version) });
+    }
+    let past = fleet.past();
+    let before = past.before(&past.releases[0], &ring("production")).unwrap();
+    assert_eq!((before.manifest.version.as_str(), &before.manifest.select), ("2", &ring("production")));
+    assert!(past.named("2", &Select::default()).unwrap_err().why.contains("for ring staging"));
+    assert_eq!(past.named("2", &ring("staging")).unwrap().manifest.select, ring("staging"));
+    assert!(past.named("3", &ring("production")).unwrap_err().why.contains("not for ring production"));
+    let narrowed = Manifest { select: ring("staging"), ..Manifest::clone(&past.releases[4].manifest) };
+    assert!(past.releases[4].is_repeated_by(&narrowed));
+    assert!(!past.releases[1].is_repeated_by(&Manifest {
+        select: Select::default(),
+        ..Manifest::clone(&past.releases[1].manifest)
+    }));
 }

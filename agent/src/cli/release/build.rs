@@ -115,9 +115,10 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
     });
     let mut surroundings = Surroundings::new(&fleet, daemon.as_ref().zip(node.as_ref())).beside(&out);
     args.from.iter().for_each(|path| surroundings.add(path));
+    let select = Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() };
     let resolve = |required: &Required| match required {
         Required::Sequence(requirement) => Ok(requirement.clone()),
-        Required::Version(need) => surroundings.requirement_for(need),
+        Required::Version(need) => surroundings.requirement_for(need, &select),
     };
     let requires = args.requires.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
     let releases = node.iter().flat_map(|node| known_releases(node, &args.component));
@@ -144,7 +145,6 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
     }
     let mut left_out = args.leave_out.clone();
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
-    let select = Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() };
     let (plan, expires) = choose_plan(args, written, defined, (&fleet, &select, &left_out), &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
     if !defined.is_some_and(Definition::is_settings) {
@@ -183,6 +183,7 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
     }));
     let manifest = built.release.manifest().as_ref();
     warnings.extend(surroundings.check([manifest].into_iter()).iter().map(ToString::to_string));
+    warnings.extend(surroundings.missing_delta(manifest));
     if let Some(before) = surroundings.release_before(manifest) {
         let written = built.release.write_manifest_before(&before.signed);
         warnings.extend(written.err().map(|problem| format!("signers may not see what changed: {problem}")));

@@ -15,6 +15,7 @@ use groundswell_release::release_set::{Combined, ReleaseSet, combine};
 use groundswell_release::review::policy_of;
 use serde::Serialize;
 
+use super::audience::is_overtaken;
 use super::build::{check_jury, check_members, describe_min_agent};
 use super::surroundings::Surroundings;
 use super::{known_releases, render_warnings};
@@ -135,11 +136,11 @@ pub(super) fn run(args: &BundleArgs, screen: Screen) -> Result<CommandOutput, Cl
 /// A part gets a new manifest, and two of one sequence stop each other.
 fn check_unpublished(release: &ReleaseDirectory, node: &Status) -> Result<(), CliError> {
     let manifest = release.manifest();
-    let Some((order, _)) =
-        known_releases(node, &manifest.component).find(|(order, _)| *order >= manifest.order)
-    else {
+    if !is_overtaken(node, release.rollout(), manifest) {
         return Ok(());
-    };
+    }
+    let order =
+        known_releases(node, &manifest.component).map(|(order, _)| order).max().unwrap_or(manifest.order);
     Err(CliError::new(
         Code::Refused,
         WHAT,

@@ -1,5 +1,6 @@
 //! `swell release`: builds, reviews, signs and publishes releases.
 
+pub(super) mod audience;
 pub(super) mod build;
 pub(super) mod build_args;
 pub(super) mod bundle;

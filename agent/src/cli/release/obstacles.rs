@@ -2,7 +2,7 @@
 
 use groundswell_protocol::measure::Budget;
 use groundswell_protocol::node::Status;
-use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::pin::Pin;
@@ -21,21 +21,23 @@ pub(super) fn blocking_pins<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'
 }
 
 fn selected<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Enrolment> {
-    let is_selected = |Enrolment { zone, ring, class, .. }: &&Enrolment| {
-        manifest.select.matches(&Labels { zone: zone.clone(), ring: ring.clone(), class: class.clone() })
-    };
-    node.members.iter().map(|member| &member.enrolment).filter(is_selected).collect()
+    node.members
+        .iter()
+        .map(|member| &member.enrolment)
+        .filter(|member| manifest.select.selects(member))
+        .collect()
 }
 
 pub(in crate::cli) fn warnings(node: &Status, manifest: &Manifest) -> Vec<String> {
-    let all = [describe_pins, describe_error_budget, describe_pause];
+    let all = [describe_pins, describe_error_budget, describe_pause, super::audience::describe_older_agents];
     all.into_iter().filter_map(|describe| describe(node, manifest)).collect()
 }
 
 fn describe_pause(node: &Status, manifest: &Manifest) -> Option<String> {
     let mut earlier =
         node.rollouts.iter().filter(|one| one.component == manifest.component && one.order < manifest.order);
-    let paused = earlier.rfind(|one| one.paused && one.ending.is_none())?;
+    let paused =
+        earlier.rfind(|one| one.paused && one.ending.is_none() && one.select.overlaps(&manifest.select))?;
     Some(format!(
         "an operator has paused {0} {1}, and that does not hold this release: `swell rollout pause {0}` does, and `swell pin` holds all",
         paused.component, paused.version

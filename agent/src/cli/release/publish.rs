@@ -17,7 +17,7 @@ use crate::cli::release::component_checks::{check_component, check_written};
 use crate::cli::release::predecessors::check_losses;
 use crate::cli::release::review::output;
 use crate::cli::release::surroundings::{Surroundings, refuse_fatal};
-use crate::cli::release::{check_agent_knows_all_releases, known_releases, obstacles, render_warnings};
+use crate::cli::release::{audience, check_agent_knows_all_releases, obstacles, render_warnings};
 use crate::cli::screen::{CommandOutput, Screen};
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_agent::explain::formatting::{bytes, count};
@@ -48,7 +48,8 @@ pub(in crate::cli) struct PublishArgs {
     /// Let the agent send at most this many copies of the payload while others can serve it
     #[arg(long, value_name = "MULTIPLE", value_parser = parse_multiple)]
     egress: Option<u32>,
-    /// Publish even if the component's name looks like a typo, or it waits for a release that waits for it
+    /// Publish even if the component's name looks like a typo, it waits for a release that waits for it, or the fleet
+    /// would drop another audience's release
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -107,6 +108,11 @@ pub(super) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, C
         progress.set_bytes("sending", done, Some(total));
     })?;
     drop(progress);
+    let news = set.releases().iter().zip(&summaries).filter(|(_, summary)| summary.news);
+    let news: Vec<_> = news.map(|(one, _)| (one.rollout(), one.manifest().as_ref())).collect();
+    if !news.is_empty() {
+        audience::watch_for_twin(&daemon, &news)?;
+    }
     let (mut text, mut reports) = (String::new(), Vec::new());
     for ((release, published), warnings) in set.releases().iter().zip(summaries).zip(warnings) {
         let manifest = release.manifest();
@@ -144,6 +150,9 @@ pub(in crate::cli) fn check_release(
     reject_old_agent(release, &status.version)?;
     check_agent_knows_all_releases(status, UNPUBLISHED)?;
     reject_duplicate_sequence(release, &status.node)?;
+    if !force {
+        audience::check_bound(&status.node, manifest, UNPUBLISHED)?;
+    }
     if let Statement::Census(census) = &release.pinned_census()?.statement {
         limits::check(fleet.newest_policy(), manifest, census, UNPUBLISHED)?;
     }
@@ -178,19 +187,17 @@ fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), CliEr
     ))
 }
 
-/// Two releases with the same sequence stop each other permanently.
+/// Two releases with the same sequence and machines in common stop each other permanently.
 fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Result<(), CliError> {
     let manifest = release.manifest();
     let component = &manifest.component;
-    let duplicate = known_releases(node, component)
-        .find(|(order, rollout)| *order == manifest.order && *rollout != release.rollout());
-    let Some((order, rollout)) = duplicate else { return Ok(()) };
+    let Some(rollout) = audience::twin(node, release.rollout(), manifest) else { return Ok(()) };
     Err(CliError::new(
         Code::Refused,
         format!("{component} {} was not published", manifest.version),
         format!(
             "the fleet knows another release of {component} with sequence {}: {}",
-            order.sequence,
+            manifest.order.sequence,
             rollout.0.short()
         ),
         "two releases of one sequence stop each other: build it again with --from the release before it, --socket or \

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use groundswell_protocol::facts::fact::body_id;
+use groundswell_protocol::facts::{RolloutId, Statement};
 use groundswell_protocol::node::Status;
-use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
-use groundswell_protocol::trust::manifest::{Manifest, Requirement};
+use groundswell_protocol::trust::manifest::{Manifest, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::Need;
 use groundswell_release::dependencies::{self, Finding, KnownRelease, Standing};
@@ -16,7 +18,7 @@ use groundswell_release::disk::parent;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::{Past, PastRelease};
 
-use super::known_releases;
+use super::audience::{describe_missing_delta, is_overtaken};
 use super::released_files::Holders;
 use crate::cli::daemon::Daemon;
 use crate::cli::failure::{CliError, Code};
@@ -71,10 +73,15 @@ impl<'a> Surroundings<'a> {
         self.agent.into_iter().flat_map(|(_, node)| &node.rollouts)
     }
 
-    /// The last that is done, those under way, and later ones that are not published.
-    fn releases_of(&self, component: &ComponentName) -> Vec<KnownRelease> {
-        let kept = || self.rollouts().filter(|one| one.component == *component);
-        let done = kept().rfind(|one| one.ending == Some(Ending::Done));
+    /// What is done for these machines, what is under way, and later releases that are not published.
+    fn releases_of(&self, component: &ComponentName, audience: &Select) -> Vec<KnownRelease> {
+        let all = || self.rollouts().filter(|one| one.component == *component);
+        // A requirement may be about a component that runs on other classes or in other zones.
+        let rings = Select { rings: audience.rings.clone(), ..Select::default() };
+        let scope = [audience, &rings].into_iter().find(|scope| all().any(|one| one.select.overlaps(scope)));
+        let scope = &scope.cloned().unwrap_or_default();
+        let kept = || all().filter(|one| one.select.overlaps(scope));
+        let done = self.agent.map(|(_, node)| audiences::done(node, component, scope)).unwrap_or_default();
         let published: Vec<_> = done.into_iter().chain(kept().filter(|one| one.ending.is_none())).collect();
         let may_have_needs = published.iter().any(|one| !one.needs_agent.is_first());
         let archived = if may_have_needs { self.archived(component) } else { Vec::new() };
@@ -85,10 +92,11 @@ impl<'a> Surroundings<'a> {
                 None => without_manifest(rollout, standing),
             }
         };
-        let highest =
-            self.agent.and_then(|(_, node)| known_releases(node, component).map(|(order, _)| order).max());
         let is_new = |one: &&ReleaseDirectory| {
-            one.manifest().component == *component && Some(one.manifest().order) > highest
+            let manifest = one.manifest();
+            manifest.component == *component
+                && manifest.select.overlaps(&rings)
+                && self.agent.is_none_or(|(_, node)| !is_overtaken(node, one.rollout(), manifest))
         };
         let local =
             |one: &ReleaseDirectory| KnownRelease::of(one.manifest(), Standing::Local(one.path().to_owned()));
@@ -97,15 +105,18 @@ impl<'a> Surroundings<'a> {
 
     /// Checks a release, or a bundle's parts in their order.
     pub(in crate::cli) fn check<'m>(&self, manifests: impl Iterator<Item = &'m Manifest>) -> Vec<Finding> {
-        let checked: Vec<_> = manifests.map(|one| KnownRelease::of(one, Standing::Checked)).collect();
-        let is_published = |one: &KnownRelease| {
-            self.agent.is_some_and(|(_, node)| {
-                known_releases(node, &one.component).any(|(order, _)| order >= one.order)
-            })
+        let manifests: Vec<&Manifest> = manifests.collect();
+        let is_published = |manifest: &&Manifest| {
+            let body = Statement::Manifest(Manifest::clone(manifest).into()).body(self.fleet.fleet());
+            self.agent.is_some_and(|(_, node)| is_overtaken(node, RolloutId(body_id(&body)), manifest))
         };
-        if checked.iter().all(is_published) {
+        if manifests.iter().all(is_published) {
             return Vec::new();
         }
+        let checked: Vec<_> = manifests.iter().map(|one| KnownRelease::of(one, Standing::Checked)).collect();
+        let widest =
+            manifests.iter().find(|one| manifests.iter().all(|other| one.select.covers(&other.select)));
+        let audience = &widest.map(|one| one.select.clone()).unwrap_or_default();
         let depended_on =
             |one: &KnownRelease| one.dependencies().map(|on| on.component().clone()).collect::<Vec<_>>();
         let mut left: Vec<ComponentName> = checked.iter().flat_map(depended_on).collect();
@@ -116,7 +127,7 @@ impl<'a> Surroundings<'a> {
         let (mut known, mut seen) = (checked.clone(), BTreeSet::new());
         while let Some(component) = left.pop() {
             if seen.insert(component.clone()) {
-                let mut releases = self.releases_of(&component);
+                let mut releases = self.releases_of(&component, audience);
                 releases.retain(|one| {
                     checked.iter().all(|own| own.component != component || own.order > one.order)
                 });
@@ -147,9 +158,9 @@ impl<'a> Surroundings<'a> {
     }
 
     /// The requirement that stands for this version or a later one.
-    pub(super) fn requirement_for(&self, need: &Need) -> Result<Requirement, CliError> {
+    pub(super) fn requirement_for(&self, need: &Need, audience: &Select) -> Result<Requirement, CliError> {
         let component = need.component.clone();
-        let mut releases = self.releases_of(&component);
+        let mut releases = self.releases_of(&component, audience);
         releases.sort_by_key(|one| std::cmp::Reverse(one.order));
         if let Some(first) = releases.iter().take_while(|one| need.accepts(&one.version)).last() {
             return Ok(Requirement { component, min_sequence: first.order.sequence });
@@ -174,10 +185,21 @@ impl<'a> Surroundings<'a> {
         ))
     }
 
-    /// The last earlier release that completed, or else that was signed.
+    /// A warning, if its deltas start from releases of other audiences.
+    pub(super) fn missing_delta(&self, manifest: &Manifest) -> Option<String> {
+        let archived = std::cell::LazyCell::new(|| self.archived(&manifest.component));
+        let manifest_of =
+            |id| archived.iter().find(|one| one.rollout == id).map(|one| Manifest::clone(&one.manifest));
+        describe_missing_delta(self.agent?.1, manifest, manifest_of)
+    }
+
+    /// The last earlier release for some of its machines that completed, or else that was signed.
     pub(super) fn release_before(&self, manifest: &Manifest) -> Option<PastRelease> {
-        let is_earlier =
-            |other: &Manifest| other.component == manifest.component && other.order < manifest.order;
+        let is_earlier = |other: &Manifest| {
+            other.component == manifest.component
+                && other.order < manifest.order
+                && other.select.overlaps(&manifest.select)
+        };
         let completed = self
             .archived(&manifest.component)
             .into_iter()
@@ -197,6 +219,7 @@ fn without_manifest(rollout: &RolloutStatus, standing: Standing) -> KnownRelease
         component: rollout.component.clone(),
         version: rollout.version.clone(),
         order: rollout.order,
+        select: rollout.select.clone(),
         requires: requires
             .map(|one| Requirement { component: one.component.clone(), min_sequence: one.min_sequence })
             .collect(),

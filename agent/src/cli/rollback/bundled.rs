@@ -26,7 +26,9 @@ impl<'a> LeftBundle<'a> {
     ) -> Result<Option<Self>, CliError> {
         let part = named
             .component
-            .leaving()
+            .leaving(&named.audience)
+            .into_iter()
+            .next()
             .filter(|one| !one.is_rollback() && !one.is_same_as(&named.target.manifest));
         let Some((part, bundle)) = part.and_then(|one| Some((one, one.manifest.bundle.as_ref()?))) else {
             return Ok(None);
@@ -44,9 +46,12 @@ impl<'a> LeftBundle<'a> {
                 }
                 read => read?,
             };
-            let its_part = component.leaving().filter(|one| one.manifest.bundle.as_ref() == Some(bundle));
-            match its_part.map(|one| component.before(one)) {
-                Some(Ok(target)) => left.steps.push(Step { component, target }),
+            let its_part = component
+                .leaving(&args.scope())
+                .into_iter()
+                .find(|one| one.manifest.bundle.as_ref() == Some(bundle));
+            match its_part.map(|one| component.step_before(one)) {
+                Some(Ok(step)) => left.steps.push(step),
                 Some(Err(problem)) => left.staying.push(format!("{name} stays: {}", problem.what)),
                 None => left.staying.push(format!("{name} stays: another release has replaced its part")),
             }

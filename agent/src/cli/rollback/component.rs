@@ -7,15 +7,17 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences::{self, describe};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 use groundswell_release::review::{Review, review};
 use groundswell_release::rollback::{Past, PastRelease, Rollback};
 
-use super::{Fleet, RollbackArgs, UNSIGNED};
+use super::{Fleet, RollbackArgs, Step, UNSIGNED};
 use crate::cli::agents::OutdatedAgents;
 use crate::cli::clock;
 use crate::cli::daemon::Daemon;
@@ -57,64 +59,137 @@ impl<'a> Component<'a> {
         self.node.rollouts.iter().rev().filter(|rollout| rollout.component == self.name)
     }
 
-    /// The release that the fleet runs, or is on its way to.
-    pub(super) fn present(&self) -> Option<&PastRelease> {
-        let newest = self.rollouts().find(|rollout| rollout.ending != Some(Ending::Stopped))?;
-        self.past.releases.iter().find(|one| one.rollout == newest.rollout)
+    fn archived(&self, rollout: &RolloutStatus) -> Option<&PastRelease> {
+        self.past.releases.iter().find(|one| one.rollout == rollout.rollout)
+    }
+
+    /// The releases that these machines run, or are on their way to. Empty if the agent has not archived them all.
+    pub(super) fn present(&self, audience: &Select) -> Vec<&PastRelease> {
+        let all = audiences::present(self.node, &self.name, audience);
+        all.into_iter().map(|one| self.archived(one)).collect::<Option<_>>().unwrap_or_default()
     }
 
     /// Like [`Self::present`], but a rollback counts only once it has completed.
-    pub(super) fn leaving(&self) -> Option<&PastRelease> {
-        let live = self.rollouts().filter(|rollout| rollout.ending != Some(Ending::Stopped));
-        let mut releases =
-            live.filter_map(|rollout| self.past.releases.iter().find(|one| one.rollout == rollout.rollout));
-        releases.find(|one| one.completed || !one.is_rollback())
+    pub(super) fn leaving(&self, audience: &Select) -> Vec<&PastRelease> {
+        let counts = |rollout: &RolloutStatus| {
+            matches!(rollout.ending, None | Some(Ending::Done))
+                && self.archived(rollout).is_some_and(|one| one.completed || !one.is_rollback())
+        };
+        let all = audiences::newest_for_members(self.node, &self.name, audience, counts);
+        all.into_iter().filter_map(|one| self.archived(one)).collect()
     }
 
-    pub(super) fn before(&self, release: &PastRelease) -> Result<PastRelease, Problem> {
-        self.past.before(release)
+    /// Takes the release's machines, as far as the options name them, to what they had before it.
+    pub(super) fn step_before(&self, release: &PastRelease) -> Result<Step<'a>, Problem> {
+        let audience = self.args.scope().intersection(&release.manifest.select).unwrap_or_default();
+        let target = self.past.before(release, &audience)?;
+        let own = &target.manifest;
+        if !audiences::members(self.node, &audience).all(|member| own.select.selects(member)) {
+            return Err(unclear(
+                format!(
+                    "{} came before {}, but only for {}",
+                    own.version,
+                    release.manifest.version,
+                    describe(&own.select)
+                ),
+                "name the version, or the machines with --ring, --class or --zone",
+            ));
+        }
+        Ok(self.step(target, &audience))
     }
 
-    fn running(&self) -> impl Iterator<Item = &PastRelease> {
-        let reported = self.node.members.iter().flat_map(|member| &member.installed).map(|one| one.rollout);
-        let live = self.rollouts().filter(|one| one.ending != Some(Ending::Stopped)).map(|one| one.rollout);
-        let ids: std::collections::BTreeSet<RolloutId> = reported.chain(live).collect();
+    fn step(&self, target: PastRelease, scope: &Select) -> Step<'a> {
+        let audience =
+            target.manifest.select.intersection(scope).unwrap_or_else(|| target.manifest.select.clone());
+        Step { component: self.clone(), target, audience }
+    }
+
+    /// What the members of the audience may be running.
+    fn running(&self, audience: &Select) -> impl Iterator<Item = &PastRelease> {
+        let members = self.node.members.iter().filter(|member| audience.selects(&member.enrolment));
+        let reported = members.flat_map(|member| &member.installed).map(|one| one.rollout);
+        let live = self.rollouts().filter(|one| one.ending.is_none() && one.select.overlaps(audience));
+        let kept = live.chain(audiences::done(self.node, &self.name, audience)).map(|one| one.rollout);
+        let ids: std::collections::BTreeSet<RolloutId> = reported.chain(kept).collect();
         self.past.releases.iter().filter(move |one| ids.contains(&one.rollout))
     }
 
-    /// A running release that brings back earlier state when it is left for `target`.
-    pub(super) fn restoring(&self, target: &PastRelease) -> Option<&PastRelease> {
-        self.running().find(|one| one.restores_state() && !one.is_same_as(&target.manifest))
+    /// A running release that brings back earlier state when it is left in this step.
+    pub(super) fn restoring(&self, Step { target, audience, .. }: &Step<'_>) -> Option<&PastRelease> {
+        self.running(audience).find(|one| one.restores_state() && !one.is_same_as(&target.manifest))
     }
 
-    pub(super) fn target(&self) -> Result<PastRelease, Problem> {
-        if let Some(name) = &self.args.target {
-            return self.past.named(name);
+    /// What the command line asks for.
+    pub(super) fn named_step(&self) -> Result<Step<'a>, Problem> {
+        let scope = self.args.scope();
+        if !scope.is_everybody() && audiences::members(self.node, &scope).next().is_none() {
+            let why = format!("no member is in {}", describe(&scope));
+            return Err(Problem::not_found(UNSIGNED, why, "see the members' labels with `swell fleet show`"));
         }
-        let unclear = |why: String| {
-            let todo = "name the version; `swell rollout list --all` shows them";
-            Problem::usage("cannot tell which version to go back to", why, todo)
+        match &self.args.target {
+            Some(name) => Ok(self.step_to(self.past.named(name, &scope)?, &scope)),
+            None => self.step_back(&scope),
+        }
+    }
+
+    /// If a single release has replaced the target, the machines that it is not for are left alone.
+    fn step_to(&self, target: PastRelease, scope: &Select) -> Step<'a> {
+        let step = self.step(target, scope);
+        let mut others = self.present(&step.audience);
+        others.retain(|one| !one.stands_for(&step.target.manifest));
+        let narrowed = match others[..] {
+            [only] => step.audience.intersection(&only.manifest.select),
+            _ => None,
         };
-        if let Some(stopped) = self.rollouts().next().filter(|newest| newest.ending == Some(Ending::Stopped))
-        {
-            return Err(unclear(format!(
-                "{} was stopped, so machines leave it by themselves",
-                stopped.version
-            )));
+        Step { audience: narrowed.unwrap_or(step.audience), ..step }
+    }
+
+    fn step_back(&self, scope: &Select) -> Result<Step<'a>, Problem> {
+        const NAME_IT: &str = "name the version; `swell rollout list --all` shows them";
+        let newest = self.rollouts().find(|one| one.select.overlaps(scope));
+        if let Some(stopped) = newest.filter(|newest| newest.ending == Some(Ending::Stopped)) {
+            return Err(unclear(
+                format!("{} was stopped, so machines leave it by themselves", stopped.version),
+                NAME_IT,
+            ));
         }
-        match self.present() {
+        let is_under_way = |one: &PastRelease| one.is_rollback() && !one.completed;
+        let mut present = self.present(scope);
+        // The oldest has nowhere to go if it is the component's first release.
+        if let [_, .., oldest] = present[..]
+            && self.past.before(oldest, &oldest.manifest.select).is_err()
+        {
+            present.pop();
+        }
+        match present[..] {
+            [] => Err(unclear("the agent has not archived the present release".to_owned(), NAME_IT)),
             // The command was repeated.
-            Some(present) if present.is_rollback() && !present.completed => Ok(present.clone()),
-            Some(present) => self.past.before(present),
-            None => Err(unclear("the agent has not archived the present release".to_owned())),
+            [only] if is_under_way(only) => Ok(self.step(only.clone(), scope)),
+            [only] => self.step_before(only),
+            _ => {
+                let name = |one: &&PastRelease| {
+                    format!("{} for {}", one.manifest.version, describe(&one.manifest.select))
+                };
+                let all: Vec<String> = present.iter().map(name).collect();
+                Err(unclear(
+                    format!("{} has several releases: {}", self.name, all.join("; ")),
+                    "name the machines with --ring, --class or --zone, or name the version",
+                ))
+            }
         }
     }
 
     /// Machines report only what they run, but each also keeps the version before.
     fn seems_available(&self, target: &PastRelease) -> bool {
-        let last_completed = self.past.releases.iter().filter(|one| one.completed).take(2);
+        let audience = &target.manifest.select;
+        let completed =
+            self.past.releases.iter().filter(|one| one.completed && one.manifest.select.covers(audience));
+        let everybody = Select::default();
         target.has_files
-            || self.running().chain(last_completed).any(|one| one.manifest.tree == target.manifest.tree)
+            || self
+                .running(&everybody)
+                .chain(completed.take(2))
+                .any(|one| one.manifest.tree == target.manifest.tree)
     }
 
     pub(super) fn check_target(&self, target: &PastRelease) -> Result<(), Problem> {
@@ -137,7 +212,7 @@ impl<'a> Component<'a> {
 
     pub(super) fn draft(
         &self,
-        target: &PastRelease,
+        Step { target, audience, .. }: &Step<'_>,
         for_bundle: bool,
         out: &Path,
     ) -> Result<ReleaseDirectory, CliError> {
@@ -148,7 +223,8 @@ impl<'a> Component<'a> {
             bundle: &self.fleet.bundle,
             past: &self.past,
             target,
-            leaving: &self.running().collect::<Vec<_>>(),
+            audience,
+            leaving: &self.running(audience).collect::<Vec<_>>(),
             known_orders: &known.collect::<Vec<_>>(),
             for_bundle,
             waves: self.args.waves,
@@ -164,12 +240,15 @@ impl<'a> Component<'a> {
         Ok(rollback.write(&agents.older, out)?)
     }
 
-    pub(super) fn review(&self, release: &ReleaseDirectory, target: &PastRelease) -> Result<Review, Problem> {
+    pub(super) fn review(&self, release: &ReleaseDirectory, step: &Step<'_>) -> Result<Review, Problem> {
+        let Step { target, audience, .. } = step;
         let mut review = review(release, &self.fleet.bundle, clock::now())?;
         let is_slowed =
             target.completed && !self.args.waves && !target.manifest.reboots() && review.targets.len() > 1;
         review.warnings.extend(obstacles::warnings(self.node, release.manifest()));
-        let selects_others = self.present().is_some_and(|one| one.manifest.select != target.manifest.select);
+        let present = self.present(audience);
+        let selects_others = self.args.scope().is_everybody()
+            && present.iter().any(|one| !one.manifest.select.is_same_as(audience));
         let cautions = [
             (
                 !self.fleet.has_own_bundle,
@@ -190,7 +269,8 @@ impl<'a> Component<'a> {
         review
             .warnings
             .extend(cautions.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()));
-        let live = self.rollouts().filter(|rollout| rollout.ending.is_none());
+        let live =
+            self.rollouts().filter(|rollout| rollout.ending.is_none() && rollout.select.overlaps(audience));
         review.warnings.extend(live.map(|one| {
             format!(
                 "it supersedes {}, whose rollout is under way; trials that have begun run to their end, \
@@ -199,7 +279,7 @@ impl<'a> Component<'a> {
                 one.rollout.0.short()
             )
         }));
-        review.warnings.extend(self.restoring(target).map(|leaving| {
+        review.warnings.extend(self.restoring(step).map(|leaving| {
             format!(
                 "{} restores state: each machine snapshots its present data and replaces it with what {} left; \
                  where that snapshot is gone, the rollback fails",
@@ -208,6 +288,10 @@ impl<'a> Component<'a> {
         }));
         Ok(review)
     }
+}
+
+fn unclear(why: String, todo: &str) -> Problem {
+    Problem::usage("cannot tell which version to go back to", why, todo)
 }
 
 fn no_releases(component: &ComponentName, agent: &AgentStatus) -> Problem {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::parent;
@@ -30,10 +31,11 @@ use super::daemon::{Daemon, SocketArgs};
 use super::failure::CliError;
 use super::own_bundle::LocalBundleArgs;
 use super::prompt;
+use super::release::audience::{is_overtaken, watch_for_twin};
 use super::release::bundle::PartReport;
+use super::release::check_agent_knows_all_releases;
 use super::release::review::render_reviews;
 use super::release::surroundings::Surroundings;
-use super::release::{check_agent_knows_all_releases, known_releases};
 use super::screen::{CommandOutput, Screen};
 use super::secrets_key::SecretsKeyArgs;
 use super::signers::SignerArgs;
@@ -50,6 +52,7 @@ If more people must sign, it is saved for `swell release sign` and `publish`.
 EXAMPLES:
   swell rollback web 1.4.0 --key release.key
   swell rollback web --key release.key                # the version before
+  swell rollback web --ring staging --key release.key # only there
   swell rollback web 1.4.0 --key release.key --waves  # the careful way
   swell rollback web --key release.key --whole        # with its bundle
   swell rollback web 1.4.0 --key alice.key --out back.release"
@@ -64,6 +67,15 @@ pub(super) struct RollbackArgs {
     /// Key files of the release role, and of approvals
     #[arg(long, value_name = "FILE", required_unless_present = "signer")]
     key: Vec<PathBuf>,
+    /// Only nodes in this zone; may be repeated
+    #[arg(long, value_name = "ZONE")]
+    zone: Vec<String>,
+    /// Only nodes in this ring; may be repeated
+    #[arg(long, value_name = "RING")]
+    ring: Vec<String>,
+    /// Only nodes of this class; may be repeated
+    #[arg(long, value_name = "CLASS")]
+    class: Vec<String>,
     /// Use the waves and times that the version was first released with
     #[arg(long)]
     waves: bool,
@@ -93,6 +105,20 @@ pub(super) struct RollbackArgs {
     own: LocalBundleArgs,
     #[command(flatten)]
     socket: SocketArgs,
+}
+
+impl RollbackArgs {
+    fn scope(&self) -> Select {
+        Select { zones: self.zone.clone(), rings: self.ring.clone(), classes: self.class.clone() }
+    }
+
+    fn scope_options(&self) -> String {
+        let lists = [("zone", &self.zone), ("ring", &self.ring), ("class", &self.class)];
+        lists
+            .iter()
+            .flat_map(|(name, labels)| labels.iter().map(move |label| format!(" --{name} {label}")))
+            .collect()
+    }
 }
 
 #[derive(Serialize)]
@@ -138,6 +164,8 @@ struct Fleet {
 struct Step<'a> {
     component: Component<'a>,
     target: PastRelease,
+    /// The machines that go back.
+    audience: Select,
 }
 
 impl fmt::Display for Step<'_> {
@@ -157,7 +185,7 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     let mut daemon = args.socket.daemon()?;
     let fleet = Fleet::read(args, &daemon)?;
     let component = Component::read(&args.component, args, &fleet, &daemon)?;
-    let named = Step { target: component.target()?, component };
+    let named = component.named_step()?;
     let version = &named.target.manifest.version;
     let Choice { steps, rest, mut warnings } = choose(&named, args, &fleet, &daemon)?;
     let report = |rollout, restores_state, outcome| Report {
@@ -183,13 +211,11 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     let mut set = draft(&steps, (args, &fleet, &daemon), scratch.path(), &mut warnings)?;
     let surroundings = Surroundings::new(&fleet.bundle, Some((&daemon, &fleet.status.node)));
     warnings.extend(surroundings.check(set.manifests()).iter().map(ToString::to_string));
-    let restores_state = steps.iter().any(|step| step.component.restoring(&step.target).is_some());
+    let restores_state = steps.iter().any(|step| step.component.restoring(step).is_some());
     let index = steps.iter().position(|step| step.component.name == args.component).unwrap_or(0);
     let reviews = |set: &ReleaseSet| -> Result<Vec<Review>, Problem> {
-        let each = steps
-            .iter()
-            .zip(set.releases())
-            .map(|(step, release)| step.component.review(release, &step.target));
+        let each =
+            steps.iter().zip(set.releases()).map(|(step, release)| step.component.review(release, step));
         let mut reviews = each.collect::<Result<Vec<_>, _>>()?;
         reviews[index].warnings.extend_from_slice(&warnings);
         Ok(reviews)
@@ -209,9 +235,9 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     let (mut text, outcome) = fleet.deliver(args, &set, reviews(&set)?.swap_remove(index), &mut daemon)?;
     if !rest.is_empty() {
         text += "the rest of its bundle goes back, in this order, with:\n";
-        text.extend(
-            rest.iter().map(|one| format!("  swell rollback {} {} --key FILE\n", one.component, one.version)),
-        );
+        text.extend(rest.iter().map(|one| {
+            format!("  swell rollback {} {}{} --key FILE\n", one.component, one.version, args.scope_options())
+        }));
     }
     let success = args.out.is_some() || matches!(outcome, Outcome::Published { .. });
     let parts = set.releases().iter().filter(|_| args.whole).map(PartReport::of).collect();
@@ -222,7 +248,8 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
 impl Step<'_> {
     /// The release that the fleet runs or is on its way to, if that is the target already.
     fn already_there(&self) -> Option<&PastRelease> {
-        self.component.present().filter(|one| one.stands_for(&self.target.manifest))
+        let present = self.component.present(&self.audience);
+        present.first().copied().filter(|_| present.iter().all(|one| one.stands_for(&self.target.manifest)))
     }
 }
 
@@ -267,7 +294,7 @@ fn draft(
         let folder = scratch.join(index.to_string());
         // It may come to hold decrypted settings.
         DirBuilder::new().mode(0o700).create(&folder).map_err(|error| Problem::writing(&folder, &error))?;
-        let plain = step.component.draft(&step.target, steps.len() > 1, &folder)?;
+        let plain = step.component.draft(step, steps.len() > 1, &folder)?;
         let draft = secrets::keep_newest(plain, &step.target, context, &folder)?;
         releases.push(draft.release);
         warnings.extend(draft.warnings);
@@ -311,10 +338,7 @@ impl Fleet {
         if review.signatures.is_enough() && args.out.is_none() {
             // The prompts may have taken long, and two releases of one sequence stop each other.
             let node = daemon.status()?.node;
-            if set
-                .manifests()
-                .any(|one| known_releases(&node, &one.component).any(|(order, _)| order >= one.order))
-            {
+            if set.releases().iter().any(|one| is_overtaken(&node, one.rollout(), one.manifest())) {
                 let (why, todo) =
                     ("another release arrived meanwhile", "see `swell rollout list`, then try again");
                 return Err(Problem::refused(format!("{name} was not published"), why, todo).into());
@@ -327,6 +351,9 @@ impl Fleet {
                 }
                 error
             })?;
+            let published: Vec<_> =
+                set.releases().iter().map(|one| (one.rollout(), one.manifest().as_ref())).collect();
+            watch_for_twin(daemon, &published)?;
             let text = format!("{name} is published\nnext: swell rollout explain {first}\n");
             return Ok((text, Outcome::Published { review }));
         }

@@ -5,6 +5,8 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::names::ComponentName;
 
+use groundswell_release::audiences::{describe, meant_by_component};
+
 use crate::cli::daemon::SocketArgs;
 use crate::cli::failure::{CliError, Code};
 use groundswell_agent::explain::formatting::truncated_list;
@@ -72,11 +74,16 @@ impl RolloutSelector {
             let candidates = live_or_all(&status.rollouts);
             let first = candidates.first().ok_or_else(no_rollouts_error)?;
             if candidates.iter().all(|rollout| rollout.component == first.component) {
-                return Ok(highest(&candidates));
+                return only_audience(&candidates);
             }
             let choices: Vec<RolloutMatch<'_>> = candidates.into_iter().map(RolloutMatch::Tracked).collect();
             return Err(ambiguous("several components have rollouts", &choices));
         };
+        let of_component: Vec<_> =
+            status.rollouts.iter().filter(|one| one.component.as_str() == id.trim()).collect();
+        if !of_component.is_empty() {
+            return only_audience(&of_component);
+        }
         match find_by_name(&status.rollouts, id.trim(), history)? {
             RolloutMatch::Tracked(rollout) => Ok(rollout),
             RolloutMatch::Past(record) => Err(ended_error(&record.component, &record.version)),
@@ -134,7 +141,7 @@ fn find_by_name<'a>(
     };
     let of_component = matching(&|rollout| rollout.component.as_str() == id);
     if !of_component.is_empty() {
-        return Ok(RolloutMatch::Tracked(highest(&of_component)));
+        return Ok(RolloutMatch::Tracked(highest(&meant_by_component(&of_component))));
     }
     let mut found: Vec<RolloutMatch<'_>> =
         matching(&|rollout| rollout.version == id).into_iter().map(RolloutMatch::Tracked).collect();
@@ -177,6 +184,23 @@ fn highest<'a>(rollouts: &[&'a RolloutStatus]) -> &'a RolloutStatus {
     rollouts.iter().max_by_key(|rollout| rollout.order).expect("BUG: there is at least one")
 }
 
+/// The one that the component's name stands for. A guess among audiences could abort the wrong one.
+fn only_audience<'a>(of_component: &[&'a RolloutStatus]) -> Result<&'a RolloutStatus, CliError> {
+    match meant_by_component(of_component)[..] {
+        [only] => Ok(only),
+        ref all => Err(CliError::new(
+            Code::Usage,
+            "cannot tell which rollout is meant",
+            format!(
+                "{} has rollouts for several audiences: {}",
+                all[0].component,
+                list(&all.iter().copied().map(RolloutMatch::Tracked).collect::<Vec<_>>())
+            ),
+            "name one by its version, or by its id",
+        )),
+    }
+}
+
 fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> CliError {
     CliError::new(
         Code::Usage,
@@ -192,7 +216,12 @@ fn list(rollouts: &[RolloutMatch<'_>]) -> String {
             RolloutMatch::Tracked(kept) => (kept.rollout, &kept.component, &kept.version),
             RolloutMatch::Past(record) => (record.rollout, &record.component, &record.version),
         };
-        format!("{} ({component} {version})", id.0.short())
+        match rollout {
+            RolloutMatch::Tracked(kept) if !kept.select.is_everybody() => {
+                format!("{} ({component} {version}, for {})", id.0.short(), describe(&kept.select))
+            }
+            _ => format!("{} ({component} {version})", id.0.short()),
+        }
     };
     truncated_list(&rollouts.iter().map(name).collect::<Vec<_>>(), CANDIDATES_SHOWN)
 }

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use data_encoding::BASE64;
 use groundswell_agent::explain::formatting::count;
 use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::definition::read_text;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::Findings;
@@ -112,6 +113,15 @@ EXAMPLES:
 pub(in crate::cli) struct WholeArgs {
     #[command(flatten)]
     folder: FolderArgs,
+    /// Only for nodes in this zone; may be repeated [default: as the folder was last published]
+    #[arg(long, value_name = "ZONE")]
+    zone: Vec<String>,
+    /// Only for nodes in this ring; may be repeated
+    #[arg(long, value_name = "RING")]
+    ring: Vec<String>,
+    /// Only for nodes of this class; may be repeated
+    #[arg(long, value_name = "CLASS")]
+    class: Vec<String>,
     #[command(flatten)]
     how: PublishArgs,
 }
@@ -122,7 +132,11 @@ pub(in crate::cli) fn run(verb: ConfigVerb, screen: Screen) -> Result<CommandOut
         ConfigVerb::Diff(args) => compare(&args, screen),
         ConfigVerb::Show(args) => show(&args, screen),
         ConfigVerb::Set(args) => change(&args, screen),
-        ConfigVerb::Publish(args) => Ok(args.how.publish(&args.folder.lock()?, "", screen)?.output(screen)),
+        ConfigVerb::Publish(args) => {
+            let WholeArgs { folder, zone, ring, class, mut how } = *args;
+            how.audience = Select { zones: zone, rings: ring, classes: class };
+            Ok(how.publish(&folder.lock()?, "", screen)?.output(screen))
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::audiences::{self, describe};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::{parent, read_bounded, write_atomic, write_json};
@@ -36,6 +37,7 @@ use crate::cli::daemon::{Daemon, SocketArgs};
 use crate::cli::failure::{CliError, Code};
 use crate::cli::progress::spinner;
 use crate::cli::prompt::print_note;
+use crate::cli::release::audience::watch_for_twin;
 use crate::cli::release::build::build_release;
 use crate::cli::release::build_args::{BuildArgs, parse_lane, parse_note, parse_version};
 use crate::cli::release::predecessors::{Encrypted, Predecessors, name};
@@ -47,15 +49,16 @@ use crate::cli::secrets_key::SecretsKeyArgs;
 use crate::cli::signers::SignerArgs;
 
 const UNPUBLISHED: &str = "the settings were not published";
-/// Time for a release that somebody gave to another agent at the same moment to arrive here.
-const WATCH: Duration = Duration::from_millis(1_500);
-const WATCH_EVERY: Duration = Duration::from_millis(100);
+const WATCH_EVERY: Duration = Duration::from_millis(300);
 const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
 const RECORD_MAX: usize = 4_096;
 
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Publishing")]
 pub(super) struct PublishArgs {
+    /// Set by `config publish` alone: elsewhere these options name an overlay.
+    #[arg(skip)]
+    pub(super) audience: Select,
     /// Wait for the rollout's end, and exit with 1 if it is stopped
     #[arg(long)]
     wait: bool,
@@ -108,6 +111,8 @@ pub(super) struct Published {
     /// `None` in the notes of older programs.
     #[serde(default)]
     encrypted: Option<bool>,
+    #[serde(default, skip_serializing_if = "Select::is_everybody")]
+    select: Select,
 }
 
 impl Published {
@@ -255,17 +260,24 @@ impl PublishReport {
     }
 }
 
-/// The component's newest release that was not stopped.
-fn newest_release(node: &Status, component: &ComponentName) -> Option<(ReleaseOrder, RolloutId)> {
-    let is_stopped = |id: &RolloutId| {
-        node.rollouts.iter().any(|one| one.rollout == *id && one.stopped_why.is_some())
-            || node.ended.iter().any(|one| one.rollout == *id && one.ending == Ending::Stopped)
+/// The component's newest release for machines of this audience that was not stopped.
+fn newest_release(
+    node: &Status,
+    component: &ComponentName,
+    audience: &Select,
+) -> Option<(ReleaseOrder, RolloutId)> {
+    let counts = |id: &RolloutId| match node.rollouts.iter().find(|one| one.rollout == *id) {
+        Some(kept) => kept.stopped_why.is_none() && kept.select.overlaps(audience),
+        // The agent does not say whom a retired one was for.
+        None => {
+            audience.is_everybody()
+                && !node.ended.iter().any(|one| one.rollout == *id && one.ending == Ending::Stopped)
+        }
     };
-    known_releases(node, component).filter(|(_, id)| !is_stopped(id)).max()
+    known_releases(node, component).filter(|(_, id)| counts(id)).max()
 }
 
-fn newest_manifest(daemon: &Daemon, node: &Status, component: &ComponentName) -> Option<Arc<Manifest>> {
-    let (_, rollout) = newest_release(node, component)?;
+fn manifest_of(daemon: &Daemon, node: &Status, rollout: RolloutId) -> Option<Arc<Manifest>> {
     let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
     facts.iter().find_map(|fact| match Fact::read_body(&fact.body, Some(node.fleet)) {
         Ok((_, Statement::Manifest(manifest))) => Some(manifest),
@@ -278,9 +290,9 @@ fn check_base(
     base: Option<&Published>,
     daemon: &Daemon,
     node: &Status,
-    component: &ComponentName,
+    (component, audience): (&ComponentName, &Select),
 ) -> Result<(), CliError> {
-    let Some((order, rollout)) = newest_release(node, component) else { return Ok(()) };
+    let Some((order, rollout)) = newest_release(node, component, audience) else { return Ok(()) };
     if base.is_some_and(|base| base.rollout == rollout || base.order > order) {
         return Ok(());
     }
@@ -290,7 +302,7 @@ fn check_base(
         || "was never published".to_owned(),
         |base| format!("was last published as {}", base.version),
     );
-    if newest_manifest(daemon, node, component).is_some_and(|manifest| manifest.rolls_back) {
+    if manifest_of(daemon, node, rollout).is_some_and(|manifest| manifest.rolls_back) {
         let why = format!("the fleet was rolled back to {component} {name}, and this folder {own}");
         return Err(CliError::new(
             Code::Refused,
@@ -317,30 +329,36 @@ impl PublishArgs {
         let (component, mut daemon) = (settings.component()?, self.socket.daemon()?);
         let (fleet, node) =
             (newest_documents(settings.directory.read_bundle()?, &daemon)?, daemon.status()?.node);
-        let base = if self.replace { None } else { Published::read(&settings.published_path())? };
-        let base = base.filter(|base| base.component == component);
+        let noted = match Published::read(&settings.published_path()) {
+            Err(_) if self.replace => None,
+            noted => noted?.filter(|noted| noted.component == component),
+        };
+        let audience = self.choose_audience(noted.as_ref(), &daemon, &node, &component)?;
+        let base = noted.filter(|_| !self.replace);
         if !self.replace {
-            check_base(base.as_ref(), &daemon, &node, &component)?;
+            check_base(base.as_ref(), &daemon, &node, (&component, &audience))?;
         }
         let known =
             known_releases(&node, &component).map(|(order, _)| order).chain(base.map(|base| base.order));
         let sequence = next_sequence(known.map(|order| order.sequence).max().unwrap_or(0), &fleet);
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
         let mut args = self.build_args(settings, component.clone(), sequence, change, scratch.path())?;
-        keep_audience(&mut args, &daemon, &node);
+        Select { zones: args.zone, rings: args.ring, classes: args.class } = audience.clone();
         args.encrypt = self.was_encrypted(&args, settings, &fleet, (&daemon, &node))?;
         let built = build_release(&args, screen)?;
         let (mut release, mut warnings) = (built.release.release, built.warnings);
         let is_signed = self.sign(&mut release, &fleet, settings)?;
         let (version, order, rollout) = (args.release_version, release.manifest().order, release.rollout());
         let (encrypted, unwatched) = (Some(args.encrypt), exposure::unwatched(release.manifest()));
-        let (set, published) =
-            (ReleaseSet::open(release.path())?, Published { component, version, order, rollout, encrypted });
+        let (set, published) = (
+            ReleaseSet::open(release.path())?,
+            Published { component, version, order, rollout, encrypted, select: audience },
+        );
         let (mut unsigned, mut last) = (None, None);
         if is_signed {
             warnings.extend(check_release(&release, &daemon.status()?, &fleet, self.force)?);
             publish_set(&set, &mut daemon, None, &|_, _| {})?;
-            reject_twin(&daemon, &published)?;
+            watch_for_twin(&daemon, &[(rollout, release.manifest())])?;
         } else {
             let name = format!("{}-{}.release", published.component, published.version.replace('/', "_"));
             set.copy_to(unsigned.insert(PathBuf::from(name)))?;
@@ -404,6 +422,43 @@ impl PublishArgs {
         })
     }
 
+    /// The one that was named, or else that of the release which the folder's machines have.
+    fn choose_audience(
+        &self,
+        noted: Option<&Published>,
+        daemon: &Daemon,
+        node: &Status,
+        component: &ComponentName,
+    ) -> Result<Select, CliError> {
+        if !self.audience.is_everybody() {
+            return Ok(self.audience.clone());
+        }
+        let own = noted.map(|noted| noted.select.clone()).unwrap_or_default();
+        let present = audiences::present(node, component, &own);
+        if present.len() > 1 {
+            let name = |one: &&RolloutStatus| format!("{} for {}", one.version, describe(&one.select));
+            let all: Vec<String> = present.iter().map(name).collect();
+            return if self.force {
+                Ok(own)
+            } else {
+                Err(CliError::new(
+                    Code::Refused,
+                    UNPUBLISHED,
+                    format!("{component} has releases for several audiences: {}", all.join("; ")),
+                    format!(
+                        "name one, as in `swell config publish --ring RING --replace`; or add --force --replace to publish for {}",
+                        describe(&own)
+                    ),
+                ))
+            };
+        }
+        // Older agents report no audience in their status.
+        let newest =
+            present.first().map(|one| one.rollout).or_else(|| Some(newest_release(node, component, &own)?.1));
+        let theirs = newest.and_then(|rollout| manifest_of(daemon, node, rollout));
+        Ok(theirs.and_then(|manifest| manifest.select.intersection(&own)).unwrap_or(own))
+    }
+
     /// Of the releases that it replaces, whichever machines have them.
     fn was_encrypted(
         &self,
@@ -452,42 +507,10 @@ impl PublishArgs {
     }
 }
 
-/// The release before may have been for some machines only.
-fn keep_audience(args: &mut BuildArgs, daemon: &Daemon, node: &Status) {
-    if let Some(manifest) = newest_manifest(daemon, node, &args.component) {
-        let Select { zones, rings, classes } = manifest.select.clone();
-        (args.zone, args.ring, args.class) = (zones, rings, classes);
-    }
-}
-
 /// With what the first failing machine said.
 fn stop_reason(why: &str, rollout: &RolloutStatus) -> String {
     let failed = rollout.votes.iter().find(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
     failed.map_or_else(|| why.to_owned(), |vote| format!("{why} ({}: {})", vote.node.short(), vote.note))
-}
-
-fn reject_twin(daemon: &Daemon, own: &Published) -> Result<(), CliError> {
-    let began = Instant::now();
-    while began.elapsed() < WATCH {
-        // It is published, whatever becomes of this agent.
-        let Ok(status) = daemon.status() else { break };
-        if known_releases(&status.node, &own.component)
-            .any(|(order, id)| order == own.order && id != own.rollout)
-        {
-            let why = format!(
-                "somebody else published {} at the same moment, so both releases stop",
-                own.component
-            );
-            return Err(CliError::new(
-                Code::Refused,
-                UNPUBLISHED,
-                why,
-                "the fleet keeps what it had: agree on the change, and publish again",
-            ));
-        }
-        std::thread::sleep(WATCH_EVERY);
-    }
-    Ok(())
 }
 
 fn wait_for_end(daemon: &Daemon, own: &Published, screen: Screen) -> Result<RolloutStatus, CliError> {
@@ -520,7 +543,7 @@ fn wait_for_end(daemon: &Daemon, own: &Published, screen: Screen) -> Result<Roll
             }
             Err(error) => break Err(error),
         }
-        std::thread::sleep(WATCH_EVERY * 3);
+        std::thread::sleep(WATCH_EVERY);
     };
     progress.iter().for_each(indicatif::ProgressBar::finish_and_clear);
     ended

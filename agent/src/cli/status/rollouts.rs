@@ -8,6 +8,7 @@ use groundswell_agent::telemetry::describe::gates::{current_ring, describe_wait,
 use groundswell_agent::telemetry::describe::{describe_waiting, needs_operator};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_release::audiences;
 
 use super::rollout_line;
 use crate::cli::screen::Screen;
@@ -45,6 +46,13 @@ pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Sc
             "behind  {}",
             screen.faint(&format!("and {} more: --all shows them", waits.len() - most))
         );
+    }
+    for (component, slot) in audiences::kept_from_other_labels(status) {
+        let line = format!(
+            "{component} {} was released for other labels than this machine has now; it stays until a later release is for it",
+            slot.version
+        );
+        let _ = writeln!(text, "keeps   {}", screen.warn(&line));
     }
     if text.is_empty() { text } else { format!("\n{text}") }
 }

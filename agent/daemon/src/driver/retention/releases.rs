@@ -86,7 +86,9 @@ impl Releases {
             }
             // A rollout that completed elsewhere but failed here may be retried.
             let is_settled = is_idle(rollout) && rollout.my_stage != Stage::Failed;
-            if !(is_obsolete(rollout) || rollout.ending.is_some() && is_settled) {
+            // A done release is kept only while it is the newest for some audience, whose machines may all be off.
+            let is_done = rollout.ending == Some(Ending::Done);
+            if is_done || !(is_obsolete(rollout) || rollout.ending.is_some() && is_settled) {
                 needs.slots.entry(named.component.clone()).and_modify(|trees| trees.push(named.tree));
             }
         }

@@ -1,5 +1,6 @@
 //! Short phrases for rings, lanes, bundles, pins and clocks.
 
+use groundswell_release::audiences;
 use std::collections::BTreeSet;
 
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
@@ -132,7 +133,11 @@ pub fn marks(rollout: &RolloutStatus) -> Vec<String> {
         other => Some(format!("{} lane", other.as_str())),
     };
     let part = gates.bundle.iter().position(|part| part.component == rollout.component);
-    lane.into_iter()
+    let audience =
+        (!rollout.select.is_everybody()).then(|| format!("for {}", audiences::describe(&rollout.select)));
+    audience
+        .into_iter()
+        .chain(lane)
         .chain(part.map(|index| format!("part {} of {}", index + 1, gates.bundle.len())))
         .collect()
 }

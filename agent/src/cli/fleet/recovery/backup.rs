@@ -171,8 +171,17 @@ impl Run<'_> {
                 );
             } else if let Some(saved) = self.save_release(rollout, silent)? {
                 let is_replaced = |old: &SavedRelease| {
+                    // The fleet keeps an earlier release while it is the newest for some audience.
+                    let is_kept = self
+                        .status
+                        .rollouts
+                        .iter()
+                        .any(|one| one.rollout == old.rollout && !rollout.select.covers(&one.select));
                     old.rollout == saved.rollout
-                        || saved.tree.is_some() && old.component == saved.component && old.order < saved.order
+                        || saved.tree.is_some()
+                            && old.component == saved.component
+                            && old.order < saved.order
+                            && !is_kept
                 };
                 contents.releases.retain(|old| !is_replaced(old));
                 contents.releases.push(saved);
