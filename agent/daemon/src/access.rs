@@ -19,6 +19,8 @@ pub(crate) const OWN_COPY: &str = "swell-for-units";
 /// All permissions of the group and of others, and the right of others to enter a folder.
 const OTHERS_ALL: u32 = 0o077;
 const OTHERS_ENTER: u32 = 0o001;
+/// Entries of a folder that are looked at for one of another user.
+const WORKERS_SEARCH_MAX: usize = 1_000;
 
 /// Creates the data folder, or closes what others could write, and read of components, in an existing one.
 pub(crate) fn ensure_data_folder(data: &Path) -> io::Result<()> {
@@ -68,11 +70,25 @@ fn close_to_others(folder: &Path) {
     if !found.is_dir() || found.mode() & 0o006 != 0o004 {
         return;
     }
-    // A program that runs as root may have given a folder in it to its workers, who must still reach that.
-    let is_of_a_worker =
-        |path: &PathBuf| path.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() != 0);
-    let passage = if found.uid() == 0 && entries(&real).iter().any(is_of_a_worker) { 0o011 } else { 0 };
-    change_mode(&real, |mode| mode & (!OTHERS_ALL | passage));
+    change_mode(&real, |mode| mode & !OTHERS_ALL);
+    let_workers_in(&real);
+}
+
+/// A program that runs as root may give a folder inside its own to the user of its workers, as nginx does. That user
+/// alone gets through.
+pub(crate) fn let_workers_in(folder: &Path) {
+    if !folder.metadata().is_ok_and(|found| found.uid() == 0 && found.mode() & OTHERS_ALL == 0) {
+        return;
+    }
+    let inside = fs::read_dir(folder).into_iter().flatten().flatten().take(WORKERS_SEARCH_MAX);
+    let mut folders = inside.filter_map(|entry| entry.metadata().ok()).filter(fs::Metadata::is_dir);
+    #[cfg(target_os = "linux")]
+    if let Some(worker) = folders.find(|found| found.uid() != 0)
+        && groundswell_release::acl::let_read(folder, 0o700, worker.uid()).is_err()
+    {
+        // The file system has no ACLs.
+        open_for_passage(folder);
+    }
 }
 
 /// Lets other users traverse to a component's folders, and denies them everything else.
@@ -166,6 +182,26 @@ mod tests {
             assert_eq!(mode(&data.join(closed)), 0o700, "{closed}");
         }
         assert_eq!(mode(&data.join("logs/web")), 0o750, "shared with a group");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_workers_of_a_program_that_runs_as_root_keep_their_way_in() {
+        use std::os::unix::process::CommandExt;
+        let dir = tempfile::tempdir().expect("a directory");
+        let (state, temporary) = (dir.path().join("state/web"), dir.path().join("state/web/client_body"));
+        fs::create_dir_all(&temporary).expect("made");
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o711)).expect("opened");
+        if std::os::unix::fs::chown(&temporary, Some(1_234), None).is_err() {
+            return;
+        }
+        create_private(&state).expect("closed");
+        let enters = |user| {
+            let status =
+                std::process::Command::new("test").arg("-d").arg(&temporary).uid(user).gid(user).status();
+            status.expect("it runs").success()
+        };
+        assert_eq!([1_234, 1_235].map(enters), [true, false]);
     }
 
     #[test]

@@ -16,7 +16,8 @@ use super::probing::next_report;
 use super::record::SwitchStep;
 use super::version::Version;
 use super::worker::Worker;
-use crate::service::{RunAs, Service, ServiceError, ServiceState, Sockets, share_version};
+use crate::access::let_workers_in;
+use crate::service::{Folders, RunAs, Service, ServiceError, ServiceState, Sockets, share_version};
 
 /// How long shutdown waits for a version to become ready.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,6 +70,8 @@ impl Worker {
                 tracing::warn!(component = self.name(), %error, "a service process did not come up");
             }
             ready?;
+            let folders = Folders::of(&self.context.data, self.name());
+            folders.variables().into_iter().for_each(|(_, folder)| let_workers_in(folder));
             self.supervisor.mark_ready();
             self.healing.forget_restarts();
         }

@@ -33,6 +33,10 @@ impl Handle {
     fn walk(mut self, path: &Path, create: bool, links: u32) -> io::Result<Option<Self>> {
         for name in path {
             let next = match optional(self.child(name))? {
+                Some(next) if create && self.is_services_obstacle(&next)? => {
+                    rename(&self.at(name), &self.place_for_unsaved()?)?;
+                    self.create_for_owner(name)?
+                }
                 Some(next) => next,
                 None if create => self.create_for_owner(name)?,
                 None => return Ok(None),
@@ -49,8 +53,18 @@ impl Handle {
         Ok(Some(self))
     }
 
+    /// Whether a service has put a file or a link into this folder of its own, where a folder belongs.
+    fn is_services_obstacle(&self, entry: &Self) -> io::Result<bool> {
+        let found = entry.metadata()?;
+        Ok(!found.is_dir() && !is_trusted(found.uid()) && self.metadata()?.uid() == found.uid())
+    }
+
+    fn place_for_unsaved(&self) -> io::Result<PathBuf> {
+        let mut places = (1..=u32::MAX).map(|number| self.at(format!("unsaved-{number}")));
+        places.find(|place| place.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists.into())
+    }
+
     fn follow(self, link: &Self, links: u32) -> io::Result<Self> {
-        let is_trusted = |user| user == 0 || user == geteuid().as_raw();
         let (found, target) = (link.metadata()?, link.target()?);
         // A folder's owner can move root's link in it, which changes the meaning of a relative one.
         let is_fixed = is_trusted(self.metadata()?.uid()) || target.is_absolute() && found.nlink() == 1;
@@ -132,9 +146,7 @@ impl Handle {
     fn remove(&self, name: &OsStr, path: &Path, state: &Self) -> io::Result<()> {
         let entry = self.child(name)?;
         if check_length(path).is_err() {
-            let places = (1..=u32::MAX).map(|number| state.at(format!("unsaved-{number}")));
-            let free = places.into_iter().find(|place| place.symlink_metadata().is_err());
-            return rename(&self.at(name), &free.ok_or(io::ErrorKind::AlreadyExists)?);
+            return rename(&self.at(name), &state.place_for_unsaved()?);
         }
         if !entry.metadata()?.is_dir() {
             return fs::remove_file(self.at(name));
@@ -169,6 +181,10 @@ impl Handle {
             None => Ok(()),
         }
     }
+}
+
+fn is_trusted(user: u32) -> bool {
+    user == 0 || user == geteuid().as_raw()
 }
 
 /// Gives an entry its mode back.

@@ -239,6 +239,12 @@ fn only_an_administrators_link_is_followed() {
         let without = machine.create(&["db"]).unwrap();
         assert!(without.files == 0 && without.left_out.unwrap().contains("symbolic link"));
         assert!(machine.snapshots.restore(id).is_err());
+        // In the service's own folder its link is set aside, so that it keeps no rollback away.
+        lchown(&machine.state, Some(1234), None).unwrap();
+        machine.snapshots.restore(id).unwrap();
+        assert!(
+            !link.is_symlink() && link.join("file").exists() && machine.state.join("unsaved-1").is_symlink()
+        );
     }
 }
 

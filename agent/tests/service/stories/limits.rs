@@ -27,6 +27,11 @@ impl Story {
         self.swell(&format!("release publish {version}.release --socket SOCKET --force"));
     }
 
+    fn limit_users(&self) {
+        std::fs::write(self.directory.path().join("limits.toml"), "users = ['nobody']").expect("written");
+        self.swell("fleet rotate --limits limits.toml --dir FLEET --socket SOCKET");
+    }
+
     fn configure_web(&self, old: &str, new: &str) {
         let config = self.data("../agent.toml");
         std::fs::write(&config, read(&config).replace(old, new)).expect("written");
@@ -36,11 +41,12 @@ impl Story {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plans_commands_and_a_definition_on_the_same_files_get_past_no_limit() {
-    let Some(mut story) = Story::with_users("allow.users = ['nobody']").await else { return };
+    let Some(mut story) = Story::with_users("").await else { return };
+    story.limit_users();
     story.plan = "trial_s = 1\nprobes = [{ exec = { command = ['true'] } }]";
     story.release("web", "1", SLEEPS, "user = 'nobody'").await;
     story.publish_again("1", "2", " --no-definition");
-    story.until_status("it asks for the user root").await;
+    story.until_status("the fleet's policy allows nobody").await;
     story.kill_and_start_agent().await;
     story.until_web_runs("1").await;
     let record = ComponentRecord::read(&story.data(""), "web").expect("a record");
@@ -61,9 +67,8 @@ async fn a_version_that_limits_now_forbid_runs_on_and_is_never_started_again() {
     signal(pid, Signal::KILL);
     story.until_status("1 is not started").await;
     story.configure_web("allow.users = ['nobody']", "");
-    std::fs::write(story.directory.path().join("limits.toml"), "users = ['nobody']").expect("written");
     story.until_web_runs("1").await;
-    story.swell("fleet rotate --limits limits.toml --dir FLEET --socket SOCKET");
+    story.limit_users();
     story.until_status("the fleet's policy allows nobody").await;
     story.release("web", "2", SLEEPS, "user = 'nobody'\nstate = {}").await;
 }
