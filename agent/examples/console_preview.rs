@@ -88,6 +88,7 @@ fn apply_instruction(rollout: &mut RolloutStatus, instruction: Instruction) {
             rollout.stopped_why = Some("an operator ended it".to_owned());
         }
         Instruction::Promote(open) => rollout.open = open,
+        Instruction::Waive(waiver) => rollout.gates.waiver = Some(waiver),
         Instruction::Approve(last) => {
             rollout.gates.rings.iter_mut().take(last as usize + 1).for_each(|ring| ring.approved = true);
         }

@@ -92,7 +92,7 @@ pub const TRAIL_MAX: usize = 120;
 pub const MANIFEST_LIST_MAX: usize = 32;
 /// Trials that a node makes of a rollout that is not done. Votes count no further.
 pub const ATTEMPTS_MAX: u8 = 3;
-/// Agent starts inside one trial before the trial counts as failed.
+/// Agent starts inside one trial before the trial counts as failed. Those after an orderly end do not add up.
 pub const TRIAL_BOOTS_MAX: u8 = 2;
 /// Rollouts named in a beacon.
 pub const BEACON_ACTIVE_MAX: usize = 16;
@@ -214,6 +214,8 @@ pub const ANNOUNCE_TIMEOUT: Span = Span::seconds(30);
 pub const FRESHEN_EVERY: Span = Span::milliseconds(500);
 /// A node pauses after this long without news from a drawn jury, which does not answer while the wave is full.
 pub const FRESHEN_TIMEOUT: Span = Span::seconds(45);
+/// Lower lanes wait for this long behind a release that gets no news from its jurors.
+pub const LANE_WAIT_MAX: Span = Span::seconds(10);
 /// Pause after `FRESHEN_TIMEOUT`.
 pub const FRESHEN_PAUSE: Span = Span::seconds(10);
 /// Minimum interval between beacons signed on request. Their rising count proves freshness without clock or nonce.

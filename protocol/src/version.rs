@@ -25,6 +25,8 @@ impl AgentVersion {
     pub const EXTENSIBLE: Self = Self::new(0, 2, 0);
     /// The first agents that keep a release for each audience.
     pub const AUDIENCES: Self = Self::new(0, 3, 0);
+    /// The first agents that read an operator's waiver.
+    pub const WAIVERS: Self = Self::new(0, 3, 0);
     /// This build.
     pub const OWN: Self = Self::new(
         number(env!("CARGO_PKG_VERSION_MAJOR")),

@@ -9,6 +9,7 @@ use super::extension::{
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
+use crate::trust::command::CommandKind;
 use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
 use crate::wire::codec::{self, Malformed};
@@ -76,6 +77,7 @@ impl Statement {
                 (AgentVersion::FIRST, vec![readings, (CHECK, x.check.as_deref().map(codec::encode))])
             }
             Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
+            Self::Command(x) if x.kind() == CommandKind::Waive => (AgentVersion::WAIVERS, Vec::new()),
             Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => (AgentVersion::FIRST, Vec::new()),
         };
         let extension = |(number, value): (u16, Option<Vec<u8>>)| {

@@ -346,10 +346,11 @@ impl Fact {
             PLAIN => (Statement::decode(tag, &body[HEADER_BYTES..])?, AgentVersion::FIRST),
             _ => Self::read_extended(tag, &body[HEADER_BYTES..])?,
         };
-        // The first agents refuse `judge = 2`, pins and kills, so those must not reach them.
+        // Earlier agents refuse `judge = 2`, pins, kills and waivers, so those must not reach them.
         let hides_its_needs = match &statement {
             Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
             Statement::Pin(_) | Statement::Kill(_) => needs.is_first(),
+            Statement::Command(_) => needs < statement.needs(),
             Statement::Beacon(x) => x.clock.is_some() && x.needs_agent.is_first(),
             _ => false,
         };

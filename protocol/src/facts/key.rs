@@ -91,6 +91,7 @@ fn command_tag(kind: CommandKind) -> &'static [u8] {
         CommandKind::Promote => b"p",
         CommandKind::Stop => b"s",
         CommandKind::Approve => b"a",
+        CommandKind::Waive => b"w",
     }
 }
 

@@ -31,7 +31,7 @@ fn sort_key(key: &Key, unsynced: &[RolloutId]) -> u64 {
         Key::Policy(_, id) => (prefix_u64(&id.0), 0, 0),
         Key::Census(_, id) => (prefix_u64(&id.0), 0, 1),
         Key::Manifest(_, _, rollout) => (prefix_u64(&rollout.0.0), 0, 2),
-        Key::Command(rollout, kind) => (prefix_u64(&rollout.0.0), *kind as u64, 3),
+        Key::Command(rollout, kind) => (prefix_u64(&rollout.0.0), *kind as u64 % 4, 3),
         Key::Ballot(rollout, juror, kind) => (both(rollout, juror), *kind as u64, 4),
         Key::Propose(rollout, leader) => (both(rollout, leader), 0, 5),
         Key::Vote(rollout, node) => (both(rollout, node), 0, vote_category(*rollout, unsynced)),

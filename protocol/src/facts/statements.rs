@@ -300,6 +300,13 @@ pub struct Beacon {
 }
 
 impl Beacon {
+    pub const LAST: u32 = u32::MAX;
+
+    /// Whether its author is ending in order. Beside stops, `active` then names only releases that cause the restart.
+    pub fn is_last(&self) -> bool {
+        self.count == Self::LAST
+    }
+
     pub fn rank(&self) -> u64 {
         u64::from(self.boot) << 32 | u64::from(self.count)
     }

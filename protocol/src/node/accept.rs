@@ -14,7 +14,7 @@ use crate::facts::{BadFact, BallotValue, Fact, Key, SignedFact, Statement, StopR
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::rollout::roster::Roster;
-use crate::trust::command::{Command, Instruction};
+use crate::trust::command::{Command, CommandKind, Instruction, Waiver};
 use crate::trust::manifest::Manifest;
 use crate::trust::policy::{Policy, Role, RoleName};
 
@@ -178,14 +178,19 @@ impl Node {
             return Err(Refusal::StalePolicy);
         }
         let is_in_range = match command.instruction {
-            Instruction::Promote(open) => open <= rollout.roster.done(),
+            Instruction::Promote(open) | Instruction::Waive(Waiver { open, .. }) => {
+                open <= rollout.roster.done()
+            }
             Instruction::Approve(ring) => (ring as usize) < rollout.manifest.plan.rings.len(),
             Instruction::Flow { .. } | Instruction::Stop => true,
         };
         if !is_in_range {
             return Err(Refusal::OutOfRange);
         }
-        self.check_agent_version(fact)?;
+        // A member that cannot read a waiver only goes on waiting.
+        if command.kind() != CommandKind::Waive {
+            self.check_agent_version(fact)?;
+        }
         self.check_operators(fact, command.policy)
     }
 

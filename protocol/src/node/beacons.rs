@@ -188,7 +188,7 @@ impl Node {
     }
 
     fn sign_beacon(&mut self, now: Time, agent: AgentVersion, out: &mut impl Outbox) -> Arc<Fact> {
-        self.beacons.count = self.beacons.count.saturating_add(1);
+        self.beacons.count = self.beacons.count.saturating_add(1).min(Beacon::LAST - 1);
         self.beacons.last_at = Some(now);
         if agent.is_first() {
             self.beacons.last_compatible_at = Some(now);
@@ -200,7 +200,7 @@ impl Node {
         fact
     }
 
-    fn compose_beacon(&self, agent: AgentVersion, now: Time) -> Beacon {
+    pub(super) fn compose_beacon(&self, agent: AgentVersion, now: Time) -> Beacon {
         let mut live: Vec<&Rollout> = self
             .rollouts
             .iter()

@@ -117,4 +117,6 @@ pub enum Input<'a> {
     Checked { rollout: RolloutId, result: CheckResult },
     /// An operator ends the pause before the next try of this component's done release.
     Retry(ComponentName),
+    /// The agent ends in order. It is the last input.
+    Leaving,
 }

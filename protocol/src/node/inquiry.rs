@@ -118,7 +118,7 @@ impl Node {
         from.get(self.draw(from.len())).map(|(_, juror)| *juror)
     }
 
-    /// Sends the requested votes, and beacons only of nodes heard from recently: old ones would make dead nodes look
+    /// Sends the requested votes, and beacons only of nodes that were heard recently or have left: old ones would make dead nodes look
     /// alive. This node's own beacon keeps its schedule.
     pub(super) fn answer_inquiry(
         &mut self,
@@ -160,7 +160,9 @@ fn recently_heard(rollout: &Rollout, now: Time, seats: u64, members: &[(usize, N
         roster.jury.iter().enumerate().filter(|(seat, _)| {
             seats & seat_bit(*seat) != 0 && lately(view.juror_heard(*seat), juror_period)
         });
-    let members = members.iter().filter(|(rank, _)| lately(view.member_heard(*rank), member_period));
+    let members = members
+        .iter()
+        .filter(|(rank, _)| lately(view.member_heard(*rank), member_period) || view.has_left(*rank));
     jurors.map(|(_, juror)| *juror).chain(members.map(|(_, node)| *node)).collect()
 }
 

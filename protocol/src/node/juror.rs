@@ -294,11 +294,17 @@ impl Rollout {
         if is_planned {
             self.timers.waited_at = now;
         }
-        // No trial begins while failures hold the rollout, so there is nothing to wait for.
+        let awaits_retry = self.view.has_deferred_retry() && !blockers.expired;
+        if let Some((since, _)) = self.timers.failures.as_mut().filter(|_| awaits_retry) {
+            *since = clock;
+        }
+        // Only retries begin while failures hold the rollout, so there is nothing else to wait for.
         let waits = match self.allowed.hold {
+            Hold::Failures if awaits_retry => true,
             Hold::Failures | Hold::Comparison => false,
             Hold::BudgetUsedUp | Hold::Window | Hold::Pinned => true,
             hold if ceiling.is_some_and(|ceiling| ceiling.hold == hold) => is_planned,
+            _ if tally.left > tally.good && !blockers.expired => true,
             _ if tally.blocked > 0 && around.used_in_progress && !blockers.expired => true,
             _ => tally.waiting > 0 || receives || runs_elsewhere || blockers.requirements_in_progress,
         };

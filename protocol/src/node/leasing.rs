@@ -66,6 +66,7 @@ impl Node {
         swappable!(has_lease_for());
         let plan = &rollout.manifest.plan;
         !self.needs_lease(rollout)
+            || self.is_lease_waived(rollout, now)
             || self.leasing.request.as_ref().is_some_and(|request| {
                 request.is_held
                     && request.budget == plan.unavailable

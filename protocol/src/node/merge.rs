@@ -148,6 +148,9 @@ impl Node {
         }
         let last = self.freshness.last(&beacon.node);
         let is_newest = self.is_newest_beacon(&beacon.node, beacon.rank());
+        if is_newest && beacon.is_last() {
+            return self.handle_last_beacon(beacon, now);
+        }
         // With a drawn jury only the views track non-jurors; see `large_fleet`.
         if is_newest && self.tracks_freshness_of(&beacon.node) {
             self.freshness.record(beacon.node, beacon.rank(), now);

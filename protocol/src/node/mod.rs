@@ -20,6 +20,7 @@
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
 //! | `versions`, `large_fleet` | mixed agent versions; drawn juries |
 //! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
+//! | `waiver`, `leaving` | going on without absent jurors; an orderly end of the agent |
 //! | `signers`, `withdrawn` | who signed a document; the effect of removing keys |
 //! | `succession`, `retention`, `tombstones` | which release supersedes which; retiring old rollouts |
 //! | `restore`, `report`, `sizes` | start from records; status; table sizes |
@@ -41,6 +42,7 @@ mod installed;
 mod juror;
 mod large_fleet;
 mod leasing;
+mod leaving;
 mod measured;
 mod merge;
 pub mod outbox;
@@ -64,6 +66,7 @@ mod syncing;
 mod timers;
 mod tombstones;
 mod versions;
+mod waiver;
 mod withdrawn;
 mod writes;
 
@@ -271,6 +274,7 @@ impl Node {
             Input::Retry(component) => self.retry_now(&component, now),
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
             Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
+            Input::Leaving => self.handle_leaving(now, out),
         }
         if self.schedule.take_refresh() || self.schedule.is_stale() {
             self.refresh(now, out);

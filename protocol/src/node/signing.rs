@@ -41,6 +41,8 @@ pub(super) struct Signer {
     cloned: bool,
     /// Recovery was repeated after an unexpected beacon under this node's key.
     recovered_again: bool,
+    /// A waiver let it take its boot number early. It signs in other rollouts only once the usual syncs are complete.
+    is_early: bool,
 }
 
 impl Signer {
@@ -54,12 +56,18 @@ impl Signer {
             durable: false,
             cloned: false,
             recovered_again: false,
+            is_early: false,
         }
     }
 
     /// This start's number, when it may be used.
     pub(super) fn boot(&self) -> Option<u32> {
         self.boot.filter(|_| self.durable)
+    }
+
+    /// The agent is ending, and signs nothing more.
+    pub(super) fn end(&mut self) {
+        self.durable = false;
     }
 
     fn record_sync(&mut self, node: NodeId) {
@@ -132,7 +140,8 @@ impl Node {
         let Some((_, census)) = self.trust.newest_census() else { return };
         let elector = |node: &&NodeId| **node != self.me && census.is_elector(node);
         let heard = self.signer.synced_with.iter().filter(elector).count();
-        if heard as u64 >= u64::from(needed) {
+        if heard as u64 >= u64::from(needed.min(self.syncs_needed_by_waivers().unwrap_or(needed))) {
+            self.signer.is_early = (heard as u64) < u64::from(needed);
             let boot = self.signer.last_boot.saturating_add(1);
             if self.writes.write(Record::Boot(boot), AfterWrite::Boot, out) {
                 self.signer.boot = Some(boot);
@@ -172,8 +181,11 @@ impl Node {
 
     /// Whether this node has recovered its facts about a rollout, from enough jurors whose agents understand it.
     pub(super) fn has_recovered_for(&self, rollout: &Rollout) -> bool {
-        let Some(synced_versions) =
-            self.signer.synced_versions.as_ref().filter(|_| !rollout.needs.is_first())
+        let Some(synced_versions) = self
+            .signer
+            .synced_versions
+            .as_ref()
+            .filter(|_| !rollout.needs.is_first() || self.signer.is_early)
         else {
             return true;
         };
@@ -182,7 +194,7 @@ impl Node {
             .iter()
             .filter(|(node, synced_version)| knows(synced_version) && rollout.roster.is_juror(node))
             .count();
-        jurors as u64 >= u64::from(rollout.roster.quorum.confirmers())
+        jurors as u64 >= u64::from(self.jurors_needed_to_recover(rollout))
     }
 
     pub(super) fn has_unrecovered_rollout(&self) -> bool {
@@ -212,6 +224,7 @@ impl Node {
         if let Some(synced_versions) = self.signer.synced_versions.as_mut().filter(|_| elector) {
             let synced_version = synced_versions.get(&node).copied().unwrap_or_default().max(version);
             synced_versions.insert(node, synced_version);
+            self.signer.is_early &= (synced_versions.values().count() as u64) < u64::from(needed);
             if synced_versions.values().filter(|synced_version| **synced_version == own).count() as u64
                 >= u64::from(needed)
             {

@@ -47,6 +47,7 @@ pub fn describe_input(input: &Input<'_>) -> String {
             format!("has measured {} metrics of {component}", measurement.samples.len())
         }
         Input::Submitted(signed) => format!("is handed {}", describe_fact(signed)),
+        Input::Leaving => "ends in order".to_owned(),
         Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
         Input::Switching(component) => format!("{component} is still switching"),
         Input::AgentComponent(component) => format!("{component} is the agent"),

@@ -4,7 +4,7 @@
 use super::roster::Roster;
 use crate::facts::{BallotKind, BallotValue, Key, Registers, RolloutId, Statement, StopReason};
 use crate::identity::NodeId;
-use crate::trust::command::{CommandKind, Instruction};
+use crate::trust::command::{CommandKind, Instruction, Waiver};
 
 /// Why a rollout is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,7 @@ pub struct BallotBox {
     stopped: bool,
     /// The last ring that an operator approved.
     approved: Option<u32>,
+    waiver: Option<Waiver>,
 }
 
 impl BallotBox {
@@ -74,7 +75,13 @@ impl BallotBox {
                 }
             }
         }
-        for kind in [CommandKind::Promote, CommandKind::Flow, CommandKind::Stop, CommandKind::Approve] {
+        for kind in [
+            CommandKind::Promote,
+            CommandKind::Flow,
+            CommandKind::Stop,
+            CommandKind::Approve,
+            CommandKind::Waive,
+        ] {
             if let Some(instruction) = instruction(registers, rollout, kind) {
                 all.record_command(instruction);
             }
@@ -91,12 +98,17 @@ impl BallotBox {
         self.approved
     }
 
+    pub fn waiver(&self) -> Option<Waiver> {
+        self.waiver
+    }
+
     pub fn record_command(&mut self, instruction: Instruction) {
         match instruction {
             Instruction::Promote(open) => self.promoted = open,
             Instruction::Flow { counter, pause } => self.flow = Some((counter, pause)),
             Instruction::Stop => self.stopped = true,
             Instruction::Approve(ring) => self.approved = Some(ring),
+            Instruction::Waive(waiver) => self.waiver = Some(waiver),
         }
     }
 

@@ -8,7 +8,7 @@ mod rules;
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 
 use self::counts::Counts;
@@ -108,6 +108,8 @@ pub struct View {
     standings: BTreeMap<u32, Standing>,
     /// By rank, when the members' beacons last rose.
     heard: LastHeard,
+    /// The ranks whose newest beacon says that they end in order.
+    left: BTreeSet<usize>,
     jurors: LastHeard,
     counts: Counts,
     /// The first rank of the current ring, and the counts of those below it.
@@ -165,12 +167,22 @@ impl View {
     /// Returns whether the member's class may change.
     pub fn record_beacon(&mut self, rank: u32, at: Time) -> bool {
         self.heard.record(rank as usize, at);
+        self.left.remove(&(rank as usize));
         let was_silent =
             matches!(self.members.get(rank as usize), Some(Some(MemberView { silent: true, .. })));
         if was_silent {
             self.note_changed(rank);
         }
         was_silent
+    }
+
+    pub fn record_leaving(&mut self, rank: u32) {
+        self.left.insert(rank as usize);
+        self.note_changed(rank);
+    }
+
+    pub fn has_left(&self, rank: usize) -> bool {
+        self.left.contains(&rank)
     }
 
     pub fn jurors(&mut self) -> &mut LastHeard {
@@ -233,6 +245,7 @@ impl View {
             deferred,
             pinned,
             fresh_jurors,
+            left: self.counts.left,
             lost: self.counts.all_lost(),
             by_rules: self.counts.suspect + self.counts.unmeasured,
             not_known: self.counts.unmeasured,
@@ -305,7 +318,8 @@ impl View {
                     MemberClass::Suspect
                     | MemberClass::Unmeasured
                     | MemberClass::Deferred
-                    | MemberClass::Pinned,
+                    | MemberClass::Pinned
+                    | MemberClass::Left,
                 ) => false,
                 // It is about to begin. Retries go first, since others may be waiting for their outcome.
                 (Some(VoteState::Staged), _) => (self.has_tried(other), other) > (self.has_tried(rank), rank),
@@ -439,6 +453,11 @@ impl View {
             // Its time to begin runs only from the end of the wait.
             seen.since = clock;
         }
+        if alive && before.counted == MemberClass::Left {
+            // The time that it was off was neither trial nor bake.
+            seen.since = clock;
+        }
+        let has_left = self.has_left(index);
         let seconds = |s: u32| Span::seconds(u64::from(s));
         let since = seen.since;
         let silent_limit =
@@ -480,7 +499,10 @@ impl View {
                 freshness_matters = true;
                 let trials = seconds(context.plan.trial_s).times(2).0;
                 let endless = wait_until(Span(since.0.saturating_add(trials).saturating_add(TRIAL_EXTRA.0)));
-                if wait_until(silent_limit) && !alive {
+                let silent = wait_until(silent_limit) && !alive;
+                if silent && has_left {
+                    MemberClass::Left
+                } else if silent {
                     mark!(SilentWhileTrying);
                     silent_in_trial()
                 } else if endless {
@@ -507,6 +529,7 @@ impl View {
                     (true, false) => standing.after_bake(),
                     // It had baked, so it is replaced without blaming the release.
                     (true, true) => MemberClass::Lost,
+                    (false, true) if has_left => MemberClass::Left,
                     // Silent since its bake: the release may have killed it.
                     (false, true) => MemberClass::Silent,
                     (false, false) => standing
@@ -516,6 +539,7 @@ impl View {
             Some(VoteState::Failed(Failure::Recovered)) => MemberClass::Bad,
             Some(VoteState::Failed(Failure::Unknown | Failure::Doubt)) => MemberClass::Doubt,
         };
+        let counted = if awaits_retry(vote) { counted.before_retry() } else { counted };
         if let Some(at) = heard.filter(|_| freshness_matters && alive && !is_me && !seen.watched) {
             let silent_at = at + context.quiet_period().times(FRESH_PERIODS);
             seen.watched = true;
@@ -535,6 +559,11 @@ impl View {
             self.by_clock.push(Reverse((seen.next, rank)));
         }
     }
+}
+
+/// Whether it has failed in doubt, and its next trial has not begun.
+fn awaits_retry(vote: Option<(u8, VoteState)>) -> bool {
+    matches!(vote, Some((2.., VoteState::Staged | VoteState::Skip(_))))
 }
 
 /// A member's timer restarts when this changes. `None` and `Staged` both mean that it has not begun.

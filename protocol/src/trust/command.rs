@@ -1,9 +1,10 @@
-//! Signed operator commands: pause, resume, promote, stop and approve.
+//! Signed operator commands: pause, resume, promote, waive, stop and approve.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::manifest::RolloutId;
+use crate::bounds::JURY_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -20,6 +21,23 @@ pub enum Instruction {
     Stop,
     /// Approves the ring at this position in the plan, and those before it.
     Approve(u32),
+    /// Needs agent 0.3.0. It has a register of its own, so earlier agents keep the promotion that goes with it.
+    Waive(Waiver),
+}
+
+/// Lets open machines begin without the jurors that are gone. It opens nothing by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+pub struct Waiver {
+    /// It covers the ranks below this; with the member count plus one also those who join later.
+    pub open: u32,
+    /// A bit for each seat of the jury that is absent.
+    pub absent: u64,
+}
+
+impl Waiver {
+    pub fn names(self, seat: usize) -> bool {
+        seat < JURY_MAX && self.absent >> seat & 1 == 1
+    }
 }
 
 /// Which of a rollout's command registers a command is for.
@@ -32,6 +50,7 @@ pub enum CommandKind {
     Promote,
     Stop,
     Approve,
+    Waive,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -51,6 +70,7 @@ impl Instruction {
             Self::Promote(_) => CommandKind::Promote,
             Self::Stop => CommandKind::Stop,
             Self::Approve(_) => CommandKind::Approve,
+            Self::Waive(_) => CommandKind::Waive,
         }
     }
 }
@@ -65,6 +85,9 @@ impl Command {
             Instruction::Flow { counter, pause } => u64::from(counter) << 1 | u64::from(pause),
             Instruction::Promote(number) | Instruction::Approve(number) => u64::from(number),
             Instruction::Stop => 0,
+            Instruction::Waive(Waiver { open, absent }) => {
+                u64::from(open) << 8 | u64::from(absent.count_ones())
+            }
         }
     }
 }

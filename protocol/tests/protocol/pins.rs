@@ -17,7 +17,7 @@ use super::fleet::fixtures::{plan, web};
 use super::fleet::labelled::{MINUTE, MONDAY};
 use super::rings::{fleet, two_rings};
 
-fn pin(machines: Machines, seconds: u64) -> Pin {
+pub(crate) fn pin(machines: Machines, seconds: u64) -> Pin {
     let (component, reason) = (Some(web()), "an audit".to_owned());
     Pin {
         register: 0,
@@ -37,7 +37,7 @@ fn signed(fleet: &Fleet, pin: Pin) -> SignedFact {
     Fact::sign(fleet.fixtures.fleet, pin, &[&fleet.fixtures.operator]).signed
 }
 
-fn set(fleet: &mut Fleet, pin: Pin) {
+pub(crate) fn set(fleet: &mut Fleet, pin: Pin) {
     assert_eq!(fleet.submit(0, signed(fleet, pin)), InputVerdict::Accepted);
     fleet.advance(Span::seconds(1));
 }

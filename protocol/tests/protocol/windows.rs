@@ -7,9 +7,9 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::schedule::{DAY, Days, Schedule, TimeZone, Window};
 use proptest::prelude::*;
 
-use super::fleet::Fleet;
 use super::fleet::fixtures::plan;
 use super::fleet::labelled::{MINUTE, MONDAY};
+use super::fleet::{FIRST, Fleet};
 
 fn daily(from_s: u32, to_s: u32) -> Window {
     Window { days: Window::EVERY_DAY, from_s, to_s, time_zone: None }
@@ -136,4 +136,19 @@ proptest! {
         let differs = |at: &u64| schedule.is_open(*at, "z") != schedule.is_open(MONDAY, "z");
         prop_assert_eq!(schedule.next_change(MONDAY, "z"), (0..1_000).map(|step| MONDAY + step * 1_800).find(differs));
     }
+}
+
+#[test]
+fn a_doubtful_failure_holds_without_a_stall_until_its_retry_has_a_window() {
+    let mut fleet = Fleet::labelled(3, |_| ("z", "r"));
+    let rollout = fleet.publish_plan(Plan { hold_s: 100, ..within(vec![daily(0, 30), daily(300, 900)]) });
+    let canary = fleet.rank_order(rollout)[0];
+    let set = |fleet: &mut Fleet, is_ill| {
+        ["web-1", FIRST].map(|version| fleet.set_unhealthy(canary, version, is_ill))
+    };
+    set(&mut fleet, true);
+    fleet.advance(MINUTE.times(4));
+    assert_eq!((fleet.seen(rollout).hold, fleet.seen(rollout).open), (Hold::Failures, 1));
+    set(&mut fleet, false);
+    fleet.await_all(rollout, Stage::Confirmed);
 }

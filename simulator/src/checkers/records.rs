@@ -86,7 +86,8 @@ impl Checkers {
                                 Instruction::Flow { counter, pause } => {
                                     stored.flow = stored.flow.max((counter, pause));
                                 }
-                                Instruction::Promote(_) | Instruction::Approve(_) => {}
+                                Instruction::Promote(_) | Instruction::Approve(_) | Instruction::Waive(_) => {
+                                }
                             }
                         }
                         Some((Statement::Manifest(_), id)) => drop(kept.insert(RolloutId(id))),

@@ -54,7 +54,7 @@ use std::time::Duration;
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{Input, InputVerdict, Node, Refusal, Via, WriteId};
-use groundswell_protocol::recording::Effects;
+use groundswell_protocol::recording::{Effect, Effects};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use tokio::sync::{mpsc, oneshot};
@@ -93,6 +93,8 @@ pub use start::{AgentError, AgentOptions, run};
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
 /// Of reports to the launcher.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// For the last beacon to leave before the links are closed.
+const LAST_BEACON_TIME: Duration = Duration::from_millis(400);
 /// How long the loop sleeps when the core has no deadline.
 const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
@@ -193,6 +195,16 @@ impl Agent {
                 () = sleep_until(wake) => self.feed(Input::Wake),
                 () = sleep_until(self.hand_over_at.unwrap_or(wake)), if self.hand_over_at.is_some() => return true,
             }
+        }
+    }
+
+    /// Tells the core of an orderly end. No input follows, so services that the system stops now fail no probe.
+    async fn leave(&mut self) {
+        let effects = self.handle(Input::Leaving);
+        let sends = effects.list.iter().any(|effect| matches!(effect, Effect::Send { .. }));
+        drop(self.perform(effects));
+        if sends {
+            tokio::time::sleep(LAST_BEACON_TIME).await;
         }
     }
 

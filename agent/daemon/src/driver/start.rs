@@ -148,6 +148,7 @@ pub async fn run(file: &Path, options: AgentOptions<'_>) -> Result<u8, AgentErro
     notify::notify(notify::STOPPING);
     agent.launched.iter().for_each(|launched| launched.report_stopping());
     let code = if agent.hand_over_at.is_some() { SWITCH_EXIT } else { 0 };
+    agent.leave().await;
     agent.link.close().await;
     server_stop.cancel();
     let Agent { components, maintenance, journal, recorder, ledger, history, reporting, .. } = agent;

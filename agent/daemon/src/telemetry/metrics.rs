@@ -262,7 +262,7 @@ impl EventMetrics {
             (&self.ended, &["stopped", "done"]),
             (
                 &self.commands,
-                &["pause", "resume", "promote", "stop", "approve", "pin", "unpin", "kill", "lift"],
+                &["pause", "resume", "promote", "waive", "stop", "approve", "pin", "unpin", "kill", "lift"],
             ),
             (&self.switches, &["activate", "revert"]),
             (
@@ -482,6 +482,7 @@ fn instruction_case(instruction: Instruction) -> &'static str {
         Instruction::Promote(_) => "promote",
         Instruction::Approve(_) => "approve",
         Instruction::Stop => "stop",
+        Instruction::Waive(_) => "waive",
     }
 }
 

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use super::{Installer, Node};
 use crate::bounds::{
     ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FEW_ROLLOUTS_MAX, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT,
+    LANE_WAIT_MAX,
 };
 use crate::facts::health::HealthNumbers;
 use crate::facts::{Key, SkipReason, Statement, VoteState};
@@ -16,7 +17,6 @@ use crate::node::outbox::Outbox;
 use crate::node::record::{Installed, SlotRecord};
 use crate::node::rollout::Rollout;
 use crate::node::syncing::send_facts;
-use crate::rollout::quorum::Quorum;
 use crate::sorted::SortedMultimap;
 use crate::time::Time;
 use crate::version::AgentVersion;
@@ -108,7 +108,9 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         let (is_drawn, needed) = (rollout.has_drawn_jury(), rollout.roster.quorum.confirmers() as usize);
-        if is_drawn && rollout.install.freshening_since.is_some_and(|since| now >= since + FRESHEN_TIMEOUT) {
+        let waited = now.since(rollout.install.freshening_since.unwrap_or(now));
+        self.state_mut().lacks_news |= waited >= LANE_WAIT_MAX;
+        if is_drawn && waited >= FRESHEN_TIMEOUT {
             return self.enter(Stage::Staged, Some(now + FRESHEN_PAUSE), "jurors give no news");
         }
         // Linked jurors answer fastest. Start at a random one to spread the load.
@@ -141,7 +143,7 @@ impl<O: Outbox> Installer<'_, O> {
         self.save_slots(|slots| (slots.trial, slots.trial_boots, slots.attempts) = (Some(slot), 0, attempt));
         self.forget_failed_rule();
         let state = self.state_mut();
-        state.announced_at = Some(now);
+        (state.announced_at, state.lacks_news) = (Some(now), false);
         (state.check, state.lease_refused) = (None, None);
         state.baseline = SortedMultimap::default();
         state.acknowledged.clear();
@@ -293,22 +295,6 @@ impl Node {
             && !rollout.pause_blocks_switch()
             && !self.is_outside_own_window(rollout, now)
             && self.own_pin(rollout, now).is_none()
-    }
-
-    /// How many fewer jurors must answer because some are electors no more. A done release must outlive its jury, or no new
-    /// machine could ever take it.
-    fn excused_jurors(&self, rollout: &Rollout) -> u32 {
-        if !rollout.is_done() {
-            return 0;
-        }
-        let others = rollout
-            .roster
-            .jury
-            .iter()
-            .filter(|juror| **juror != self.me && self.members.electors.binary_search(juror).is_ok())
-            .count();
-        let left = Quorum::of(u32::try_from(others + 1).unwrap_or(u32::MAX));
-        rollout.roster.quorum.confirmers().saturating_sub(left.confirmers())
     }
 
     fn last_beacon_rank(&self, juror: &NodeId) -> Option<u64> {

@@ -95,6 +95,8 @@ pub(super) struct Install {
     /// Each juror's beacon rank when this node learnt that it is open; `None` if it had no beacon.
     baseline: SortedMultimap<NodeId, Option<u64>>,
     freshening_since: Option<Time>,
+    /// Jurors have given no news for `LANE_WAIT_MAX`.
+    pub(super) lacks_news: bool,
     announced_at: Option<Time>,
     /// Jurors that have seen the `Trying` vote.
     acknowledged: SmallSet<NodeId>,
@@ -136,6 +138,7 @@ impl Default for Install {
             attempt: 1,
             baseline: SortedMultimap::default(),
             freshening_since: None,
+            lacks_news: false,
             announced_at: None,
             acknowledged: SmallSet::default(),
             voted: 0,
@@ -177,13 +180,13 @@ impl Install {
         self.is_in_progress() || self.stage == Stage::Healthy && now < bakes_until
     }
 
-    /// Nothing more happens without new facts, except a retry.
+    /// For a rollout that has ended: nobody needs quick news of this machine.
     fn is_settled(&self, stopped: bool) -> bool {
         match self.stage {
-            // A machine that fails for months must not keep its beacons fast between its trials.
-            Stage::NotMine | Stage::Reverted | Stage::Confirmed | Stage::Stuck | Stage::Failed => true,
-            Stage::Skipped => self.deadline.is_none() || stopped,
-            Stage::Known | Stage::Fetching | Stage::Staging | Stage::Staged => stopped,
+            Stage::NotMine | Stage::Reverted | Stage::Confirmed | Stage::Stuck => true,
+            // A machine that fails, refuses or is pinned for months must not keep its beacons fast.
+            Stage::Failed | Stage::Skipped | Stage::Staged => true,
+            Stage::Known | Stage::Fetching | Stage::Staging => stopped || self.last_error.is_some(),
             _ => false,
         }
     }

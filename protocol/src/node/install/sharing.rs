@@ -36,12 +36,16 @@ impl Node {
         waits.then(|| self.blocking_trials(rollout)).flatten()
     }
 
-    /// Releases of higher lanes that would begin here if no other trial were in the way.
+    /// Releases of higher lanes that would begin here if no other trial were in the way. One that gets no answer from its
+    /// jurors, or that `rollout` replaces, keeps nothing waiting.
     fn ready_above<'a>(&'a self, rollout: &'a Rollout, now: Time) -> impl Iterator<Item = &'a Rollout> {
         self.rollouts.iter().filter(move |other| {
             other.manifest.plan.lane > rollout.manifest.plan.lane
                 && matches!(other.install.stage, Stage::Staged | Stage::Freshening)
                 && other.install.lease_refused.is_none()
+                && !other.install.lacks_news
+                && (other.manifest.component != rollout.manifest.component
+                    || other.manifest.order > rollout.manifest.order)
                 && self.is_ready(other, now)
                 && self.awaited_settings(other, now).is_none()
         })

@@ -68,6 +68,8 @@ impl Node {
             bundle: self.part_statuses(rollout),
             pins: pins.map(|pin| pin.register).collect(),
             pause: self.pause_of(rollout),
+            waiver: rollout.ballots.waiver(),
+            lacks_news: rollout.install.lacks_news && rollout.install.stage == Stage::Freshening,
             my_wait: self.own_wait(rollout, now),
         }
     }

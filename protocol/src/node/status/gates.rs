@@ -6,6 +6,7 @@ use crate::facts::RolloutId;
 use crate::identity::NodeId;
 use crate::node::signers::SignedBy;
 use crate::time::UnixSeconds;
+use crate::trust::command::Waiver;
 use crate::trust::lane::Lane;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
@@ -45,6 +46,11 @@ pub struct Gates {
     /// The note of the pause that is in force, and who signed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<(String, Vec<SignedBy>)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiver: Option<Waiver>,
+    /// This machine's rank is open, and too few jurors give it fresh news. Not a [`Wait`], which earlier programs must read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_news: bool,
     /// Why this machine does not begin although it has the release and its rank is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub my_wait: Option<Wait>,

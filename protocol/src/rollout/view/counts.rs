@@ -39,6 +39,9 @@ pub struct Tally {
     /// Of the lost, those with a pin of their own.
     #[serde(default)]
     pub pinned: u32,
+    /// Shut down in order during their trial or bake. As many as are good, or one, count as lost.
+    #[serde(default)]
+    pub left: u32,
     /// Of the good, those in the rings before the current one.
     #[serde(default)]
     pub earlier_good: u32,
@@ -81,7 +84,20 @@ pub(crate) enum MemberClass {
     Unmeasured,
     Deferred,
     Pinned,
+    /// Silent since it ended in order.
+    Left,
     Lost,
+}
+
+impl MemberClass {
+    /// While it cannot try again, its failure stands. Replaced like one that never began, it would let a bad release reach
+    /// one machine after another.
+    pub(super) fn before_retry(self) -> Self {
+        match self {
+            Self::Lost | Self::Overdue | Self::Blocked | Self::Deferred | Self::Pinned => Self::Doubt,
+            other => other,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -97,6 +113,7 @@ pub(super) struct Counts {
     pub(super) unmeasured: u32,
     pub(super) deferred: u32,
     pub(super) pinned: u32,
+    pub(super) left: u32,
     pub(super) lost: u32,
 }
 
@@ -107,7 +124,9 @@ impl Counts {
     }
 
     pub(super) fn all_lost(&self) -> u32 {
-        self.lost + self.overdue + self.blocked + self.deferred + self.pinned + self.failures()
+        // A release that shuts machines down must not get one after the other.
+        let replaced = self.left.min(self.good.max(1));
+        self.lost + self.overdue + self.blocked + self.deferred + self.pinned + replaced + self.failures()
     }
 
     pub(super) fn exchange(&mut self, before: MemberClass, after: MemberClass) {
@@ -129,6 +148,7 @@ impl Counts {
             MemberClass::Unmeasured => Some(&mut self.unmeasured),
             MemberClass::Deferred => Some(&mut self.deferred),
             MemberClass::Pinned => Some(&mut self.pinned),
+            MemberClass::Left => Some(&mut self.left),
             MemberClass::Lost => Some(&mut self.lost),
         }
     }

@@ -34,7 +34,9 @@ impl View {
         for rank in 0..open {
             let has_begun = phase(self.votes.get(rank as usize).copied().flatten()) != phase(None);
             let before = self.deferred.get(&rank).copied();
-            let after = if has_begun { None } else { cause(rank).or(before.map(|_| Deferral::Turn)) };
+            // A retry needs no new place in the wave.
+            let turn = before.filter(|_| !self.has_tried(rank)).map(|_| Deferral::Turn);
+            let after = if has_begun { None } else { cause(rank).or(turn) };
             if after != before {
                 match after {
                     Some(after) => self.deferred.insert(rank, after),
@@ -48,6 +50,11 @@ impl View {
 
     pub fn has_deferred(&self) -> bool {
         !self.deferred.is_empty()
+    }
+
+    /// Whether a window, or a pin on its ring, keeps a member from trying again after a doubtful failure.
+    pub fn has_deferred_retry(&self) -> bool {
+        self.deferred.iter().any(|(rank, why)| *why >= Deferral::Window && self.has_tried(*rank))
     }
 
     pub fn is_deferred(&self, rank: u32) -> bool {

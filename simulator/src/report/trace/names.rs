@@ -185,6 +185,7 @@ pub(super) fn describe_instruction(instruction: Instruction) -> String {
         Instruction::Flow { pause: false, .. } => "resume".to_owned(),
         Instruction::Promote(open) => format!("promote to {open}"),
         Instruction::Approve(ring) => format!("approval of ring {}", u64::from(ring) + 1),
+        Instruction::Waive(waiver) => format!("waiver of {} jurors", waiver.absent.count_ones()),
         Instruction::Stop => "stop".to_owned(),
     }
 }

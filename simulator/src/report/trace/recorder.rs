@@ -312,6 +312,7 @@ impl Recording {
             Input::Checked { .. } => "the result of a check".to_owned(),
             Input::Wake => "its timer fires".to_owned(),
             Input::WallClock(_) => "a wall clock reading".to_owned(),
+            Input::Leaving => "its agent ends".to_owned(),
             Input::Received { .. } => "a frame".to_owned(),
             Input::LinkUp(peer) => format!("a link to {} is up", self.trace.names.machine(*peer)),
             Input::LinkDown(peer) => format!("the link to {} is gone", self.trace.names.machine(*peer)),

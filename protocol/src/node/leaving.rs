@@ -1,0 +1,78 @@
+//! An agent that ends in order, which is no evidence against the releases that it is trying.
+//!
+//! Its next start does not count against a trial, and it sends a [last beacon](Beacon::is_last), so that jurors replace
+//! it without blame. Neither holds for a release whose own switch restarts the agent or the machine: if that does not
+//! come back, it is at fault.
+
+use std::collections::BTreeSet;
+
+use super::Node;
+use super::event::Stage;
+use super::outbox::Outbox;
+use super::rollout::Rollout;
+use super::syncing::send_facts;
+use crate::bounds::BEACON_ACTIVE_MAX;
+use crate::facts::{Beacon, BeaconActive, Statement};
+use crate::identity::NodeId;
+use crate::time::Time;
+use crate::version::AgentVersion;
+
+impl Node {
+    pub(super) fn handle_leaving(&mut self, now: Time, out: &mut impl Outbox) {
+        let mut jurors = BTreeSet::new();
+        for position in self.rollouts.positions() {
+            let rollout = self.rollouts.at(position);
+            if self.causes_restart(rollout) {
+                continue;
+            }
+            let stage = rollout.install.stage;
+            let is_trying = matches!(stage, Stage::Activating | Stage::Trial);
+            if !rollout.ended() && (is_trying || matches!(stage, Stage::Announcing | Stage::Healthy)) {
+                jurors.extend(rollout.roster.jury.iter().copied().filter(|juror| *juror != self.me));
+            }
+            if is_trying {
+                // The next start adds one. Zero would mean that the switch never began.
+                self.installer(position, now, out).save_slots(|slots| {
+                    slots.trial_boots -= u8::from(slots.trial_boots > 1);
+                });
+            }
+        }
+        if self.may_sign() && !jurors.is_empty() {
+            self.send_last_beacon(&jurors, now, out);
+        }
+        self.signer.end();
+    }
+
+    fn causes_restart(&self, rollout: &Rollout) -> bool {
+        matches!(rollout.install.stage, Stage::Activating | Stage::Reverting)
+            && self.replaces_own_software(&rollout.manifest)
+    }
+
+    fn send_last_beacon(&mut self, jurors: &BTreeSet<NodeId>, now: Time, out: &mut impl Outbox) {
+        let usual = self.compose_beacon(AgentVersion::FIRST, now);
+        let causes = self.rollouts.iter().filter(|rollout| self.causes_restart(rollout));
+        let causes = causes.map(|rollout| BeaconActive {
+            rollout: rollout.id,
+            open: rollout.derived.open,
+            stop: false,
+        });
+        // Earlier agents take it for fresh news, so it must hide no stop.
+        let stops = usual.active.iter().filter(|active| active.stop).copied();
+        let active = causes.chain(stops).take(BEACON_ACTIVE_MAX).collect();
+        let fact = self.sign(Statement::Beacon(Beacon { count: Beacon::LAST, active, ..usual }), out);
+        for juror in jurors {
+            send_facts(*juror, std::slice::from_ref(&fact), false, false, out);
+        }
+    }
+
+    /// It is no sign of life, so jurors may pass it on at any time.
+    pub(super) fn handle_last_beacon(&mut self, beacon: &Beacon, now: Time) {
+        for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.counts_votes()) {
+            let is_cause = beacon.active.iter().any(|active| active.rollout == rollout.id);
+            if let Some(rank) = rollout.roster.rank(&beacon.node).filter(|_| !is_cause) {
+                rollout.view.record_leaving(rank);
+                rollout.review_at = rollout.review_at.min(now);
+            }
+        }
+    }
+}
