@@ -1,5 +1,6 @@
 //! A fleet from its founding to its loss, on real agents and only through the command line.
 
+mod absent_machines;
 mod approvals_and_pins;
 mod fixture;
 mod joining;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_agent::control::api::SubmitOutcome;
-use groundswell_agent::control::approval;
 use groundswell_agent::control::client::ClientError;
 use groundswell_agent::control::command::{self, CommandTarget, Operator};
+use groundswell_agent::control::{approval, promotion};
 use groundswell_agent::explain::{approval_question, commands};
 use groundswell_agent::telemetry::describe::describe_instruction;
 use groundswell_protocol::facts::RolloutId;
@@ -56,7 +56,7 @@ pub(crate) struct Proposal {
     /// `web 1.2.0`.
     pub(crate) name: String,
     pub(crate) effects: Vec<String>,
-    pub(crate) instruction: Instruction,
+    pub(crate) instructions: Vec<Instruction>,
     /// For an approval all parts of the bundle, otherwise one rollout.
     pub(crate) targets: Vec<CommandTarget>,
     pub(crate) policy: u32,
@@ -149,17 +149,19 @@ async fn propose(
         targets.push(CommandTarget::look_up(&client, part, own.as_ref()).await.map_err(of_agent)?);
     }
     let rollout = &targets[0].rollout;
-    let (instruction, effects) = match order {
-        Order::Pause => (command::pause(rollout), vec![commands::PAUSE.to_owned()]),
-        Order::Resume => (command::resume(rollout), vec![commands::RESUME.to_owned()]),
-        Order::Abort => (Instruction::Stop, vec![commands::abort(rollout), "it cannot be undone".to_owned()]),
+    let (instructions, effects) = match order {
+        Order::Pause => (vec![command::pause(rollout)], vec![commands::PAUSE.to_owned()]),
+        Order::Resume => (vec![command::resume(rollout)], vec![commands::RESUME.to_owned()]),
+        Order::Abort => {
+            (vec![Instruction::Stop], vec![commands::abort(rollout), "it cannot be undone".to_owned()])
+        }
         Order::Promote => {
-            let open = commands::next_step(rollout)?;
-            (Instruction::Promote(open), vec![commands::promote(rollout, open)])
+            let open = promotion::next_step(&status, rollout)?;
+            (promotion::instructions(&status, rollout, open), vec![commands::promote(&status, rollout, open)])
         }
         Order::Approve => {
             let ring = approval::choose_ring(claimed, &parts, None)?;
-            (approval::instruction(ring), approval_question(&status, id, ring))
+            (vec![approval::instruction(ring)], approval_question(&status, id, ring))
         }
     };
     let (policy, signers) = targets[0].signers(&keys)?;
@@ -173,7 +175,7 @@ async fn propose(
         rollout: id,
         name,
         effects,
-        instruction,
+        instructions,
         targets,
         policy,
         keys,
@@ -195,13 +197,17 @@ async fn sign(
     let (keys, mut facts) = (operator.keys()?, Vec::new());
     for target in &proposal.targets {
         let (policy, signers) = target.signers(&keys)?;
-        facts.push(target.sign(proposal.instruction, note, policy, &signers)?);
+        for instruction in &proposal.instructions {
+            facts.push(target.sign(*instruction, note, policy, &signers)?);
+        }
     }
     let mut is_new = false;
     for fact in &facts {
         is_new |= client.submit(fact).await.map_err(of_agent)? == SubmitOutcome::Accepted;
     }
-    tracing::info!(note, "Signed for {}: {}.", proposal.name, describe_instruction(proposal.instruction));
+    for instruction in &proposal.instructions {
+        tracing::info!(note, "Signed for {}: {}.", proposal.name, describe_instruction(*instruction));
+    }
     feed.expire().await;
     let why = "the fleet has it already, or a later one by another operator";
     is_new

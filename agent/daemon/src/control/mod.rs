@@ -15,6 +15,7 @@ pub mod client;
 pub mod command;
 pub mod events;
 mod exposition;
+pub mod promotion;
 mod routes;
 pub mod server;
 mod socket;

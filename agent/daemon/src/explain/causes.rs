@@ -6,7 +6,7 @@ use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status};
 
-use super::formatting::truncated_list;
+use super::formatting::{count, truncated_list};
 use super::{NODES_SHOWN, name};
 use crate::telemetry::describe::{describe_ending, describe_hold};
 
@@ -77,10 +77,24 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<Stri
     let are_explained = nodes.len() <= (rollout.tally.deferred + rollout.tally.pinned) as usize;
     (rollout.hold == Hold::WaitingForHealth && !are_explained).then(|| {
         format!(
-            "No trial is known to have begun on {}: a node may still be fetching, or be queued behind other \
+            "No trial is known to have begun on {}: a node may be off, still be fetching, or be queued behind other \
              trials (`trials_at_once`). Run `swell rollout explain {}` on that machine.",
             truncated_list(&nodes, NODES_SHOWN),
             rollout.rollout.0.short()
+        )
+    })
+}
+
+pub(super) fn shut_down(rollout: &RolloutStatus) -> Option<String> {
+    let tally = &rollout.tally;
+    let then = match tally.left > tally.good {
+        true => "They are more than have proved it good, so it waits for them to come back if no others do.",
+        false => "It goes on without them.",
+    };
+    (tally.left > 0).then(|| {
+        format!(
+            "Shut down in order during the trial or bake, which is no failure: {}. {then}",
+            count(tally.left, "node")
         )
     })
 }

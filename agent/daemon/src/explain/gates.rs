@@ -51,7 +51,7 @@ impl Gates<'_> {
         }
     }
 
-    fn command(&self, verb: &str) -> String {
+    pub(super) fn command(&self, verb: &str) -> String {
         let Self { status, rollout, .. } = self;
         format!("swell rollout {verb} {}", name_for_commands(status, rollout))
     }
@@ -312,6 +312,9 @@ impl Gates<'_> {
 
     /// Why this machine does not begin although its rank is open.
     pub(super) fn own_wait(&self) -> Option<String> {
+        if self.rollout.gates.lacks_news {
+            return Some("This machine waits for fresh news from its jurors, and too few answer.".to_owned());
+        }
         let why = match self.rollout.gates.my_wait.as_ref()? {
             Wait::Window { opens_at: Some(at) } => format!("its window, which opens on {}", self.wording.time(*at)),
             Wait::Window { opens_at: None } => {
@@ -385,6 +388,13 @@ impl Gates<'_> {
             lines.extend(self.parts().map(|text| format!("Bundle: {text}.")));
             return lines;
         }
+        lines.extend(gates.waiver.map(|waiver| {
+            format!(
+                "An operator has let the first {} go on without {}.",
+                count(waiver.open.min(self.rollout.members), "node"),
+                count(waiver.absent.count_ones(), "juror")
+            )
+        }));
         lines.extend(self.passed_over());
         lines.extend(rings::overview(self.rollout));
         if let Some(ring) = next_unapproved(self.rollout).filter(|_| self.rollout.hold != Hold::Approval) {

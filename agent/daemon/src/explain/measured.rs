@@ -8,9 +8,11 @@ use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::measure::words::amount;
 use groundswell_protocol::measure::{Action, Missing, RuleState, Unit};
 use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 
 use super::formatting::{count, seconds, truncated_list};
+use super::rules::{unwatched_in, why_unwatched};
 use super::{NODES_SHOWN, open_count};
 use crate::telemetry::describe::rule_concern;
 
@@ -114,19 +116,18 @@ pub(super) fn remedy(rollout: &RolloutStatus) -> String {
     if remedies.is_empty() {
         remedies.push(remedy_for(Missing::NotMeasured));
     }
-    format!(
-        "{}; or promote it past the jury; or abort it and release again with another rule",
-        remedies.join(", and ")
-    )
+    remedies.join(", and ")
 }
 
 fn remedy_for(cause: Missing) -> &'static str {
     match cause {
         Missing::NotMeasured => "wait for measurements",
         Missing::TooFewRequests => "send these machines more requests",
-        Missing::NoServer => "name a Prometheus server in agent.toml",
+        Missing::NoServer => "name a Prometheus server in agent.toml and run `swell reload`",
         Missing::NotExposed => "check the metric's name against the component's endpoint",
-        Missing::NoEndpoint => "name the component's endpoint under [metrics], or make the rule `optional`",
+        Missing::NoEndpoint => {
+            "name the component's endpoint with `metrics` in agent.toml and run `swell reload`"
+        }
         _ => "see the cause in `swell status` on those machines and remove it",
     }
 }
@@ -236,7 +237,10 @@ fn doubtful_by_rules(rollout: &RolloutStatus) -> Option<String> {
 
 fn the_rest(rollout: &RolloutStatus, summary: &Summary) -> Vec<String> {
     let is_kept = |one: &&RuleSummary| {
-        !one.rule.is_comparison() && rule_concern(one) == 0 && one.canaries.value.is_some()
+        !one.rule.is_comparison()
+            && rule_concern(one) == 0
+            && one.canaries.value.is_some()
+            && why_unwatched(one).is_none()
     };
     let kept = summary.rules.iter().filter(is_kept).count() as u64;
     let kept = (kept > 0).then(|| {
@@ -244,6 +248,16 @@ fn the_rest(rollout: &RolloutStatus, summary: &Summary) -> Vec<String> {
     });
     let budget = summary.budget.filter(|_| rollout.hold != Hold::BudgetUsedUp);
     kept.into_iter().chain(budget.map(|budget| format!("Measured before it began: {budget}."))).collect()
+}
+
+/// What would not show a bad release, while it runs and once it is done.
+pub(super) fn unwatched(rollout: &RolloutStatus) -> Option<String> {
+    let when = match rollout.ending {
+        None => "so far",
+        Some(Ending::Done) => "in this rollout",
+        Some(Ending::Stopped | Ending::Superseded) => return None,
+    };
+    unwatched_in(rollout).map(|what| format!("Not watched {when}: {what}."))
 }
 
 /// A further way to be stopped, as part of a list.

@@ -4,6 +4,7 @@
 //! The order is fixed: progress, this node's part, what it waits for, ballots, measurements and votes, what would stop
 //! it, and what an operator can do.
 
+mod advice;
 mod approval;
 mod causes;
 pub mod commands;
@@ -25,7 +26,7 @@ use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, Vote
 
 pub use approval::approval_question;
 pub use approval::{evidence, remaining};
-use gates::{Gates, Reason};
+use gates::Gates;
 pub use measured::lacks_comparison;
 pub use wording::{Wording, unpin_command};
 
@@ -64,12 +65,14 @@ pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording)
     lines.extend(causes::requirements(status, rollout));
     lines.extend(measured::findings(rollout));
     lines.extend(describe_votes(rollout));
+    lines.extend(measured::unwatched(rollout));
     if rollout.ending.is_some() {
         lines.push(advice_after_ending(status, rollout));
     } else {
         lines.extend(causes::not_begun(status, rollout).filter(|_| reason.is_none()));
         lines.extend(causes::doubt(rollout));
-        lines.extend([describe_stop_conditions(rollout), operator_advice(rollout, reason.as_ref())]);
+        lines.extend(causes::shut_down(rollout));
+        lines.extend([describe_stop_conditions(rollout), gates.advice(reason.as_ref())]);
     }
     lines.join("\n")
 }
@@ -465,59 +468,19 @@ fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
     )
 }
 
-fn operator_advice(rollout: &RolloutStatus, reason: Option<&Reason>) -> String {
-    if let Some(reason) = reason {
-        return format!("An operator can {}.", reason.advice);
-    }
-    let advice = match rollout.hold {
-        Hold::Window
-        | Hold::Pinned
-        | Hold::Approval
-        | Hold::Soak
-        | Hold::Check
-        | Hold::CheckFailed
-        | Hold::NoGoodMachine
-        | Hold::Bundle => "ask again in a moment",
-        Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader => {
-            "wait, pause it, abort it, or promote it past the jury"
-        }
-        Hold::TooFewJurors => {
-            "bring silent nodes back; or retire those that are gone and release again; or promote it past the jury"
-        }
-        Hold::Rule => "wait, promote it if the release is not the cause, or abort it and release a fix",
-        Hold::Comparison => {
-            "wait, promote it if the difference is acceptable, or abort it and release a fix or a wider `tolerance`"
-        }
-        Hold::NotKnown => &measured::remedy(rollout),
-        Hold::BudgetUsedUp => {
-            "wait, promote it past the jury, or, if it fixes the errors, release it again with `wait = false` in [objective]"
-        }
-        Hold::Failures => {
-            "promote it past the failures if they are not its fault, or abort it and release a fix"
-        }
-        Hold::Paused => "resume it, or abort it",
-        Hold::Superseded => "wait for the later release, or abort this one",
-        Hold::Bound | Hold::Conflict => "release again with a higher sequence, and find out who signed twice",
-        Hold::SignersRevoked => "build and sign it again under the newest policy",
-        Hold::OutsideLimits => "build and sign it again within the limits that `swell fleet show` lists",
-        Hold::CensusOutdated => "build and sign it again, which pins the newest census",
-        Hold::Expired => "build and sign it again, after checking this machine's clock",
-        Hold::SequenceTooFar => {
-            "release again with the next sequence; if a key was stolen, rotate the policy and raise its epoch"
-        }
-        Hold::RequirementNotDone => "release what it requires first, or wait until that is done",
-        Hold::Ended => "release again with a higher sequence",
-    };
-    format!("An operator can {advice}.")
-}
-
 fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
     match rollout.ending {
+        Some(Ending::Stopped) if rollout.my_stage == Stage::Stuck => {
+            "This node keeps running it, since it has no version to go back to: release a fix with a higher sequence."
+        }
         Some(Ending::Stopped) => {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
         }
         Some(Ending::Superseded) => "Nodes go on to the later release.",
         _ if rollout.gates.my_wait.is_some() => "It is done in the fleet, and this node takes it when its wait ends.",
+        _ if rollout.gates.lacks_news => {
+            "This node takes it once silent nodes are back, or those that are gone are removed with `swell fleet retire`."
+        }
         _ if !pins_of(status, rollout).is_empty() => "Pinned machines take it when their pins end.",
         _ if rollout.local_error.is_some() => {
             "This node does not run it yet: remove the cause of the error, and the next try installs it."
@@ -525,7 +488,9 @@ fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
         _ if !matches!(rollout.my_stage, Stage::NotMine | Stage::Skipped | Stage::Healthy | Stage::Confirmed) => {
             "It is done in the fleet, but has not passed a trial on this node: `swell status` shows what runs here."
         }
-        _ => "Nothing is left to do; `swell rollback` goes back to an older version.",
+        _ => {
+            return format!("Nothing is left to do; `swell rollback {}` goes back to an older version.", rollout.component);
+        }
     }
     .to_owned()
 }

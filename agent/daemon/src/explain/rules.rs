@@ -1,9 +1,14 @@
-//! A rule's numbers and state, for tables.
+//! A rule's numbers and state, for tables, and which rules watch nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::measure::compare::Verdict;
+use groundswell_protocol::measure::condition::{Condition, RuleCondition};
 use groundswell_protocol::measure::panel::{Group, RuleSummary};
 use groundswell_protocol::measure::words::{amount, odds};
-use groundswell_protocol::measure::{ONE, Unit};
+use groundswell_protocol::measure::{Missing, ONE, RuleState, Unit};
+use groundswell_protocol::node::status::RolloutStatus;
 
 /// The median, and on how many machines.
 pub fn group(group: &Group, unit: Unit) -> String {
@@ -33,7 +38,63 @@ pub fn state(one: &RuleSummary) -> String {
         .collect();
     match (parts.is_empty(), one.canaries.value) {
         (false, _) => parts.join(", ") + &why(one.missing.filter(|_| one.not_known > 0)),
+        _ if why_unwatched(one).is_some() => format!("not watched{}", why(one.missing)),
         (true, Some(_)) => "ok".to_owned(),
-        (true, None) => format!("no value{}", why(one.missing)),
+        (true, None) => "no value".to_owned(),
     }
+}
+
+/// For an optional limit that has too little data on all machines with the release. It may have a value all the same.
+pub fn why_unwatched(one: &RuleSummary) -> Option<Missing> {
+    one.missing.filter(|_| one.not_known == 0 && one.comparison.is_none())
+}
+
+/// `error_ratio, latency_p95 (no metrics endpoint answers)`: the limits that this machine cannot check.
+pub fn unwatched_here(condition: &Condition) -> Option<String> {
+    let unused = |one: &RuleCondition| match one.state {
+        RuleState::Unused(why) => Some((one.rule.metric.to_string(), why.to_string())),
+        _ => None,
+    };
+    by_cause(condition.rules.iter().filter_map(unused))
+}
+
+/// The same for the machines that have a release.
+pub fn unwatched_in(rollout: &RolloutStatus) -> Option<String> {
+    let Some(summary) = rollout.measured.as_ref().filter(|summary| !summary.rules.is_empty()) else {
+        return Some("errors, latency and memory (its plan has no rules)".to_owned());
+    };
+    let passed = rollout.votes.iter().filter(|vote| vote.state == Some(VoteState::Healthy));
+    let passed: Vec<_> = passed.filter_map(|vote| vote.readings.as_ref()).collect();
+    let unwatched = |(index, one): (usize, &RuleSummary)| {
+        let metric = &one.rule.metric;
+        if let Some(comparison) = &one.comparison {
+            let was_never_made = comparison.verdict == Verdict::NoControls && comparison.controls == 0;
+            return was_never_made.then(|| {
+                (format!("the comparison of {metric}"), "too few machines run an earlier version".to_owned())
+            });
+        }
+        let states = passed.iter().filter_map(|readings| Some(readings.rules.get(index)?.state));
+        let mut unused =
+            states.filter_map(|state| if let RuleState::Unused(why) = state { Some(why) } else { None });
+        Some(match why_unwatched(one) {
+            Some(why) => (metric.to_string(), why.to_string()),
+            None => {
+                let why = unused.next()?;
+                (format!("{metric} on {} of {} machines", unused.count() + 1, passed.len()), why.to_string())
+            }
+        })
+    };
+    by_cause(summary.rules.iter().enumerate().filter(|_| summary.is_counted_here).filter_map(unwatched))
+}
+
+fn by_cause(metrics: impl Iterator<Item = (String, String)>) -> Option<String> {
+    let mut causes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (metric, why) in metrics {
+        causes.entry(why).or_default().insert(metric);
+    }
+    let causes: Vec<String> = causes
+        .into_iter()
+        .map(|(why, metrics)| format!("{} ({why})", Vec::from_iter(metrics).join(", ")))
+        .collect();
+    (!causes.is_empty()).then(|| causes.join("; "))
 }

@@ -6,6 +6,7 @@ use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RequirementStatus, RolloutStatus};
 use groundswell_protocol::rollout::view::Tally;
+use groundswell_protocol::trust::command::Waiver;
 
 use super::explain;
 use groundswell_release::sample::{component, node, opened, rollout, status, summary};
@@ -42,6 +43,7 @@ fn waiting_for_health_is_explained_in_full() {
 This node has rank 2 in wave 2 (3 nodes open by then): open, on trial, 90 s left.
 It waits for health: 3 open, 2 good (healthy for the bake of 10 min and heard from), 3 needed to go on. 8 of 12 jurors must agree to open more.
 Votes of the open nodes: 2 healthy: 00000000, 01010101; 1 trying: 02020202.
+Not watched so far: errors, latency and memory (its plan has no rules).
 It would be stopped by 2 bad nodes (0 now), by no progress for 50 min more, by 4 jurors saying so, or by an operator.
 An operator can wait, pause it, abort it, or promote it past the jury."
     );
@@ -323,4 +325,46 @@ fn each_cause_of_a_missing_value_is_named_with_its_machines() {
             "check the metric's name against the component's endpoint, and name the component's endpoint",
         ],
     );
+}
+
+#[test]
+fn a_rule_without_enough_data_is_said_not_to_watch_while_it_runs_and_when_it_is_done() {
+    let mut rollout = measured(Hold::WaitingForHealth);
+    let reading = |state| Reading { state, value: 0, count: 3, before: None };
+    for (vote, state) in rollout.votes.iter_mut().zip([RuleState::Ok, RuleState::Unused(Missing::NoProcess)])
+    {
+        let rules = [RuleState::Ok, RuleState::Ok, RuleState::Ok, state].map(reading).to_vec();
+        vote.readings = Some(Readings { rules, ..Readings::default() });
+    }
+    let few = &mut rollout.measured.as_mut().unwrap().rules[1];
+    (few.pending, few.missing) = (0, Some(Missing::TooFewRequests));
+    assert_eq!(super::rules::state(few), "not watched: there are too few requests");
+    let what = "memory on 1 of 2 machines (no process runs); error_ratio (there are too few requests).";
+    assert_says(&rollout, &["Within their limits: 1 rule;", &format!("Not watched so far: {what}")]);
+    rollout.ending = Some(Ending::Done);
+    assert_says(&rollout, &[&format!("Not watched in this rollout: {what}")]);
+}
+
+#[test]
+fn without_a_quorum_every_advice_says_what_else_it_takes() {
+    for hold in [Hold::TooFewJurors, Hold::Paused, Hold::Failures, Hold::Bundle] {
+        let mut rollout = held(hold);
+        rollout.ballots[6..].iter_mut().for_each(|ballot| ballot.fresh = false);
+        assert_says(&rollout, &["machines that are left with `swell rollout promote web --to all`"]);
+        (rollout.open, rollout.gates.waiver) = (12, Some(Waiver { open: 12, absent: 0xfc0 }));
+        assert_says(
+            &rollout,
+            &["first 12 nodes go on without 6 jurors", "`swell rollout promote web --to done`"],
+        );
+    }
+}
+
+#[test]
+fn advice_names_the_rollout_and_the_sequence_that_it_means() {
+    let (mut old, mut far) = (rollout("web", 2), rollout("web", 900_000));
+    (old.hold, far.hold) = (Hold::Superseded, Hold::SequenceTooFar);
+    let status = status(vec![old.clone(), rollout("web", 3), far.clone()]);
+    let abort = format!("`swell rollout abort {}`", old.rollout.0.short());
+    assert!(explain(&status, &old).contains(&abort), "`abort web` would stop the later one");
+    assert!(explain(&status, &far).contains("`--sequence 4`"));
 }

@@ -3,12 +3,13 @@
 //! Each one finds the rollout, verifies its signatures, asks for confirmation if needed, then signs and submits.
 
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::node::status::RolloutStatus;
-use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::trust::command::{Instruction, Waiver};
 use groundswell_protocol::trust::names::{ComponentName, is_note};
 use serde::Serialize;
 
@@ -18,10 +19,13 @@ use crate::cli::failure::{CliError, Code};
 use crate::cli::operator::OperatorArgs;
 use crate::cli::screen::{CommandOutput, Screen, sanitise};
 use crate::cli::status::rollout_line;
-use groundswell_agent::control::command;
+use groundswell_agent::control::{command, promotion};
 use groundswell_agent::explain::commands;
 use groundswell_agent::explain::formatting::count;
 use groundswell_agent::telemetry::describe::describe_instruction;
+
+/// Jurors that have only just learnt of a release are given this long to be heard, before they count as absent.
+const LISTEN_TIME: Duration = Duration::from_secs(3);
 
 /// Arguments shared by the commands that sign.
 #[derive(Args, Debug)]
@@ -67,6 +71,8 @@ pub(in crate::cli) struct ResumeArgs {
 #[derive(Args, Debug)]
 #[command(
     after_help = "It goes past soaks and checks, and with --to past approvals. Windows, pins and budgets still hold.
+
+While too few jurors are heard it also signs a waiver: the machines that are left then begin without those jurors, and past the budget. Stops, pins and trials still hold.
 
 EXAMPLES:
   swell rollout promote                            # to the next wave
@@ -118,30 +124,50 @@ fn parse_target(text: &str) -> Result<PromoteTarget, String> {
 }
 
 pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, true, screen, |rollout| {
-        Ok((command::pause(rollout), commands::PAUSE.to_owned()))
+    send_command(&args.order, true, screen, |_, rollout| {
+        Ok((vec![command::pause(rollout)], commands::PAUSE.to_owned()))
     })
 }
 
 pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, true, screen, |rollout| {
-        Ok((command::resume(rollout), commands::RESUME.to_owned()))
+    send_command(&args.order, true, screen, |_, rollout| {
+        Ok((vec![command::resume(rollout)], commands::RESUME.to_owned()))
     })
 }
 
 pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, args.yes, screen, |rollout| {
-        let open = promotion(rollout, args.to)?;
-        Ok((Instruction::Promote(open), commands::promote(rollout, open)))
+    listen_for_jurors(&args.order.which)?;
+    send_command(&args.order, args.yes, screen, |status, rollout| {
+        let open = ranks_to_open(status, rollout, args.to)?;
+        Ok((promotion::instructions(status, rollout, open), commands::promote(status, rollout, open)))
     })
 }
 
-pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, args.yes, screen, |rollout| Ok((Instruction::Stop, commands::abort(rollout))))
+fn listen_for_jurors(which: &RolloutSelector) -> Result<(), CliError> {
+    let (daemon, since) = (which.socket.daemon()?, Instant::now());
+    while since.elapsed() < LISTEN_TIME {
+        let status = daemon.status()?.node;
+        if promotion::absent_jurors(which.find_for_command(&status, || past::records(&which.socket))?)
+            .is_empty()
+        {
+            break;
+        }
+        std::thread::sleep(LISTEN_TIME / 10);
+    }
+    Ok(())
 }
 
-/// How many ranks a promotion opens.
-fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, CliError> {
+pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    send_command(&args.order, args.yes, screen, |_, rollout| {
+        Ok((vec![Instruction::Stop], commands::abort(rollout)))
+    })
+}
+
+fn ranks_to_open(
+    status: &Status,
+    rollout: &RolloutStatus,
+    to: Option<PromoteTarget>,
+) -> Result<u32, CliError> {
     let refuse = |why: String| {
         CliError::new(
             Code::Usage,
@@ -152,7 +178,7 @@ fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, 
     };
     let done = rollout.members.saturating_add(1);
     let open = match to {
-        None => commands::next_step(rollout)?,
+        None => promotion::next_step(status, rollout)?,
         Some(PromoteTarget::All) => rollout.members,
         Some(PromoteTarget::Done) => done,
         Some(PromoteTarget::Nodes(number)) if number > rollout.members => {
@@ -160,7 +186,7 @@ fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, 
         }
         Some(PromoteTarget::Nodes(number)) => number,
     };
-    if open <= rollout.open {
+    if open < rollout.open || open == rollout.open && promotion::waiver(status, rollout, open).is_none() {
         return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
     }
     Ok(open)
@@ -175,16 +201,18 @@ struct CommandReport {
     /// Verified release signers. Empty if the agent was trusted.
     signed_by: Vec<PublicKey>,
     instruction: Instruction,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiver: Option<Waiver>,
     news: bool,
     next: String,
 }
 
-/// `choose` returns the instruction and a description of its effect. `confirmed` skips the prompt.
+/// `choose` returns the instructions, the one that was asked for last, and their effect. `confirmed` skips the prompt.
 fn send_command(
     args: &CommandArgs,
     confirmed: bool,
     screen: Screen,
-    choose: impl FnOnce(&RolloutStatus) -> Result<(Instruction, String), CliError>,
+    choose: impl FnOnce(&Status, &RolloutStatus) -> Result<(Vec<Instruction>, String), CliError>,
 ) -> Result<CommandOutput, CliError> {
     let daemon = args.which.socket.daemon()?;
     let status = daemon.status()?.node;
@@ -195,7 +223,8 @@ fn send_command(
     let own = args.operator.local_bundle(&public, status.fleet)?;
     let subject = daemon.subject(claimed, own.as_ref().map(|own| &own.bundle))?;
     let rollout = &subject.rollout;
-    let (instruction, next) = choose(rollout)?;
+    let (instructions, next) = choose(&status, rollout)?;
+    let instruction = *instructions.last().expect("BUG: every command has an instruction");
     let (policy, signers) = subject.signers(&keys)?;
     let mut now = rollout_line(rollout, screen);
     if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
@@ -206,7 +235,11 @@ fn send_command(
         let paused = if rollout.paused { " (it is paused)" } else { "" };
         confirm(&format!("{now}\n{what}{paused}: {next}"))?;
     }
-    let is_new = daemon.submit_fact(&subject.sign(instruction, &args.note, policy, &signers)?)?;
+    let facts = instructions.iter().map(|one| subject.sign(*one, &args.note, policy, &signers));
+    let mut is_new = false;
+    for fact in facts.collect::<Result<Vec<_>, _>>()? {
+        is_new |= daemon.submit_fact(&fact)?;
+    }
     if subject.vouched.is_none() {
         args.operator.warn_unverified(own.is_some());
     }
@@ -219,6 +252,7 @@ fn send_command(
         members: rollout.members,
         signed_by: subject.vouched.as_ref().map(|vouched| vouched.signed_by.clone()).unwrap_or_default(),
         instruction,
+        waiver: if let Instruction::Waive(waiver) = instructions[0] { Some(waiver) } else { None },
         news: is_new,
         next,
     };
@@ -255,7 +289,11 @@ mod tests {
     use super::*;
     use groundswell_agent::explain::rings::gates_before;
     use groundswell_protocol::node::record::Ending;
-    use groundswell_release::sample::rollout;
+    use groundswell_release::sample::{rollout, status};
+
+    fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, CliError> {
+        ranks_to_open(&status(Vec::new()), rollout, to)
+    }
 
     #[test]
     fn a_promotion_goes_to_the_next_wave_or_further() {
@@ -275,6 +313,9 @@ mod tests {
         );
         rollout.open = 12;
         assert_eq!(promotion(&rollout, None), Ok(13));
+        assert!(promotion(&rollout, Some(PromoteTarget::All)).is_err());
+        rollout.ballots[..6].iter_mut().for_each(|ballot| ballot.fresh = false);
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::All)), Ok(12), "they lack the waiver");
     }
 
     #[test]

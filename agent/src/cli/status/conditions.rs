@@ -8,6 +8,7 @@ use groundswell_protocol::node::status::ComponentStatus;
 
 use crate::cli::screen::{Screen, literal, table};
 use groundswell_agent::component::api::{ComponentState, ComponentView};
+use groundswell_agent::explain::rules::unwatched_here;
 use groundswell_agent::telemetry::describe::{describe_budget_left, notable_rules};
 
 /// Empty if nothing is measured.
@@ -64,6 +65,9 @@ fn details(name: &str, condition: &Condition, screen: Screen) -> String {
         let then = if label == "unknown" { String::new() } else { format!(" [{}]", rule.rule.then) };
         let _ = writeln!(text, "{label:7} {}", paint(screen, &literal(&format!("{name}: {rule}{then}"))));
     }
+    if let Some(what) = unwatched_here(condition) {
+        let _ = writeln!(text, "no data {name}: not watched: {}", literal(&what));
+    }
     if let Some(nearest) = condition.nearest_rule().filter(|nearest| nearest.state == RuleState::Ok) {
         let _ = writeln!(text, "score   {name}: {}", literal(&nearest.to_string()));
     }
@@ -93,7 +97,7 @@ mod tests {
         let labels: Vec<&str> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
         assert_eq!(
             labels,
-            ["COMPONENT", "web", "pending", "firing", "unknown", "values", "measure", "advice"]
+            ["COMPONENT", "web", "pending", "firing", "unknown", "no", "values", "measure", "advice"]
         );
         assert!(text.contains("web        20     worsening  warning  40 % left\n"), "{text}");
     }

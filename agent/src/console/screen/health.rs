@@ -11,6 +11,7 @@ use super::palette::Palette;
 use super::text::{cut, fit, width};
 use super::{heading, panel};
 use crate::console::model::Model;
+use groundswell_agent::explain::rules::unwatched_here;
 use groundswell_agent::telemetry::describe::{describe_budget_left, notable_rules};
 
 const NAME_COLUMNS_MAX: usize = 20;
@@ -33,7 +34,8 @@ pub(super) fn lines(model: &Model, columns: usize, rows: usize, palette: Palette
         let advice = view.and_then(|view| view.recommendation.clone()).map(|text| (text, palette.busy()));
         let notes =
             view.into_iter().flat_map(|view| &view.measuring).map(|text| (text.clone(), palette.dim()));
-        for (text, style) in rules.chain(advice).chain(notes).take(spare) {
+        let unwatched = unwatched_here(condition).map(|what| (format!("not watched: {what}"), palette.dim()));
+        for (text, style) in rules.chain(advice).chain(unwatched).chain(notes).take(spare) {
             lines.push(Line::styled(cut(&format!("  {text}"), columns), style));
             spare -= 1;
         }

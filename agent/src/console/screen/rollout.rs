@@ -13,6 +13,7 @@ use super::palette::Palette;
 use super::text::{bytes, cut, fit_name, span};
 use super::{gates, heading, panel, waves};
 use crate::console::model::Model;
+use groundswell_agent::explain::rules::unwatched_in;
 use groundswell_agent::telemetry::describe::gates::{describe_wait, marks};
 use groundswell_agent::telemetry::describe::{
     CONCERN_SERIOUS, describe_rollout_state, describe_stage, describe_waiting, is_planned_wait, rule_concern,
@@ -91,6 +92,8 @@ pub(super) fn draw_details(frame: &mut Frame<'_>, area: Rect, model: &Model, pal
     if let Some(one) = finding(rollout).filter(|_| rows > 4) {
         let style = if rule_concern(one) >= CONCERN_SERIOUS { palette.bad() } else { palette.busy() };
         lines.push(Line::styled(cut(&format!("  {one}"), columns), style));
+    } else if let Some(what) = unwatched_in(rollout).filter(|_| rows > 4 && rollout.measured.is_some()) {
+        lines.push(Line::styled(cut(&format!("  not watched: {what}"), columns), palette.dim()));
     }
     // One wave and this node's line come first.
     let spare = rows.saturating_sub(lines.len() + 2);

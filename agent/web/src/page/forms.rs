@@ -57,7 +57,7 @@ pub(crate) fn confirmation(proposal: &Proposal, signature: &str) -> String {
         @for effect in &proposal.effects { p { (sentence(&capital(effect))) @if !effect.ends_with(['.', '?']) { "." } } }
         h2 { "What you sign" }
         dl.signed {
-            dt { "Command" } dd { (describe_instruction(proposal.instruction)) }
+            @for instruction in &proposal.instructions { dt { "Command" } dd { (describe_instruction(*instruction)) } }
             @for target in &proposal.targets {
                 dt { "Release" }
                 dd {

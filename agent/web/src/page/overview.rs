@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_agent::explain::formatting::{bytes, count, when};
 use groundswell_agent::explain::past::release_names;
+use groundswell_agent::explain::rules::unwatched_here;
 use groundswell_agent::explain::{clock_warning, explain_with, missing_lines};
 use groundswell_agent::telemetry::describe::gates::marks;
 use groundswell_agent::telemetry::describe::{
@@ -202,10 +203,13 @@ fn components(view: &View<'_>) -> Markup {
             Health::Unhealthy => Tone::Bad,
             Health::Unknown => Tone::Plain,
         };
+        let unwatched =
+            one.condition.as_ref().and_then(unwatched_here).map(|what| format!("not watched: {what}"));
         let notes = shown
             .and_then(|shown| shown.note.as_deref())
             .into_iter()
-            .chain(one.health.as_ref().map(|report| &*report.note));
+            .chain(one.health.as_ref().map(|report| &*report.note))
+            .chain(unwatched.as_deref());
         [
             cell(one.component.as_str()),
             html! { (running.map_or("-", |slot| &slot.version)) @if one.installed.trial.is_some() { " " (badge(Tone::Plain, "on trial")) } },

@@ -1,0 +1,35 @@
+//! Releases while machines are off or restart, by the advice that `explain` gives.
+
+use groundswell_protocol::node::event::Stage;
+use rustix::process::Signal;
+
+use crate::fixture::Fleet;
+
+fn publish(fleet: &Fleet, version: &str) {
+    let server = format!("#!/bin/sh\nexec sleep 600 # {version}\n");
+    fleet.publish("web", version, &[("server", &server), ("component.toml", "run = ['./server']")]);
+}
+
+fn until_stage(fleet: &Fleet, version: &str, stage: Stage) {
+    fleet.until_status("a", &format!("{version} in stage {stage:?}"), |status| {
+        status.node.rollouts.iter().any(|one| one.version == version && one.my_stage == stage)
+    });
+}
+
+#[test]
+fn a_release_reaches_the_machine_that_is_left_through_its_restarts() {
+    let mut fleet = Fleet::of(&["a", "b"]);
+    fleet.signal("b", Signal::TERM);
+    fleet.plan = "trial_s = 5\nbake_s = 0".to_owned();
+    publish(&fleet, "1.0");
+    fleet.until_prints("rollout explain web @a", "`swell rollout promote web --to all`");
+    assert!(fleet.ok("rollout promote web --to all --yes @a").contains("1 of 2 jurors are silent"));
+    for signal in [Signal::HUP, Signal::TERM, Signal::HUP, Signal::HUP] {
+        until_stage(&fleet, "1.0", Stage::Trial);
+        fleet.signal("a", signal);
+        fleet.start("a");
+    }
+    until_stage(&fleet, "1.0", Stage::Healthy);
+    fleet.start("b");
+    fleet.until_confirmed("web", "1.0");
+}
