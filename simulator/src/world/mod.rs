@@ -127,6 +127,8 @@ pub struct World {
     last_leader: Option<u32>,
     last_switched: Option<u32>,
     endings: BTreeMap<(u32, RolloutId), Ending>,
+    /// The releases that have failed on a machine, and not passed there since.
+    failed: BTreeSet<(u32, RolloutId)>,
     settled_at: Option<Moment>,
     last_activity: Moment,
     /// When a machine, a disk or a link last changed.
@@ -285,6 +287,7 @@ impl World {
             last_leader: None,
             last_switched: None,
             endings: BTreeMap::new(),
+            failed: BTreeSet::new(),
             settled_at: None,
             last_activity: Moment::default(),
             calm_since: Moment::default(),

@@ -2,6 +2,7 @@
 
 use std::hash::{Hash as _, Hasher as _};
 
+use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::{Event, Input, InputVerdict, Record, Via};
 
@@ -9,6 +10,7 @@ use super::overlay::cache::GossipMessage;
 use super::overlay::{Announcement, HEARTBEAT_MILLISECONDS, HISTORY_HEARTBEATS, MESSAGE_ID_BYTES};
 use super::queue::Moment;
 use super::{SimEvent, World};
+use crate::fleet::Release;
 use crate::generator::StableHasher;
 use crate::machine::disk::{Commit, Write};
 use crate::machine::effects::Effect;
@@ -262,7 +264,7 @@ impl World {
         event.hash(&mut fields);
         self.fingerprint.mix(fields.finish());
         self.checkers.on_event(self.now, node, event);
-        if is_activity(event) && !self.is_after_ending(node, event) {
+        if is_activity(event) && !self.is_after_ending(node, event) && !self.is_of_retry(node, event) {
             self.last_activity = self.now;
         }
         match event {
@@ -270,6 +272,8 @@ impl World {
                 let opened = self.opened.entry(*rollout).or_default();
                 *opened = (*to).max(*opened);
             }
+            Event::Stage { rollout, to: Stage::Failed, .. } => drop(self.failed.insert((node, *rollout))),
+            Event::Stage { rollout, to: Stage::Confirmed, .. } => drop(self.failed.remove(&(node, *rollout))),
             Event::StopTakenBack { rollout } => {
                 self.endings.remove(&(node, *rollout));
             }
@@ -303,6 +307,20 @@ impl World {
             return false;
         };
         self.endings.contains_key(&(node, *rollout))
+    }
+
+    /// A machine on which a done release fails retries it for ever, which is no unrest of the fleet.
+    fn is_of_retry(&self, node: u32, event: &Event) -> bool {
+        let key = |release: &Release| (node, release.rollout);
+        let is_retried = |release: &&Release| {
+            self.failed.contains(&key(release)) && self.endings.get(&key(release)) == Some(&Ending::Done)
+        };
+        let mut retried = self.releases.iter().filter(is_retried);
+        match event {
+            Event::Stage { rollout, .. } => retried.any(|release| release.rollout == *rollout),
+            Event::Switched { component, .. } => retried.any(|release| release.spec.component == *component),
+            _ => false,
+        }
     }
 
     pub(super) fn last_activity(&self) -> Moment {

@@ -162,7 +162,12 @@ impl World {
         ending == Ending::Done
             && (active == self.expected(release, Ending::Stopped).map(|before| before.tree)
                 || active.is_some_and(|tree| self.is_valid_fallback(machine.index, release, tree)))
-            && machine.progress(release.rollout).is_some_and(|progress| progress.stage == Stage::Failed)
+            && machine.progress(release.rollout).is_some_and(|progress| {
+                // Its next try may wait for a window or a pin.
+                let waits = progress.stage == Stage::Staged
+                    && self.failed.contains(&(machine.index, release.rollout));
+                progress.stage == Stage::Failed || waits
+            })
     }
 
     /// Whether `tree` belongs to an older release that the machine does not know to be stopped, even one that was
