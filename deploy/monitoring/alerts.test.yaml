@@ -127,6 +127,18 @@ tests:
           - {labels: '{alertname="GroundswellFleetAlarm",case="pin_lost"}', value: 1}
           - {labels: '{alertname="GroundswellAgentAlarm",instance="a",case="cloned"}', value: 1}
 
+  - name: behind
+    interval: 1m
+    input_series:
+      - {series: 'groundswell_component_behind{instance="a",component="web",version="2",reason="failed"}', values: 1x30 stale}
+      - {series: 'groundswell_component_behind{instance="a",component="web",version="2",reason="under_way"}', values: _x31 1x40}
+      - {series: 'groundswell_component_behind{instance="b",component="web",version="2",reason="pinned"}', values: 1x70}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="GroundswellMachineBehind",instance="a",component="web"}', value: 1}
+
   - name: components
     interval: 1m
     input_series:

@@ -136,6 +136,14 @@ groups:
           summary: '{{ $labels.component }} fails its probes on {{ $labels.instance }}'
           description: Read the reason in `swell status` there, then `swell component logs {{ $labels.component }}`.
 
+      - alert: GroundswellMachineBehind
+        expr: max without (reason) (groundswell_component_behind{reason!~"pinned|window"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} lacks {{ $labels.component }} {{ $labels.version }}, which is done'
+          description: Read the reason in `swell status`. `swell component start {{ $labels.component }}` there tries at once.
+
       # A failing probe is critical too, but has the alert above.
       - alert: GroundswellComponentCritical
         expr: groundswell_component_alert_level == 3 unless groundswell_component_healthy == 0

@@ -27,9 +27,11 @@ impl Worker {
         if let (Action::Restore { snapshot }, None) = (&action, self.current()) {
             return self.restore_before_first_version(*snapshot).await;
         }
-        let tree = self
-            .current()
-            .ok_or_else(|| ActionError::Refused(format!("{name} has no version here yet: release one")))?;
+        let tree = self.current().ok_or_else(|| {
+            ActionError::Refused(format!(
+                "{name} has no version here yet: release one, or see in `swell status` what it waits for"
+            ))
+        })?;
         let is_about_state = matches!(action, Action::Snapshot | Action::Restore { .. });
         if !is_about_state && !self.context.status.borrow().has_process {
             return Err(ActionError::Refused(format!("{name} has only files, and no process")));

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use groundswell_protocol::node::Node;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
 
@@ -42,7 +42,17 @@ pub(crate) fn admit(
         Some(part) => needs_of(part),
         None => statuses.get(other).map(|status| status.borrow().needs.clone()).unwrap_or_default(),
     };
-    check_dependents(manifest, statuses, needs_at_switch)?;
+    // A reader gets the settings of its bundle only with its own part.
+    let follows = |other: &ComponentName| {
+        let parts = manifest.bundle.iter().flat_map(|bundle| &bundle.parts);
+        manifest.kind == ComponentKind::Config
+            && parts.skip_while(|part| part.component != *name).any(|part| part.component == *other)
+    };
+    check_dependents(
+        manifest,
+        statuses,
+        |other| if follows(other) { Vec::new() } else { needs_at_switch(other) },
+    )?;
     let needs = definition.all_needs();
     check_cycle(name, &needs, needs_at_switch)?;
     let is_brought = |need: &Need| part_of(&need.component).is_some_and(|part| need.accepts(&part.version));

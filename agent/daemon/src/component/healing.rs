@@ -29,6 +29,8 @@ pub(super) struct Healing {
     /// When it was last seen down.
     down_at: Option<Instant>,
     exits_in_a_row: u32,
+    /// The same, but only since anything was done about them.
+    crashes: u32,
     /// A program that alters its files at each start is repaired only once.
     repaired_at: Option<Instant>,
     repair_failed: bool,
@@ -38,7 +40,16 @@ pub(super) struct Healing {
 impl Healing {
     /// New processes count their restarts from zero.
     pub(super) fn forget_restarts(&mut self) {
-        self.restarts_seen = 0;
+        (self.restarts_seen, self.crashes) = (0, 0);
+    }
+
+    pub(super) fn forget_crashes(&mut self) {
+        self.crashes = 0;
+    }
+
+    /// The exits so far, if there were two more than instances without a stable time between them.
+    pub(super) fn crash_loop(&self, instances: u16) -> Option<u32> {
+        Some(self.crashes).filter(|crashes| *crashes >= u32::from(instances) + 2)
     }
 
     /// Never returns while no repair is under way. Cancel-safe.
@@ -56,10 +67,11 @@ impl Healing {
     fn observe(&mut self, status: &ServiceStatus) -> bool {
         let has_exited = status.restarts > std::mem::replace(&mut self.restarts_seen, status.restarts);
         self.exits_in_a_row = self.exits_in_a_row.saturating_add(has_exited.into());
+        self.crashes = self.crashes.saturating_add(has_exited.into());
         if has_exited || status.state != ServiceState::Running {
             self.down_at = Some(Instant::now());
         } else if self.down_at.take_if(|at| at.elapsed() >= STABLE_TIME).is_some() {
-            (self.exits_in_a_row, self.repaired_at, self.repair_failed) = (0, None, false);
+            (self.exits_in_a_row, self.crashes, self.repaired_at, self.repair_failed) = (0, 0, None, false);
         }
         has_exited
     }
@@ -73,6 +85,7 @@ impl Worker {
         let exit = status.last_exit.as_deref().unwrap_or("its program is missing");
         if has_exited {
             self.withdraw_share().await;
+            self.report_again().await;
             if status.state != ServiceState::GaveUp {
                 self.note(ServiceStep::HealRestart, format!("it ended ({exit}) and is started again")).await;
             }

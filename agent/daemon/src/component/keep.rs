@@ -133,6 +133,7 @@ mod tests {
             labels: None,
             baseline: None,
             displaced: None,
+            trials: 0,
         }
     }
 

@@ -12,6 +12,7 @@
 //! | `shares` | raises a new version's share of traffic |
 //! | `model`, `boot` | what `[model]` and `[boot]` add to a switch |
 //! | `probing`, `healing`, `packages` | watches the running version, and puts it right |
+//! | `own_health` | what the definition's probes and the exits add to its health |
 //! | `checking`, `backup` | runs a ring's check; saves the state for a maintenance job |
 //! | `measuring`, `scaler`, `scaling` | has it measured, and fits the number of instances to its load |
 //! | `actions`, `status`, [`api`] | an operator's commands and views |
@@ -34,6 +35,7 @@ mod memory;
 mod model;
 mod needs;
 mod own_agent;
+mod own_health;
 mod packages;
 mod permission;
 mod probing;

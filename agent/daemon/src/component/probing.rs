@@ -1,4 +1,4 @@
-//! Runs the plan's probes for the core, and the definition's liveness probe for healing.
+//! Runs the plan's probes and the definition's, for the core and for healing.
 
 #![cfg(target_os = "linux")]
 
@@ -8,15 +8,18 @@ use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_release::definition::Ready;
 use tokio::sync::mpsc;
 
+use super::own_health::{OwnHealth, update, worsen};
 use super::record::StoppedBy;
 use super::version::Version;
 use super::worker::{Report, Worker};
 use crate::health::{Monitor, ProbeLog, ProbeTarget};
 use crate::service::runner::Program;
-use crate::service::{OWN_BINARY, expand, port_variables};
+use crate::service::{OWN_BINARY, ServiceState, expand, port_variables};
 
 /// Capacity of the queue of probe reports.
 const REPORTS_MAX: usize = 8;
+/// A readiness probe is made for the start, and is slowed down to this afterwards.
+const READY_PERIOD_MIN_MS: u32 = 5_000;
 
 pub(super) type Probes = Option<(Monitor, mpsc::Receiver<HealthReport>)>;
 
@@ -26,6 +29,10 @@ pub(super) struct Probing {
     pub(super) plan: Option<(Digest, Vec<Probe>)>,
     pub(super) health: Probes,
     pub(super) liveness: Probes,
+    pub(super) readiness: Probes,
+    own: OwnHealth,
+    /// The latest of `health`, as it came.
+    latest: Option<HealthReport>,
     /// The liveness probe waits for the readiness probe, which runs in its place.
     awaits_readiness: bool,
     pub(super) is_healthy: bool,
@@ -79,6 +86,11 @@ impl Worker {
 
     /// A trial does not pass before the version has had all traffic.
     pub(super) async fn handle_health(&mut self, mut report: HealthReport) {
+        if !self.follow_readers(&mut report).await {
+            return;
+        }
+        self.probing.latest = Some(report.clone());
+        self.judge_service(&mut report);
         self.judge_agent(&mut report);
         self.judge_packages(&mut report);
         self.judge_by_readers(&mut report);
@@ -104,9 +116,69 @@ impl Worker {
         }
     }
 
+    fn judge_service(&self, report: &mut HealthReport) {
+        let Some(version) = &self.running else { return };
+        let is_confirmed = self.record.version(version.tree).is_some_and(|version| version.confirmed)
+            && !self.context.demand.borrow().is_on_trial;
+        self.probing.own.judge(report, is_confirmed);
+        // One with a delay could outlast the trial.
+        let is_asked = version.definition.live.as_ref().is_some_and(|live| live.initial_delay_ms == 0);
+        if is_asked && self.probing.liveness.is_some() && self.probing.own.live.is_none() {
+            worsen(report, Health::Unknown, "its [live] probe has not answered yet");
+        }
+        let service = self.supervisor.status().borrow().clone();
+        let exit = service.last_exit.as_deref().unwrap_or("without a trace");
+        if let Some(exits) = self.healing.crash_loop(self.instance_count(version)) {
+            worsen(report, Health::Unhealthy, &format!("it keeps ending ({exit}), {exits} times in a row"));
+        } else if matches!(service.state, ServiceState::Waiting | ServiceState::GaveUp) {
+            worsen(report, Health::Unknown, &format!("it ended ({exit})"));
+        }
+    }
+
+    /// Forgets the exits so far, and what the readiness probe has found.
+    pub(super) fn judge_afresh(&mut self) {
+        self.healing.forget_crashes();
+        (self.probing.readiness, self.probing.own.ready) = (None, None);
+        self.follow_liveness(false);
+    }
+
+    /// Goes on asking whether it is ready, unless the liveness probe asks the same.
+    fn follow_readiness(&mut self) {
+        let version = self.running.as_ref().filter(|_| self.is_running());
+        let wanted = version.and_then(|version| match &version.definition.ready {
+            Ready::Probe { probe, .. }
+                if version.definition.live.as_ref().is_none_or(|live| live.action != probe.action) =>
+            {
+                Some((
+                    version,
+                    Probe { period_ms: probe.period_ms.max(READY_PERIOD_MIN_MS), ..probe.clone() },
+                ))
+            }
+            _ => None,
+        });
+        if wanted.is_none() || self.probing.readiness.is_none() {
+            self.probing.readiness =
+                wanted.and_then(|(version, probe)| self.monitor(version, vec![probe], false));
+        }
+    }
+
+    pub(super) async fn handle_readiness(&mut self, report: HealthReport) {
+        if update(&mut self.probing.own.ready, report) {
+            self.report_again().await;
+        }
+    }
+
+    pub(super) async fn report_again(&mut self) {
+        if let Some(report) = self.probing.latest.clone() {
+            self.handle_health(report).await;
+        }
+    }
+
     /// Probes liveness while the service runs. A restarted process first gets its time to become ready.
     pub(super) fn follow_liveness(&mut self, was_restarted: bool) {
         self.probing.awaits_readiness |= was_restarted;
+        self.probing.readiness.take_if(|_| was_restarted);
+        self.follow_readiness();
         let version = self.running.as_ref().filter(|_| self.is_running());
         let Some((version, live)) =
             version.and_then(|version| Some((version, version.definition.live.as_ref()?)))
@@ -127,7 +199,7 @@ impl Worker {
         }
     }
 
-    pub(super) fn handle_liveness(&mut self, report: &HealthReport) {
+    pub(super) async fn handle_liveness(&mut self, report: HealthReport) {
         if let Some(Ready::Probe { within, .. }) =
             self.running.as_ref().map(|version| &version.definition.ready)
             && self.probing.awaits_readiness
@@ -136,9 +208,14 @@ impl Worker {
                 (self.probing.awaits_readiness, self.probing.liveness) = (false, None);
                 self.follow_liveness(false);
             }
-        } else if report.health == Health::Unhealthy {
+            return;
+        }
+        if report.health == Health::Unhealthy {
             self.probing.liveness = None;
             self.supervisor.fail(&format!("its liveness probe failed: {}", report.note));
+        }
+        if update(&mut self.probing.own.live, report) {
+            self.report_again().await;
         }
     }
 

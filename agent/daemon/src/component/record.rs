@@ -42,6 +42,20 @@ pub struct ComponentRecord {
     pub boot: Option<BootRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drained: Option<Drained>,
+    /// Of settings: the readers that are not to have the current version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<KeptSettings>,
+}
+
+/// While the settings' version is `under`, this version of a reader has `settings` instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptSettings {
+    pub reader: ComponentName,
+    pub version: Digest,
+    /// As in its [`VersionRecord`]. A version that is released again gets the settings of that day.
+    pub trials: u32,
+    pub settings: Digest,
+    pub under: Digest,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -142,6 +156,9 @@ pub struct VersionRecord {
     /// Name and definition of the release that had these files before, if its definition was another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub displaced: Option<(String, Option<String>)>,
+    /// How many switches to it began as a trial; 0 if an agent before 0.3.0 installed it.
+    #[serde(default)]
+    pub trials: u32,
 }
 
 impl VersionRecord {
@@ -179,9 +196,11 @@ impl ComponentRecord {
         self.versions.iter_mut().find(|version| version.tree == tree)
     }
 
-    /// Versions whose boot hooks are still due.
-    pub(crate) fn needed_for_hooks(&self) -> impl Iterator<Item = Digest> {
-        self.boot.iter().map(|boot| boot.tree).chain(self.drained.iter().map(|drained| drained.tree))
+    /// Versions whose boot hooks are still due, and settings that a reader keeps.
+    pub(crate) fn still_needed(&self) -> impl Iterator<Item = Digest> {
+        let hooks =
+            self.boot.iter().map(|boot| boot.tree).chain(self.drained.iter().map(|drained| drained.tree));
+        hooks.chain(self.kept.iter().map(|kept| kept.settings))
     }
 
     pub(super) fn bytes_of(&self, tree: Digest) -> u64 {

@@ -46,6 +46,7 @@ impl Worker {
             labels: None,
             baseline: None,
             displaced: None,
+            trials: 0,
         });
         if release.is_trial || version.labels.is_none() {
             version.labels = self.context.keyring.labels();
@@ -116,8 +117,9 @@ impl Worker {
             .or_else(|| self.settings_remark())
             .or_else(|| old_systemd_remark(config, self.running.as_ref()?))
             .or_else(|| sandbox::unenforced(&own?.program));
+        let reading = self.reading(&definition);
         self.context.status.send_modify(|status| {
-            status.is_open = true;
+            (status.is_open, status.reading) = (true, reading);
             status.has_process = definition.has_process();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
             status.needs = definition.all_needs();

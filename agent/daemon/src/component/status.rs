@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::api::{ComponentState, ComponentView, InstanceView};
 use super::record::StoppedBy;
-use super::settings::Offer;
+use super::settings::{KeptOffers, Offer, Reading};
 use super::worker::Job;
 use crate::measure::Subject;
 use crate::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
@@ -51,6 +51,9 @@ pub(crate) struct WorkerStatus {
     /// Its link `current` has been put right since the agent started.
     pub(super) has_files: bool,
     pub(super) offer: Option<Arc<Offer>>,
+    /// What some readers have in place of `offer`.
+    pub(super) kept: KeptOffers,
+    pub(super) reading: Reading,
     /// These three let the settings that it reads be judged by it.
     pub(super) subject: Option<Arc<Subject>>,
     pub(super) service_status: Option<watch::Receiver<ServiceStatus>>,

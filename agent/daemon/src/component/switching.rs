@@ -33,6 +33,7 @@ impl Worker {
     pub(super) async fn check_release(&mut self, release: &Release) -> Result<Version, WorkError> {
         self.check_permission(release).map_err(WorkError::Blocked)?;
         self.learn(release);
+        self.count_trial(release);
         let version = self.load(release.tree).await?;
         if self.current() == Some(release.tree) && self.running.is_none() {
             // A trial that an earlier agent began.
@@ -57,6 +58,7 @@ impl Worker {
             self.supervisor.check_ports(&service).await?;
         }
         self.wait_for_needs(&version).await?;
+        self.plan_keeping(&version, release).await?;
         self.check_settings(&version).await?;
         if self.current() != Some(version.tree) {
             let replaces = self.supervisor.current().is_some() && !self.can_overlap(&version).await;
@@ -274,6 +276,7 @@ impl Worker {
     }
 
     async fn continue_switch(&mut self, version: &Version) -> Result<(), WorkError> {
+        self.link_shared_settings(version)?;
         let switch = self.run_steps_before_start(version).await?;
         self.link(switch).await?;
         self.deliver(version, switch).await?;

@@ -17,7 +17,7 @@ use super::error::{WorkError, blocking};
 use super::model::behind_proxy;
 use super::permission::check_version;
 use super::record::ComponentRecord;
-use super::settings::{files_link, secrets_link};
+use super::settings::Links;
 use crate::access;
 use crate::config::ComponentConfig;
 use crate::service::runner::{Program, RunnerKind};
@@ -36,6 +36,8 @@ pub(super) struct Version {
     pub(super) runner: RunnerKind,
     /// What its service, hooks and probes have in common.
     pub(super) base: Program,
+    /// Lead to the settings that it reads.
+    pub(super) links: Links,
     /// What `${NAME}` may stand for.
     variables: BTreeMap<String, String>,
     folders: Folders,
@@ -106,11 +108,11 @@ impl Version {
             forbidden: check_version(released.as_ref(), true, config, limits).err(),
             ..Program::default()
         };
+        let links = Links::of(data, &config.name, record.version(slot.tree), &definition);
         let wanted = definition.all_secrets();
         base.secrets.retain(|name, _| released.is_none() || wanted.contains(name.as_str()));
         for name in wanted.into_iter().filter(|name| !config.secrets.contains_key(*name)) {
-            let mut paths =
-                definition.config.iter().map(|other| secrets_link(data, other.as_str()).join(name));
+            let mut paths = definition.config.iter().map(|other| links.secrets(other).join(name));
             base.secrets.extend(paths.find(|path| path.exists()).map(|path| (name.to_owned(), path)));
         }
         if let Some(wanted) = RunAs::of(&definition) {
@@ -126,10 +128,11 @@ impl Version {
             is_released: released.is_some(),
             runner,
             base,
+            links,
             variables: BTreeMap::new(),
             folders,
         };
-        version.set_environment(config.name.as_str(), data);
+        version.set_environment(config.name.as_str());
         let outside =
             version.state_folders().into_iter().filter(|folder| !folder.starts_with(&version.folders.state));
         let own = version.folders.variables().map(|(_, folder)| folder.to_owned());
@@ -137,7 +140,7 @@ impl Version {
         Ok(version)
     }
 
-    fn set_environment(&mut self, component: &str, data: &Path) {
+    fn set_environment(&mut self, component: &str) {
         let paths = self.folders.variables().into_iter().chain([("SWELL_SLOT", self.base.slot.as_path())]);
         let mut variables: BTreeMap<String, String> =
             paths.map(|(name, path)| (name.to_owned(), path.display().to_string())).collect();
@@ -148,7 +151,7 @@ impl Version {
                 variables.extend(port_variables(&port.name, port.address));
             }
             for other in &self.definition.config {
-                let files = files_link(data, other.as_str());
+                let files = self.links.files(other);
                 variables.insert(variable_name("SWELL_CONFIG", other.as_str()), files.display().to_string());
             }
             self.variables.clone_from(&variables);

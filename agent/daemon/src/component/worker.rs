@@ -65,6 +65,8 @@ pub(crate) struct Release {
     pub(crate) manifest: Option<Box<Manifest>>,
     /// Otherwise it is installed already.
     pub(crate) is_trial: bool,
+    /// Of settings on trial: the components that get them only with their next version.
+    pub(crate) keepers: Vec<ComponentName>,
     /// The fleet has stopped the rollout meanwhile.
     pub(crate) stopped: CancellationToken,
 }
@@ -280,7 +282,8 @@ impl Worker {
                     self.heal().await;
                 }
                 report = next_report(&mut self.probing.health) => self.handle_health(report).await,
-                report = next_report(&mut self.probing.liveness) => self.handle_liveness(&report),
+                report = next_report(&mut self.probing.liveness) => self.handle_liveness(report).await,
+                report = next_report(&mut self.probing.readiness) => self.handle_readiness(report).await,
                 (tree, outcome) = self.healing.repaired() => self.handle_repaired(tree, outcome).await,
                 checked = self.checking.ended() => self.report_check(checked).await,
                 Ok(()) = self.measuring.load.changed() => self.follow_load().await,
@@ -431,6 +434,7 @@ impl Worker {
         }
         self.heal().await;
         self.must_start |= self.has_lost_files();
+        self.follow_keepers();
         if self.has_watched_enough() {
             self.remove_old_files();
             self.start_probes().await;
@@ -456,7 +460,7 @@ impl Worker {
         }
         self.record.healed.take_if(|healed| healed.failed != tree);
         self.on_slots(move |slots| slots.set_anchor(&tree)).await?;
-        keep.extend(self.record.needed_for_hooks());
+        keep.extend(self.record.still_needed());
         keep.extend(retained(&self.record, &self.linked_trees(), unix_ms()));
         self.on_slots(move |slots| slots.remove_unused(&keep, listed_at)).await?;
         self.prune_decrypted().await?;
@@ -518,6 +522,7 @@ impl Worker {
         let slot = self.slots.slots().into_iter().find(|slot| slot.tree == tree);
         let slot = slot.ok_or_else(|| SlotError::NotHere { component: self.name().to_owned(), tree })?;
         let slot = self.decrypted(slot).await?;
+        self.link_settings(tree)?;
         let limits = self.context.limits.borrow().clone();
         Version::load(slot, &self.record, &self.context.config, &limits, &self.context.data).await
     }

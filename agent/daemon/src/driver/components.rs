@@ -9,6 +9,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{DriverError, Node, Work};
+use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
@@ -138,11 +139,12 @@ impl Components {
         admit(manifest, &handle.config, node, &self.statuses, &self.data).map_err(DriverError::Refused)
     }
 
-    pub(super) fn activate(&mut self, node: &Node, component: &ComponentName, tree: Digest) {
+    pub(super) fn activate(&mut self, node: &Node, component: &ComponentName, tree: Digest, now: Time) {
         self.update_limits(node);
-        let release = release(node, component, tree, true);
+        let mut release = release(node, component, tree, true);
         if let Some(trial) = node.installed(component).and_then(|installed| installed.trial.as_ref()) {
             self.trials.insert(component.clone(), (trial.rollout, release.stopped.clone()));
+            release.keepers = node.keeps_settings(trial.rollout, now);
         }
         self.update_demand(node, component);
         self.enqueue(component, Job::Activate { release });
@@ -323,6 +325,7 @@ fn release(node: &Node, component: &ComponentName, tree: Digest, may_be_trial: b
         version,
         manifest: manifest.map(|(_, manifest)| Box::new(manifest.clone())),
         is_trial,
+        keepers: Vec::new(),
         stopped: CancellationToken::new(),
     }
 }

@@ -26,6 +26,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod acting;
 mod backend;
 mod calls;
 mod choice;
@@ -329,7 +330,7 @@ impl Agent {
                 let view = self.components.list().into_iter().find(|one| one.component == name);
                 let _ = answer.send(config.zip(view));
             }
-            Request::Act(component, action, answer) => self.components.act(&component, action, answer),
+            Request::Act(component, action, answer) => self.act(component, action, answer),
             Request::Clean(request, answer) => self.clean_now(request, answer),
             Request::RunJob(job, request, answer) => self.maintenance.run(&job, request, answer),
             Request::Arrived(blobs) => {

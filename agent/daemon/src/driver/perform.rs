@@ -75,7 +75,7 @@ impl Agent {
                 }
                 Effect::Activate { .. } | Effect::Revert { .. } if self.is_drill => {}
                 Effect::Activate { component, tree } => {
-                    self.components.activate(&self.node, &component, tree);
+                    self.components.activate(&self.node, &component, tree, self.clock.now());
                 }
                 Effect::Revert { component, tree } => self.components.revert(&self.node, &component, tree),
                 Effect::Confirm { component, tree, keep } => {

@@ -23,6 +23,8 @@ const REFRESH_EVERY: Duration = Duration::from_secs(5);
 const REFRESH_PER_MEMBER: Duration = Duration::from_millis(1);
 /// It also lists every rollout, and each of those causes several. Beyond this many, events share a snapshot.
 const FEW_ROLLOUTS_MAX: usize = 32;
+/// Nor does any event say that another machine has fallen behind.
+const IDLE_REFRESH_EVERY: Duration = Duration::from_secs(15);
 const SHARED_EVERY: Duration = Duration::from_secs(1);
 
 /// Appends to the rollout history.
@@ -31,7 +33,7 @@ pub(super) struct History {
     writer: HistoryWriter,
     archive: Archive,
     conditions_due: Instant,
-    /// Set while a rollout is live or waits here, a pin is in force, or there are receivers.
+    /// Soon while a rollout is live or waits here, a machine is behind, or there are receivers.
     snapshot_due: Option<Instant>,
     /// With many rollouts, no event causes a snapshot before this.
     quiet_until: Option<Instant>,
@@ -66,9 +68,10 @@ impl History {
         let pause = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
         let pin_ends = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until).min();
         let pin_left = pin_ends.map(|until| Duration::from_secs(until.saturating_sub(unix_ms() / 1000)));
-        let due_in = if changes || has_receivers { Some(Duration::ZERO) } else { pin_left };
-        self.snapshot_due =
-            due_in.and_then(|due_in| Instant::now().checked_add(due_in.max(pause).max(REFRESH_EVERY)));
+        let idle = IDLE_REFRESH_EVERY.min(pin_left.unwrap_or(Duration::MAX));
+        let due_in =
+            if changes || has_receivers || !status.behind.is_empty() { Duration::ZERO } else { idle };
+        self.snapshot_due = Instant::now().checked_add(due_in.max(pause).max(REFRESH_EVERY));
         records
     }
 

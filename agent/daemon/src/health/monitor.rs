@@ -213,9 +213,9 @@ impl Aggregator {
         stop.cancel();
     }
 
-    /// Counts an attempt; true if the overall health changed.
+    /// Counts an attempt; true if the overall health changed, or whether any probe fails.
     fn count(&mut self, tried: Attempt) -> bool {
-        let before = overall_health(&self.tallies);
+        let before = (overall_health(&self.tallies), self.numbers.failed_in_a_row > 0);
         let Some(tally) = self.tallies.get_mut(tried.probe) else { return false };
         self.counters[tried.probe].count(tried.outcome.as_ref().ok().map(|(took, _)| *took));
         match tried.outcome {
@@ -228,10 +228,10 @@ impl Aggregator {
             Err(why) => {
                 tally.failed(why);
                 self.numbers.failed = self.numbers.failed.saturating_add(1);
-                self.numbers.failed_in_a_row = tally.failures_in_a_row();
             }
         }
-        overall_health(&self.tallies) != before
+        self.numbers.failed_in_a_row = self.tallies.iter().map(Tally::failures_in_a_row).max().unwrap_or(0);
+        (overall_health(&self.tallies), self.numbers.failed_in_a_row > 0) != before
     }
 
     /// Sends a report; false if the receiver is gone or the monitor has stopped.

@@ -1,11 +1,15 @@
 //! Derives health from consecutive probe successes and failures. No clock, no IO.
 
 use groundswell_protocol::facts::health::Health;
-use groundswell_protocol::trust::probe::Probe;
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+
+/// The note of a healthy service that is asked nothing.
+pub(crate) const ONLY_THE_PROCESS: &str = "the process runs, and nothing else is probed";
 
 /// One probe's results so far.
 #[derive(Clone, Debug)]
 pub(super) struct Tally {
+    is_of_process: bool,
     success_threshold: u32,
     failure_threshold: u32,
     successes: u32,
@@ -19,6 +23,7 @@ pub(super) struct Tally {
 impl Tally {
     pub(super) fn new(probe: &Probe) -> Self {
         Self {
+            is_of_process: probe.action == ProbeAction::Process,
             success_threshold: probe.success_threshold,
             failure_threshold: probe.failure_threshold,
             successes: 0,
@@ -86,6 +91,7 @@ pub(super) fn explanation(tallies: &[Tally]) -> String {
     let passing = tallies.iter().filter(|tally| tally.health == Health::Healthy).count();
     let summary = match (passing, tallies.len()) {
         (_, 0) => "there is nothing to probe".to_owned(),
+        (1, 1) if tallies[0].is_of_process => ONLY_THE_PROCESS.to_owned(),
         (1, 1) => "the probe passes".to_owned(),
         (passing, all) => format!("{passing} of {all} probes pass"),
     };
@@ -98,7 +104,6 @@ pub(super) fn explanation(tallies: &[Tally]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use groundswell_protocol::trust::probe::ProbeAction;
     use proptest::prelude::*;
 
     fn tally(success_threshold: u32, failure_threshold: u32) -> Tally {

@@ -1,4 +1,4 @@
-//! Prometheus metrics of why rollouts wait: holds, rings, pins and clocks. Also notices pins that are lost.
+//! Prometheus metrics of why rollouts and machines wait: holds, rings, pins, clocks. Also notices pins that are lost.
 //!
 //! Labels are live rollouts, their rings, and pins, all bounded.
 
@@ -11,6 +11,7 @@ use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 
+use super::behind::BehindMetrics;
 use super::describe::gates::{describe_ring, pins_in_force, pins_of};
 use super::describe::needs_operator;
 use super::series::{Gauges, Labels, Series};
@@ -39,16 +40,19 @@ const HELP: [(&str, &str); 8] = [
 pub(super) struct GateMetrics {
     gauges: Gauges,
     exported: Mutex<Series>,
+    behind: BehindMetrics,
     /// By register, the pins in force as last seen.
     pins: Mutex<BTreeMap<u16, Pin>>,
 }
 
 impl GateMetrics {
     pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        Self { gauges: Gauges::registered_in(registry, &HELP), ..Self::default() }
+        let behind = BehindMetrics::registered_in(registry);
+        Self { gauges: Gauges::registered_in(registry, &HELP), behind, ..Self::default() }
     }
 
     pub(super) fn set(&self, status: &Status) {
+        self.behind.set(status);
         let mut now = Series::new();
         status.rollouts.iter().for_each(|rollout| add_rollout(&mut now, status, rollout));
         let pins = pins_in_force(status);
@@ -73,7 +77,7 @@ impl GateMetrics {
 }
 
 /// As in JSON.
-fn name_of(variant: &impl Serialize) -> String {
+pub(super) fn name_of(variant: &impl Serialize) -> String {
     serde_json::to_value(variant).ok().and_then(|value| Some(value.as_str()?.to_owned())).unwrap_or_default()
 }
 

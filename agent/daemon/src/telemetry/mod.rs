@@ -4,6 +4,7 @@
 //! [`describe`] turns them into text, and [`process`] measures memory and CPU time. Nothing here
 //! affects the agent's behaviour.
 
+pub mod behind;
 pub mod describe;
 mod gates;
 pub mod logs;

@@ -9,7 +9,7 @@ use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::left_out::LeftOut;
-use groundswell_protocol::trust::manifest::{Manifest, Requirement};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, Requirement};
 use groundswell_protocol::trust::schedule::DAY;
 use groundswell_protocol::version::AgentVersion;
 
@@ -36,7 +36,7 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
     let mut notes = Vec::new();
     // A rollback's needs are those of long ago, and say nothing about the way back.
     let goes_back = given.iter().all(ReleaseDirectory::is_rollback);
-    let order = if goes_back { (0..given.len()).collect() } else { order_by_needs(given, &mut notes)? };
+    let order = if goes_back { settings_first(given) } else { order_by_needs(given, &mut notes)? };
     let releases: Vec<&ReleaseDirectory> = order.into_iter().map(|index| &given[index]).collect();
     let manifests = || releases.iter().map(|release| release.manifest());
     let mut id = Digest([0; 32]);
@@ -133,6 +133,17 @@ fn all_left_out(given: &[ReleaseDirectory], more: &[NodeId]) -> Result<LeftOut, 
     }
     let why = "it would leave out all electors, or all members that a part selects";
     Err(Problem::refused(WHAT, why, "update the agents of some members first"))
+}
+
+/// Indexes into `given`. Settings that another part reads go first, since they take effect with that part.
+fn settings_first(given: &[ReleaseDirectory]) -> Vec<usize> {
+    let is_read = |part: &Manifest| {
+        part.kind == ComponentKind::Config
+            && given.iter().any(|one| one.manifest().uses.contains(&part.component))
+    };
+    let mut order: Vec<usize> = (0..given.len()).collect();
+    order.sort_by_key(|index| !is_read(given[*index].manifest()));
+    order
 }
 
 /// One part's dependency on another.

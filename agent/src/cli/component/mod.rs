@@ -26,7 +26,9 @@ pub(super) enum ComponentVerb {
     Check(check::CheckArgs),
     List(list::ListArgs),
     /// Starts a component that was stopped or has failed
-    #[command(after_help = "EXAMPLES:\n  swell component start web")]
+    #[command(after_help = "EXAMPLES:\n  swell component start web
+
+If a done release has failed on this machine, it is also tried again at once.")]
     Start(Target),
     /// Stops a component until it is started again
     #[command(after_help = "EXAMPLES:

@@ -187,7 +187,7 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     let component = Component::read(&args.component, args, &fleet, &daemon)?;
     let named = component.named_step()?;
     let version = &named.target.manifest.version;
-    let Choice { steps, rest, mut warnings } = choose(&named, args, &fleet, &daemon)?;
+    let Choice { mut steps, rest, mut warnings } = choose(&named, args, &fleet, &daemon)?;
     let report = |rollout, restores_state, outcome| Report {
         version,
         rollout,
@@ -209,6 +209,7 @@ pub(super) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     let keys = args.signers.read(&args.key, &[])?;
     let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
     let mut set = draft(&steps, (args, &fleet, &daemon), scratch.path(), &mut warnings)?;
+    steps.sort_by_key(|step| set.manifests().position(|part| part.component == step.component.name));
     let surroundings = Surroundings::new(&fleet.bundle, Some((&daemon, &fleet.status.node)));
     warnings.extend(surroundings.check(set.manifests()).iter().map(ToString::to_string));
     let restores_state = steps.iter().any(|step| step.component.restoring(step).is_some());

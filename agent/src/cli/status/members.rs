@@ -1,17 +1,19 @@
-//! The table of members in `swell status`.
+//! The table of members in `swell status`, and the lines on those that are behind.
 
 use std::fmt::Write;
 
 use groundswell_agent::control::api::SwarmView;
+use groundswell_agent::explain::Wording;
 use groundswell_agent::explain::past::release_names;
 use groundswell_agent::history::RolloutRecord;
+use groundswell_agent::telemetry::behind::{by_machine, by_urgency, describe};
 use groundswell_agent::telemetry::member_health::MemberHealth;
 use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_release::joining::admitted::Admitted;
 
 use super::MEMBERS_SHOWN;
 use crate::cli::members::Named;
-use crate::cli::screen::{Screen, table};
+use crate::cli::screen::{Screen, literal, table};
 use groundswell_agent::explain::formatting::{span, truncated_list};
 
 /// Releases named in a member's row without --all.
@@ -23,6 +25,20 @@ pub(super) fn needs_history(status: &Status) -> bool {
     status.members.iter().flat_map(|member| &member.installed).any(|one| !names.contains_key(&one.rollout))
 }
 
+pub(super) fn behind(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
+    let mut text = String::new();
+    for one in by_urgency(status).into_iter().take(most) {
+        let name =
+            if one.node == status.node { "this machine".to_owned() } else { wording.machine(&one.node) };
+        let _ = writeln!(text, "behind  {}", screen.warn(&literal(&format!("{name} {}", describe(one)))));
+    }
+    let more = status.behind.len().saturating_sub(most);
+    if more > 0 {
+        let _ = writeln!(text, "behind  {}", screen.faint(&format!("and {more} more: --all shows them")));
+    }
+    if text.is_empty() { text } else { format!("\n{text}") }
+}
+
 pub(super) fn render(
     status: &Status,
     swarm: &SwarmView,
@@ -32,7 +48,7 @@ pub(super) fn render(
     screen: Screen,
 ) -> String {
     let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
-    let names = release_names(status, history);
+    let (names, behind) = (release_names(status, history), by_machine(status));
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
         let heard = match member.silent_ms {
@@ -60,6 +76,10 @@ pub(super) fn render(
             runs.sort();
         }
         let runs: Vec<String> = runs.into_iter().map(|(_, name)| name).collect();
+        let mut runs = truncated_list(&runs, most_runs);
+        if behind.contains_key(&member.enrolment.node) {
+            runs = format!("{runs} (BEHIND)").trim_start().to_owned();
+        }
         [
             Named::of(member.enrolment.node, admitted).to_string(),
             member.enrolment.zone.clone(),
@@ -67,7 +87,7 @@ pub(super) fn render(
             heard,
             link,
             member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string()),
-            truncated_list(&runs, most_runs),
+            runs,
         ]
     };
     let rows: Vec<[String; 7]> = status.members.iter().take(most).map(row).collect();

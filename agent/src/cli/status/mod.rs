@@ -121,6 +121,7 @@ fn render(
         text.push_str(&conditions::render(&shown, &agent.components, screen));
     }
     text.push_str(&rollouts::render(status, wording, most, screen));
+    text.push_str(&members::behind(status, wording, most, screen));
     text.push_str(&pins::render(status, wording, most, screen));
     let killed = status.kills.iter().filter(|one| !one.kill.is_lifted).map(|one| one.kill.flag.clone());
     if let killed @ [_, ..] = &killed.collect::<Vec<_>>()[..] {

@@ -1,6 +1,7 @@
 //! Releases with a definition, on real agents.
 
 mod boot;
+mod catching_up;
 mod checks;
 mod definitions;
 mod healing;
@@ -65,6 +66,17 @@ impl Story {
 
     /// `flags` go to `sign` and `publish`, each after a space.
     fn publish_with(&self, flags: &str, component: &str, version: &str, server: &str, definition: &str) {
+        let name = self.build(component, version, server, definition);
+        self.sign_and_publish(&name, flags);
+    }
+
+    fn sign_and_publish(&self, name: &str, flags: &str) {
+        self.swell(&format!("release sign {name}.release --key KEY --dir FLEET{flags}"));
+        self.swell(&format!("release publish {name}.release --socket SOCKET{flags}"));
+    }
+
+    /// Returns the name of its directory, without `.release`.
+    fn build(&self, component: &str, version: &str, server: &str, definition: &str) -> String {
         let name = format!("{component}-{version}");
         let tree = self.directory.path().join(&name);
         std::fs::create_dir_all(&tree).expect("tree");
@@ -86,8 +98,7 @@ impl Story {
         std::fs::set_permissions(tree.join("server"), std::fs::Permissions::from_mode(0o755))
             .expect("executable");
         self.swell(&format!("release build --component {component} --release-version {version} --tree {name} --plan plan.toml --out {name}.release --dir FLEET --socket SOCKET"));
-        self.swell(&format!("release sign {name}.release --key KEY --dir FLEET{flags}"));
-        self.swell(&format!("release publish {name}.release --socket SOCKET{flags}"));
+        name
     }
 
     /// For a version that is published next. They take the place of its usual files.

@@ -3,12 +3,13 @@
 use groundswell_agent::control::api::AgentStatus;
 use groundswell_agent::explain::formatting::{count, span, truncated_list};
 use groundswell_agent::explain::past::release_names;
+use groundswell_agent::telemetry::behind::{by_machine, describe};
 use groundswell_agent::telemetry::member_health::MemberHealth;
 use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
 use groundswell_protocol::node::status::MemberStatus;
 use maud::html;
 
-use super::parts::{Tone, badge, cell, pager, shown, table};
+use super::parts::{Tone, badge, cell, pager, sentence, shown, table};
 use super::{Address, Sections, View};
 
 const RUNS_SHOWN: usize = 6;
@@ -36,7 +37,10 @@ pub(super) fn sections(view: &View<'_>, address: &Address) -> Sections {
                 || one.node.to_string().starts_with(&search))
     };
     let mut members: Vec<&MemberStatus> = status.members.iter().filter(is_wanted).collect();
-    members.sort_by_key(|member| is_silent(agent, member) != Some(true));
+    let behind = by_machine(status);
+    members.sort_by_key(|member| {
+        (is_silent(agent, member) != Some(true), !behind.contains_key(&member.enrolment.node))
+    });
     let names = release_names(status, &view.snapshot.records);
     let row = |member: &&MemberStatus| {
         let mut runs: Vec<(bool, String)> = Vec::new();
@@ -61,7 +65,12 @@ pub(super) fn sections(view: &View<'_>, address: &Address) -> Sections {
             html! { (heard) @if is_silent(agent, member) == Some(true) { " " (badge(Tone::Bad, "silent")) } },
             cell(if member.linked { "up" } else { "-" }),
             cell(member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string())),
-            cell(truncated_list(&runs.into_iter().map(|(_, name)| name).collect::<Vec<_>>(), RUNS_SHOWN)),
+            html! {
+                (truncated_list(&runs.into_iter().map(|(_, name)| name).collect::<Vec<_>>(), RUNS_SHOWN))
+                @for one in behind.get(&member.enrolment.node).into_iter().flatten().take(RUNS_SHOWN) {
+                    div { (badge(Tone::Warn, "behind")) " " (sentence(&format!("It {}", describe(one)))) }
+                }
+            },
         ]
     };
     let heading = html! {

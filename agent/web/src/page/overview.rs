@@ -6,12 +6,13 @@ use groundswell_agent::explain::formatting::{bytes, count, when};
 use groundswell_agent::explain::past::release_names;
 use groundswell_agent::explain::rules::unwatched_here;
 use groundswell_agent::explain::{clock_warning, explain_with, missing_lines};
+use groundswell_agent::telemetry::behind;
 use groundswell_agent::telemetry::describe::gates::marks;
 use groundswell_agent::telemetry::describe::{
     describe_health, describe_rollout_state, describe_waiting, needs_operator,
 };
 use groundswell_protocol::facts::health::Health;
-use groundswell_protocol::node::status::{ComponentStatus, RolloutStatus, Signing};
+use groundswell_protocol::node::status::{BehindStatus, ComponentStatus, RolloutStatus, Signing};
 use maud::{Markup, html};
 
 use super::machines::is_silent;
@@ -75,6 +76,8 @@ fn attention(view: &View<'_>) -> Markup {
             .map(|newer| format!("{} needs agent {}: this one takes no part", newer.name, newer.needs)),
     );
     warnings.extend(clock_warning(status));
+    let lacks = |one: &BehindStatus| format!("{} {}", view.wording.machine(&one.node), behind::describe(one));
+    warnings.extend(behind::by_urgency(status).into_iter().take(CARDS_MAX).map(lacks));
     let pins = status
         .pins
         .iter()

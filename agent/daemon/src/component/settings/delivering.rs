@@ -1,14 +1,13 @@
 //! Puts a version's files in place, and has the services that read them take them.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::oneshot;
 
-use super::{Handover, Offer, Step, files_link, secrets_link};
-use crate::access::replace_link;
+use super::keeping::kept_by;
+use super::{Handover, KeptOffers, Links, Offer, Step};
 use crate::clock::unix_ms;
 use crate::component::error::WorkError;
 use crate::component::record::{StoppedBy, SwitchRecord, SwitchStep};
@@ -19,23 +18,35 @@ use crate::explain::formatting::span;
 use crate::service::ServiceError;
 
 impl Worker {
-    /// The services on this machine that read this component, and are meant to run.
-    pub(super) fn readers(&self) -> Vec<(ComponentName, WorkerStatus)> {
-        let reads = |status: &WorkerStatus| {
-            status.reads.contains(&self.context.config.name)
-                && status.has_process
-                && status.stopped != Some(StoppedBy::Operator)
-        };
+    /// The services on this machine that read this component.
+    pub(super) fn all_readers(&self) -> Vec<(ComponentName, WorkerStatus)> {
+        let reads =
+            |status: &WorkerStatus| status.reads.contains(&self.context.config.name) && status.has_process;
         let all = self.context.statuses.iter().filter(|(_, status)| reads(&status.borrow()));
         all.map(|(name, status)| (name.clone(), status.borrow().clone())).collect()
     }
 
+    fn running_readers(&self) -> impl Iterator<Item = (ComponentName, WorkerStatus)> + use<> {
+        self.all_readers().into_iter().filter(|(_, reader)| reader.stopped != Some(StoppedBy::Operator))
+    }
+
+    /// Those that are meant to run with the current version.
+    pub(super) fn readers(&self) -> Vec<(ComponentName, WorkerStatus)> {
+        self.running_readers()
+            .filter(|(name, reader)| !self.is_kept_from(self.current(), name, reader))
+            .collect()
+    }
+
     /// Finds what would fail, while the old files stay in place.
     pub(in crate::component) async fn check_settings(&self, version: &Version) -> Result<(), WorkError> {
-        match version.definition.is_settings() {
-            true => self.hand_over(Handover { offer: self.render(version).await?, step: Step::Check }).await,
-            false => Ok(()),
+        if !version.definition.is_settings() {
+            return Ok(());
         }
+        let check = Handover { offer: self.render(version).await?, step: Step::Check };
+        self.hand_over(|name, reader| {
+            (!self.is_kept_from(Some(version.tree), name, reader)).then(|| check.clone())
+        })
+        .await
     }
 
     /// A step of every switch and every start, for any kind of component.
@@ -45,7 +56,13 @@ impl Worker {
         switch: SwitchRecord,
     ) -> Result<(), WorkError> {
         let offer = if version.definition.is_settings() { Some(self.render(version).await?) } else { None };
-        let linked = self.link_files(version, offer.as_deref());
+        let kept = self.render_kept(version.tree).await;
+        self.await_keepers(&kept).await;
+        let links = Links::shared(&self.context.data);
+        let linked = match &offer {
+            Some(offer) => links.point_at(&self.shared_offer(offer, &kept)),
+            None => links.point(&self.context.config.name, &version.base.slot, None),
+        };
         if let Err(error) = linked {
             // A full disk must not keep a service from running.
             let why = format!("its link `current` cannot be made: {error}");
@@ -54,7 +71,7 @@ impl Worker {
             }
             tracing::warn!(component = self.name(), "{why}.");
         }
-        self.offer(offer.clone());
+        self.offer(offer.clone(), kept.clone());
         let mut before = std::mem::replace(&mut self.settings.delivered, offer.clone());
         let is_new = |offer: &Arc<Offer>| {
             switch.next != SwitchStep::Done || before.as_ref().is_some_and(|old| old.id != offer.id)
@@ -65,43 +82,57 @@ impl Worker {
             let old = self.load(from).await.ok().filter(|old| old.definition.is_settings());
             before = if let Some(old) = old { self.render(&old).await.ok() } else { None };
         }
+        let kept_before = match switch.from.filter(|_| switch.next != SwitchStep::Done) {
+            Some(from) => self.render_kept(from).await,
+            None => kept.clone(),
+        };
         self.settings.delivered_at = Some(Instant::now());
-        let step = Step::Take { before: before.clone(), is_revert: switch.is_revert };
-        let taken = self.hand_over(Handover { offer, step }).await;
+        let handover = |name: &ComponentName, reader: &WorkerStatus| {
+            let before = kept_by(&kept_before, name, reader).or_else(|| before.clone());
+            let offer = kept_by(&kept, name, reader).unwrap_or_else(|| Arc::clone(&offer));
+            Some(Handover { offer, step: Step::Take { before, is_revert: switch.is_revert } })
+        };
+        let taken = self.hand_over(handover).await;
         self.tolerate(switch.is_revert, taken).await
     }
 
-    fn link_files(&self, version: &Version, offer: Option<&Offer>) -> io::Result<()> {
-        let (data, folder) = (&self.context.data, std::path::absolute(self.component_folder())?);
-        match offer.and_then(|offer| offer.secrets_folder.as_ref()) {
-            Some(secrets) => replace_link(&secrets_link(data, self.name()), secrets)?,
-            None => drop(std::fs::remove_file(secrets_link(data, self.name()))),
+    /// When the agent starts, their workers have yet to say which version they have.
+    async fn await_keepers(&self, kept: &KeptOffers) {
+        let readers = kept.iter().filter_map(|(kept, _)| self.context.statuses.get(&kept.reader).cloned());
+        for mut reader in readers.collect::<Vec<_>>() {
+            // Its worker may have ended.
+            let _ = reader.wait_for(|reader| reader.is_open || reader.blocked_by.is_some()).await.map(drop);
         }
-        let files = offer.map_or(&version.base.slot, |offer| &offer.files);
-        replace_link(&files_link(data, self.name()), files.strip_prefix(folder).unwrap_or(files))
     }
 
-    fn offer(&self, offer: Option<Arc<Offer>>) {
+    fn offer(&self, offer: Option<Arc<Offer>>, kept: KeptOffers) {
         let flags = offer.as_ref().and_then(|offer| Some((offer.version.clone(), offer.flags.clone()?)));
         self.context.flags.set(&self.context.config.name, flags);
-        self.context.status.send_modify(|status| (status.offer, status.has_files) = (offer, true));
+        self.context
+            .status
+            .send_modify(|status| (status.offer, status.kept, status.has_files) = (offer, kept, true));
     }
 
     /// After a first release has failed.
     pub(in crate::component) fn withdraw_files(&mut self) {
-        for link in [files_link, secrets_link] {
+        let (links, name) = (Links::shared(&self.context.data), &self.context.config.name);
+        for link in [links.files(name), links.secrets(name)] {
             // It may never have been made.
-            let _ = std::fs::remove_file(link(&self.context.data, self.name()));
+            let _ = std::fs::remove_file(link);
         }
-        self.offer(None);
+        self.offer(None, KeptOffers::new());
         self.settings.delivered = None;
         self.remove_rendered(&[]);
     }
 
     /// Forward it ends at the first reader that fails. Back it reaches them all.
-    async fn hand_over(&self, handover: Handover) -> Result<(), WorkError> {
+    async fn hand_over(
+        &self,
+        handover: impl Fn(&ComponentName, &WorkerStatus) -> Option<Handover>,
+    ) -> Result<(), WorkError> {
         let mut outcome = Ok(());
-        for (name, reader) in self.readers() {
+        for (name, reader) in self.running_readers() {
+            let Some(handover) = handover(&name, &reader) else { continue };
             let (answer, answered) = oneshot::channel();
             let asked = async {
                 reader.jobs.as_ref()?.upgrade()?.send(Job::Settings(handover.clone(), answer)).await.ok()?;
@@ -120,21 +151,26 @@ impl Worker {
 
     /// Files in memory can vanish, as when logind clears `/dev/shm`.
     pub(in crate::component) fn has_lost_files(&self) -> bool {
-        let mut folders = self
-            .settings
-            .delivered
-            .iter()
-            .flat_map(|offer| offer.secrets_folder.iter().chain([&offer.files]));
+        let offers = self.offers_in_use();
+        let mut folders = offers.iter().flat_map(|offer| offer.secrets_folder.iter().chain([&offer.files]));
         folders.any(|folder| !folder.exists())
     }
 
+    fn offers_in_use(&self) -> Vec<Arc<Offer>> {
+        let status = self.context.status.borrow();
+        self.settings.delivered.iter().chain(status.kept.iter().map(|(_, offer)| offer)).cloned().collect()
+    }
+
     pub(in crate::component) fn remove_old_files(&self) {
-        self.remove_rendered(&self.settings.delivered.iter().map(Arc::as_ref).collect::<Vec<_>>());
+        self.remove_rendered(&self.offers_in_use().iter().map(Arc::as_ref).collect::<Vec<_>>());
     }
 
     /// What an operator should see to.
     pub(in crate::component) fn settings_remark(&self) -> Option<String> {
         let offer = self.settings.delivered.as_ref()?;
+        if let Some(keepers) = self.describe_keepers() {
+            return Some(keepers);
+        }
         if offer.flags.is_some() && self.context.flags.listen.is_none() {
             return Some(
                 "its flags are not served: write flags = \"127.0.0.1:8016\" at the top of agent.toml"

@@ -45,7 +45,29 @@ impl Worker {
     pub(in crate::component) fn begin_watching(&mut self) {
         let restarts =
             || self.readers().into_iter().map(|(name, reader)| (name, reader.service().restarts)).collect();
-        self.settings.watched = self.should_watch().then(restarts);
+        (self.settings.watched, self.settings.has_reader_changed) =
+            (self.should_watch().then(restarts), false);
+    }
+
+    /// A reader that is down for a job of its own, such as its next version, says nothing about the settings. Watching
+    /// begins anew afterwards. Returns whether the report still counts.
+    pub(in crate::component) async fn follow_readers(&mut self, report: &mut HealthReport) -> bool {
+        let Some(watched) = &self.settings.watched else { return true };
+        let readers = self.readers();
+        let is_changing = |reader: &WorkerStatus| {
+            let has_no_instance =
+                reader.overview.as_ref().is_none_or(|all| all.borrow().instances.is_empty());
+            reader.is_switching || has_no_instance && reader.blocked_by.is_none() && reader.stopped.is_none()
+        };
+        if let Some((name, _)) = readers.iter().find(|(_, reader)| is_changing(reader)) {
+            (report.health, report.note) = (Health::Unknown, format!("{name}, which reads it, is changing"));
+            self.settings.has_reader_changed = true;
+        } else if self.settings.has_reader_changed || !readers.iter().map(|(name, _)| name).eq(watched.keys())
+        {
+            self.start_probes().await;
+            return false;
+        }
+        true
     }
 
     pub(in crate::component) fn has_watched_enough(&self) -> bool {
@@ -66,7 +88,10 @@ impl Worker {
         target: &mut ProbeTarget,
     ) {
         let Some(reader) = self.judge(version).map(|(_, reader)| reader) else {
-            if version.definition.is_settings() {
+            if !self.keepers().is_empty() {
+                // The old version may be down for want of these very settings. The next one's trial judges them.
+                probes.clear();
+            } else if version.definition.is_settings() {
                 // Nothing here reads it, so there is no process or port to mean.
                 probes.retain(|probe| {
                     !matches!(
@@ -102,7 +127,10 @@ impl Worker {
     }
 
     pub(in crate::component) fn judge_by_readers(&self, report: &mut HealthReport) {
-        let Some(restarts) = &self.settings.watched else { return };
+        let Some(restarts) = self.settings.watched.as_ref().filter(|_| !self.settings.has_reader_changed)
+        else {
+            return;
+        };
         let trouble = self.readers().into_iter().find_map(|(name, reader)| {
             let service = reader.service();
             let has_ended = restarts.get(&name).is_some_and(|before| service.restarts > *before);
@@ -123,7 +151,9 @@ impl Worker {
     pub(in crate::component) fn readers_subject(&self, version: &Version, own: &Subject) -> Option<Subject> {
         let demand = self.context.demand.borrow().clone();
         let is_wanted = demand.is_on_trial || self.settings.watched.is_some() || !demand.required.is_empty();
-        let (name, reader) = self.judge(version).filter(|_| is_wanted)?;
+        // A rule that must have a value would hold the bundle for ever.
+        let keeper = || self.keepers().into_iter().next().filter(|_| !demand.required.is_empty());
+        let (name, reader) = self.judge(version).or_else(keeper).filter(|_| is_wanted)?;
         let mut subject = Arc::unwrap_or_clone(reader.subject.clone()?);
         let restarts = self.settings.watched.as_ref().and_then(|all| all.get(&name).copied());
         subject.reader = Some((name, restarts.unwrap_or_else(|| reader.service().restarts)));

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `rendering` | makes this machine's files and secrets of a version: an [`Offer`] |
 //! | `delivering` | puts them in place, and has each reader take them |
+//! | `keeping` | leaves the old ones to a reader whose next version goes with the new ones |
+//! | `links` | leads each version of a reader to those that it is to have |
 //! | `taking` | a reader's side: check, then signal, command or restart |
 //! | `judging` | judges the settings by their readers' health |
 
@@ -11,11 +13,13 @@
 
 mod delivering;
 mod judging;
+mod keeping;
+mod links;
 mod rendering;
 mod taking;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -24,15 +28,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_settings::flags::FlagSet;
 use groundswell_settings::secrets::About;
 
-/// Leads to the files that programs read. Every component has it.
-pub(crate) fn files_link(data: &Path, component: &str) -> PathBuf {
-    data.join("components").join(component).join("current")
-}
-
-/// Leads to a file for each secret.
-pub(crate) fn secrets_link(data: &Path, component: &str) -> PathBuf {
-    files_link(data, component).with_file_name("secrets")
-}
+pub(super) use self::keeping::{KeptOffers, Reading};
+pub(super) use self::links::Links;
 
 /// A version of settings as this machine has it.
 pub(crate) struct Offer {
@@ -86,9 +83,11 @@ enum Step {
 pub(super) struct SettingsState {
     /// What its readers were last told of.
     delivered: Option<Arc<Offer>>,
-    /// What its own processes have.
-    taken: BTreeMap<ComponentName, Arc<Offer>>,
+    /// What the processes of its own versions have.
+    taken: BTreeMap<(Digest, ComponentName), Arc<Offer>>,
     delivered_at: Option<Instant>,
     /// While its readers' health is its own: their restarts when that began.
     watched: Option<BTreeMap<ComponentName, u32>>,
+    /// A reader was switching or had yet to start since then.
+    has_reader_changed: bool,
 }

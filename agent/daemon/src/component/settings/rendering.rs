@@ -114,7 +114,7 @@ impl Worker {
     }
 }
 
-fn make_folder(path: &Path, mode: u32) -> io::Result<PathBuf> {
+pub(super) fn make_folder(path: &Path, mode: u32) -> io::Result<PathBuf> {
     fs::create_dir_all(path)?;
     fs::set_permissions(path, Permissions::from_mode(mode))?;
     std::path::absolute(path)

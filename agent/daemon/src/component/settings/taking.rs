@@ -11,7 +11,7 @@ use groundswell_release::definition::ReloadBy;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep_until};
 
-use super::{Handover, Offer, Step, files_link, secrets_link};
+use super::{Handover, Offer, Step};
 use crate::component::error::WorkError;
 use crate::component::healing::Healing;
 use crate::component::probing::next_report;
@@ -44,6 +44,21 @@ impl Offer {
             .filter(|_| self.secrets.contains_key(name))
             .map(|folder| folder.join(name))
     }
+
+    /// The names of a service's secrets that come from this component.
+    fn secrets_of<'a>(&self, version: &'a Version) -> Vec<&'a str> {
+        let link = version.links.secrets(&self.component);
+        let own = version.base.secrets.iter().filter(|(_, path)| path.starts_with(&link));
+        own.map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// Whether it changes the service's files, and which of its secrets.
+    fn changes<'a>(&self, version: &'a Version, had: Option<&Self>) -> (bool, Vec<&'a str>) {
+        let digest = |offer: &Self, name: &str| offer.secrets.get(name).map(|secret| secret.digest);
+        let mut secrets = self.secrets_of(version);
+        secrets.retain(|name| had.is_none_or(|had| digest(had, name) != digest(self, name)));
+        (had.is_none_or(|had| had.files_digest != self.files_digest), secrets)
+    }
 }
 
 impl Worker {
@@ -58,7 +73,10 @@ impl Worker {
         let outcome = match (self.load(tree).await, step) {
             (Ok(version), Step::Check) => self.check_offer(&version, &offer).await,
             (Ok(version), Step::Take { before, is_revert }) => {
-                self.take(&version, &offer, before, is_revert).await
+                self.tidy_links(&offer.component);
+                // Its version may have changed while this waited in the queue.
+                let due = self.offer_for(tree, &offer.component).unwrap_or_else(|| Arc::clone(&offer));
+                self.take(&version, &due, before, is_revert).await
             }
             (Err(error), _) => Err(error),
         };
@@ -67,37 +85,17 @@ impl Worker {
         Err(error.to_driver_error().words().to_owned())
     }
 
-    /// The names of its secrets that come from this offer's component.
-    fn secrets_from<'a>(&self, version: &'a Version, offer: &Offer) -> Vec<&'a str> {
-        let link = secrets_link(&self.context.data, offer.component.as_str());
-        version
-            .base
-            .secrets
-            .iter()
-            .filter(|(_, path)| path.starts_with(&link))
-            .map(|(name, _)| name.as_str())
-            .collect()
-    }
-
-    /// The service has changed files or secrets under this offer.
-    fn changes<'a>(&self, version: &'a Version, offer: &Offer, had: Option<&Offer>) -> (bool, Vec<&'a str>) {
-        let digest = |offer: &Offer, name: &str| offer.secrets.get(name).map(|secret| secret.digest);
-        let mut secrets = self.secrets_from(version, offer);
-        secrets.retain(|name| had.is_none_or(|had| digest(had, name) != digest(offer, name)));
-        (had.is_none_or(|had| had.files_digest != offer.files_digest), secrets)
-    }
-
     async fn check_offer(&mut self, version: &Version, offer: &Offer) -> Result<(), WorkError> {
         check_readable(version, offer).map_err(WorkError::Failed)?;
         let mut program = version.program(version.definition.reload.check.as_deref().unwrap_or_default());
-        for name in self.secrets_from(version, offer) {
+        for name in offer.secrets_of(version) {
             let gone = || WorkError::Failed(format!("it uses the secret {name}, which {offer:?} lacks"));
             program.secrets.insert(name.to_owned(), offer.secret_path(name).ok_or_else(gone)?);
         }
         if version.definition.reload.check.is_none() {
             return Ok(());
         }
-        let link = files_link(&self.context.data, offer.component.as_str()).display().to_string();
+        let link = version.links.files(&offer.component).display().to_string();
         for text in program.command.iter_mut().chain(program.environment.values_mut()) {
             *text = text.replace(&link, &offer.files.to_string_lossy());
         }
@@ -112,8 +110,9 @@ impl Worker {
         is_revert: bool,
     ) -> Result<(), WorkError> {
         // Even a reload that fails may have changed something, so going back repeats it.
-        let had = self.settings.taken.insert(offer.component.clone(), Arc::clone(offer)).or(before);
-        let (has_new_files, secrets) = self.changes(version, offer, had.as_deref());
+        let had =
+            self.settings.taken.insert((version.tree, offer.component.clone()), Arc::clone(offer)).or(before);
+        let (has_new_files, secrets) = offer.changes(version, had.as_deref());
         if !has_new_files && secrets.is_empty() {
             return Ok(());
         }
@@ -128,7 +127,7 @@ impl Worker {
             || in_variables.any(|name| secrets.contains(&name));
         let how = match &version.definition.reload.by {
             ReloadBy::Command(words) if !must_restart => {
-                let program = self.with_previous_secrets(version.program(words), offer, had.as_deref());
+                let program = with_previous_secrets(version, words, offer, had.as_deref());
                 self.run_command(version, "reload", program, version.definition.hooks.timeout).await?;
                 self.note_secrets(offer, had.as_deref(), &secrets, version).await;
                 "its reload command".to_owned()
@@ -147,21 +146,12 @@ impl Worker {
                 "a restart".to_owned()
             }
         };
-        if !is_revert {
-            self.watch_after_reload(version).await?;
-        }
+        let watched = if is_revert { Ok(()) } else { self.watch_after_reload(version).await };
+        // What failed with the settings before says nothing about these.
+        self.judge_afresh();
+        watched?;
         self.note(ServiceStep::Reload, format!("took {offer:?} by {how}")).await;
         Ok(())
-    }
-
-    /// A password is often changed by logging in with the one before.
-    fn with_previous_secrets(&self, mut program: Program, offer: &Offer, had: Option<&Offer>) -> Program {
-        let link = secrets_link(&self.context.data, offer.component.as_str());
-        for (name, path) in program.secrets.clone().into_iter().filter(|(_, path)| path.starts_with(&link)) {
-            let previous = had.and_then(|had| had.secret_path(&name)).filter(|path| path.exists());
-            program.secrets.insert(format!("{name}.previous"), previous.unwrap_or(path));
-        }
-        program
     }
 
     fn send(&self, signal: Signal) -> Result<(), WorkError> {
@@ -223,13 +213,12 @@ impl Worker {
 
     /// Call before new processes start. Notes what they get.
     pub(in crate::component) async fn take_at_start(&mut self, version: &Version) -> Result<(), WorkError> {
-        let statuses = Arc::clone(&self.context.statuses);
-        for offer in
-            version.definition.config.iter().filter_map(|name| statuses.get(name)?.borrow().offer.clone())
-        {
+        for name in &version.definition.config {
+            self.tidy_links(name);
+            let Some(offer) = self.offer_for(version.tree, name) else { continue };
             check_readable(version, &offer).map_err(WorkError::Blocked)?;
-            self.note_secrets(&offer, None, &self.secrets_from(version, &offer), version).await;
-            self.settings.taken.insert(offer.component.clone(), offer);
+            self.note_secrets(&offer, None, &offer.secrets_of(version), version).await;
+            self.settings.taken.insert((version.tree, name.clone()), offer);
         }
         Ok(())
     }
@@ -254,6 +243,16 @@ impl Worker {
             .await;
         }
     }
+}
+
+/// A password is often changed by logging in with the one before.
+fn with_previous_secrets(version: &Version, words: &[String], offer: &Offer, had: Option<&Offer>) -> Program {
+    let (mut program, link) = (version.program(words), version.links.secrets(&offer.component));
+    for (name, path) in program.secrets.clone().into_iter().filter(|(_, path)| path.starts_with(&link)) {
+        let previous = had.and_then(|had| had.secret_path(&name)).filter(|path| path.exists());
+        program.secrets.insert(format!("{name}.previous"), previous.unwrap_or(path));
+    }
+    program
 }
 
 fn check_readable(version: &Version, offer: &Offer) -> Result<(), String> {

@@ -51,7 +51,7 @@ impl GarbageCollector {
             Err(_) if self.request.versions == Some(0) => ComponentRecord::default(),
             Err(error) => return Err(format!("its component.json cannot be read, so all stay: {error}")),
         };
-        let mut keep: Vec<Digest> = record.needed_for_hooks().collect();
+        let mut keep: Vec<Digest> = record.still_needed().collect();
         let mut versions = by_rule(&self.data, &slots, record, &needs.installed[component], &self.request);
         let planned = needs.slots.get(component);
         let staying = versions.iter().filter(|one| one.reason.stays() || planned.is_none());
