@@ -39,7 +39,7 @@ fn output_is_for_the_keys_that_its_machine_names() {
 fn following_output_ends_when_its_key_leaves_the_role() {
     let fleet = Fleet::of(&["a", "b"]);
     fleet.release_web("1", "echo begun", "");
-    fleet.write("old.key", &fleet.read("fleet/keys/operator.key"));
+    std::fs::copy(fleet.path("fleet/keys/operator.key"), fleet.path("old.key")).unwrap();
     let mut follow = fleet.command("logs web -f --on b --key old.key @a");
     let file = |name| std::fs::File::create(fleet.path(name)).unwrap();
     let mut follow = follow.stdout(file("followed")).stderr(file("ended")).spawn().unwrap();

@@ -6,6 +6,7 @@ mod encrypted;
 mod fixture;
 mod flags;
 mod going_back;
+mod listeners;
 mod nginx;
 mod secrets;
 mod steps;

@@ -33,7 +33,7 @@ use super::api::{
 };
 use super::backend::{Backend, ImportError};
 use super::{batch, exposition};
-use crate::budget::Budget;
+use crate::budget::{Budget, Share};
 use crate::calls::message::PART_MAX;
 use crate::history::RolloutsAnswer;
 use groundswell_release::bundle::encode_facts;
@@ -242,8 +242,8 @@ async fn call<B: Backend>(
     let node = node.parse().map_err(|_| {
         ApiError::bad_request("the node id is invalid", "it is not 64 hexadecimal digits", "use its full id")
     })?;
-    let message = read_body(request, 2 * PART_MAX, "call").await?;
-    let answers = shared.backend.forward(node, message.to_vec()).await.map_err(|error| {
+    let (message, _share) = read_into_share(request, 2 * PART_MAX, "call").await?;
+    let answers = shared.backend.forward(node, message).await.map_err(|error| {
         // An agent that is too old for calls must not be taken for a dead one.
         let is_too_old = error.kind() == std::io::ErrorKind::Unsupported;
         ApiError::new(
@@ -310,6 +310,10 @@ async fn drain(mut rest: impl AsyncRead + Unpin, time_limit: Duration) {
 
 /// Reads a body of at most `max` bytes. `name` describes it in errors.
 async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, ApiError> {
+    read_into_share(request, max, name).await.map(|(body, share)| share.holding(body))
+}
+
+async fn read_into_share(request: Request, max: usize, name: &str) -> Result<(Vec<u8>, Share), ApiError> {
     let most = max as u64;
     let declared = declared_length(request.headers());
     let mut reader = StreamReader::new(with_stall_timeout(request.into_body()));
@@ -334,7 +338,7 @@ async fn read_body(request: Request, max: usize, name: &str) -> Result<Bytes, Ap
         let why = format!("the limit is {most} bytes");
         return Err(ApiError::new(status, &what, why, "check that this is the right file"));
     }
-    Ok(share.holding(body))
+    Ok((body, share))
 }
 
 fn declared_length(headers: &HeaderMap) -> Option<u64> {
