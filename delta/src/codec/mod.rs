@@ -152,13 +152,35 @@ fn is_incompressible(source: &dyn ReadAt, primer: &[u8], window_log: u32) -> io:
     Ok(zstandard::compress(&raw, primer, window_log, Strength::Fast)?.len() >= raw.len())
 }
 
+/// Whether the best level too would leave a large file as it is. It also takes gains that are too small for the others,
+/// so it is tried on samples.
+pub(crate) fn is_noise(source: &dyn ReadAt, window_log: u32) -> io::Result<bool> {
+    const SAMPLES: u64 = 4;
+    const SAMPLE_BYTES: u64 = 128 << 10;
+    if !is_incompressible(source, &[], window_log)? {
+        return Ok(false);
+    }
+    for start in (0..SAMPLES).map(|index| index * (source.size() / SAMPLES)) {
+        let sample = load(source, start..start + SAMPLE_BYTES)?;
+        if zstandard::compress_source(&sample, zstandard::LEVEL_BEST, u32::MAX)?.len() < sample.len() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// A file as it is.
+pub(crate) fn store_file(source: &dyn ReadAt) -> io::Result<CompressedStream> {
+    let raw_bytes = source.size();
+    Ok(CompressedStream { method: CompressionMethod::Stored, raw_bytes, bytes: load(source, 0..raw_bytes)? })
+}
+
 /// Compresses a file at least as well as `zstd -19`. This is the upper bound for a delta.
 pub(crate) fn compress_file(source: &dyn ReadAt, window_log: u32) -> io::Result<CompressedStream> {
     let bytes = zstandard::compress_source(source, zstandard::LEVEL_BEST, window_log)?;
     let raw_bytes = source.size();
     if bytes.len() as u64 >= raw_bytes {
-        let bytes = load(source, 0..raw_bytes)?;
-        return Ok(CompressedStream { method: CompressionMethod::Stored, raw_bytes, bytes });
+        return store_file(source);
     }
     Ok(CompressedStream { method: CompressionMethod::Zstd, raw_bytes, bytes })
 }

@@ -154,3 +154,14 @@ fn large_number_streams_use_lzma_only_for_a_clear_gain() {
     assert_eq!(method(4), CompressionMethod::Lzma);
     assert_eq!(method(16), CompressionMethod::Zstd);
 }
+
+#[test]
+fn noise_is_only_what_the_best_level_cannot_shrink() {
+    let mut noise = vec![0; 1 << 20];
+    blake3::Hasher::new().finalize_xof().fill(&mut noise);
+    let skewed: Vec<u8> = noise.iter().map(|byte| byte % 232).collect();
+    let repeated = noise.repeat(2);
+    let found =
+        [&noise, &skewed, &repeated].map(|file| is_noise(file, crate::limits::WHOLE_WINDOW_LOG).unwrap());
+    assert_eq!(found, [true, false, false]);
+}

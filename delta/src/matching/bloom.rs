@@ -27,9 +27,14 @@ impl BloomFilter {
     }
 
     fn bit_position(&self, short: &[u8]) -> (usize, u64) {
-        let hash = hash(word(short) ^ u64::from(short[SHORT_BYTES - 1]).rotate_left(29));
+        let hash = fingerprint(short);
         (bucket_index(hash, self.words.len()), 1 << (hash & 63) | 1 << (hash >> 6 & 63))
     }
+}
+
+/// Of a string of [`SHORT_BYTES`].
+pub(super) fn fingerprint(short: &[u8]) -> u64 {
+    hash(word(short) ^ u64::from(short[SHORT_BYTES - 1]).rotate_left(29))
 }
 
 /// Maps a hash to `0..buckets`.

@@ -5,7 +5,7 @@
 //! matches are then extended towards each other while most bytes agree. Unlike bsdiff:
 //!
 //! - A better match must span several mismatches, so the positions between them are skipped (`scan`).
-//! - A Bloom filter rules out absent strings before the search (`bloom`).
+//! - A Bloom filter rules out absent strings before the search (`bloom`), and the sorting if all are absent (`unrelated`).
 //! - The finished list is optimised by cost (`optimise`).
 //!
 //! The old file is indexed by a suffix array (`suffixes`, [`MatchEffort::Best`]) or a sampled hash table (`seeds`,
@@ -22,8 +22,10 @@ mod seeds;
 mod suffixes;
 #[cfg(test)]
 mod tests;
+mod unrelated;
 mod window;
 
+use bloom::BloomFilter;
 use pieces::Pieces;
 use seeds::Seeds;
 use suffixes::Suffixes;
@@ -69,6 +71,11 @@ pub(crate) fn find(old: &[u8], new: &[u8], effort: MatchEffort, threads: usize) 
 fn find_in(old: &[u8], new: &[u8], effort: MatchEffort, pieces: Pieces, threads: usize) -> Vec<Region> {
     match effort {
         MatchEffort::Fast => pieces::scan(old, new, &Seeds::new(old), pieces, threads),
-        MatchEffort::Best => pieces::scan(old, new, &Suffixes::new(old), pieces, threads),
+        MatchEffort::Best => match BloomFilter::new(old) {
+            filter if unrelated::share_nothing(old, &filter, new) => {
+                pieces::scan(old, new, &unrelated::Nothing, pieces, threads)
+            }
+            filter => pieces::scan(old, new, &Suffixes::new(old, filter), pieces, threads),
+        },
     }
 }

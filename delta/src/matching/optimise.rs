@@ -33,6 +33,9 @@ impl Default for Prices {
 
 /// The cheapest regions on the diagonals given. Regions are in the new file's order and do not overlap there.
 pub(crate) fn optimise(old: &[u8], new: &[u8], regions: &[Region], prices: &Prices) -> Vec<Region> {
+    if regions.is_empty() {
+        return Vec::new();
+    }
     let mut search = PathSearch {
         old,
         new,

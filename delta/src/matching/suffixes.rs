@@ -30,8 +30,8 @@ pub(super) struct Suffixes<'a> {
 }
 
 impl<'a> Suffixes<'a> {
-    /// Sorts the suffixes of a text of less than 2 GiB.
-    pub(super) fn new(text: &'a [u8]) -> Self {
+    /// Sorts the suffixes of a text of less than 2 GiB. `filter` is that text's.
+    pub(super) fn new(text: &'a [u8], filter: BloomFilter) -> Self {
         let sorted = SuffixArrayConstruction::for_text(text)
             .in_owned_buffer32()
             .single_threaded()
@@ -40,7 +40,7 @@ impl<'a> Suffixes<'a> {
             .into_vec();
         let heads =
             sorted.iter().step_by(SAMPLE).map(|at| head(&text[at.cast_unsigned() as usize..])).collect();
-        Self { text, sorted, heads, filter: BloomFilter::new(text) }
+        Self { text, sorted, heads, filter }
     }
 
     fn suffix(&self, rank: usize) -> usize {

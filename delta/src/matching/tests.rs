@@ -268,3 +268,24 @@ fn a_file_that_cannot_be_read_is_an_error() {
     assert!(windows(&Broken, &Vec::new()).is_err() || windows(&Vec::new(), &Broken).is_err());
     assert!(windows(&Vec::new(), &Broken).is_err());
 }
+
+#[test]
+fn suffixes_are_sorted_only_if_a_string_is_shared_and_the_regions_are_the_same() {
+    let (old, other) = (noise(1, 100_000), noise(2, 100_000));
+    let spliced = |bytes: usize| [&other[..90_000], &old[500..500 + bytes], &other[90_000..]].concat();
+    let with_header = [&old[..300], &other].concat();
+    let speckled = old.iter().enumerate().map(|(at, byte)| byte ^ u8::from(at % 5 == 0)).collect();
+    for (new, is_unrelated) in [
+        (other.clone(), true),
+        (spliced(8), true),
+        (speckled, true),
+        (spliced(9), false),
+        (with_header, true),
+        (old[1..].to_vec(), false),
+    ] {
+        let filter = BloomFilter::new(&old);
+        assert_eq!(unrelated::share_nothing(&old, &filter, &new), is_unrelated);
+        let sorted = pieces::scan(&old, &new, &Suffixes::new(&old, filter), Pieces::default(), 1);
+        assert_eq!(find(&old, &new, MatchEffort::Best, 1), sorted);
+    }
+}

@@ -80,9 +80,19 @@ fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>
     const ESTIMATE_DIVISOR: usize = 3;
     /// Compressing a file this small takes ten times its size in memory, more than any other step.
     const SMALL_BYTES: u64 = 8 << 20;
+    /// A body that saves less than 1/N has found little more than a common header.
+    const UNRELATED_DIVISOR: u64 = 256;
     let estimate = codec::estimate(new)?;
     if body_bytes < estimate / ESTIMATE_DIVISOR {
         return Ok(None);
+    }
+    let mut body = vec![WHOLE];
+    // The old file gave nothing, and the best level would take seconds to find that nothing else does.
+    if body_bytes as u64 >= new.size() - new.size() / UNRELATED_DIVISOR
+        && codec::is_noise(new, WHOLE_WINDOW_LOG)?
+    {
+        codec::store_file(new)?.write(&mut body);
+        return Ok(Some(body));
     }
     // Barely compressible data, such as weights, has no distant repeats, so an estimate in parts is close.
     let barely_compresses = estimate as u64 >= new.size() - new.size() / 5;
@@ -92,7 +102,6 @@ fn make_whole(new: &dyn ReadAt, body_bytes: usize) -> io::Result<Option<Vec<u8>>
             return Ok(None);
         }
     }
-    let mut body = vec![WHOLE];
     codec::compress_file(new, WHOLE_WINDOW_LOG)?.write(&mut body);
     Ok(Some(body))
 }
