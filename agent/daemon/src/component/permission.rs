@@ -126,7 +126,7 @@ impl Worker {
         anew: bool,
     ) -> Result<(), WorkError> {
         let refused = WorkError::Blocked(format!("{} is not started: {why}", version.name));
-        if !self.supervisor.current().is_some_and(|current| current.program.slot == version.base.slot) {
+        if self.supervisor.current().is_none_or(|current| current.program.slot != version.base.slot) {
             self.supervisor.stop().await;
             self.running = None;
             self.stop_probes();

@@ -214,7 +214,7 @@ impl Relay {
         {
             return relay.write(length);
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Writes what waits in the pipe.
