@@ -108,7 +108,10 @@ impl<'a> Predecessors<'a> {
                 ));
             }
         }
-        match lost.iter().find(|(loss, _)| !allowed.contains(loss)) {
+        // Whoever asks for no definition asks for none of its service.
+        let drops_all = definition.is_none() && allowed.contains(&Loss::Definition);
+        let is_allowed = |loss: &Loss| allowed.contains(loss) || drops_all && *loss == Loss::Service;
+        match lost.iter().find(|(loss, _)| !is_allowed(loss)) {
             Some((loss, before)) => Err(loss.refusal(what, before, definition.is_some())),
             None => Ok((lost.into_iter().map(|(loss, _)| loss).collect(), warning)),
         }
