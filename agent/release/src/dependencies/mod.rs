@@ -7,7 +7,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Requirement, Select};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
 
 use crate::definition::{Need, find_cycle, needs_of};
@@ -25,6 +25,7 @@ pub enum Standing {
 #[derive(Clone, Debug)]
 pub struct KnownRelease {
     pub component: ComponentName,
+    pub kind: ComponentKind,
     pub version: String,
     pub order: ReleaseOrder,
     pub select: Select,
@@ -53,6 +54,7 @@ impl KnownRelease {
     pub fn of(manifest: &Manifest, standing: Standing) -> Self {
         Self {
             component: manifest.component.clone(),
+            kind: manifest.kind,
             version: manifest.version.clone(),
             order: manifest.order,
             select: manifest.select.clone(),
@@ -295,7 +297,9 @@ fn find_partly_unmet(known: &[KnownRelease], release: &KnownRelease, need: &Need
 }
 
 fn find_broken(known: &[KnownRelease], release: &KnownRelease) -> Vec<Finding> {
-    let earlier_parts = known.iter().take_while(|one| !std::ptr::eq(*one, release));
+    // Settings reach a later part only when that switches.
+    let is_settings = release.kind == ComponentKind::Config;
+    let earlier_parts = known.iter().take_while(|one| is_settings || !std::ptr::eq(*one, release));
     let replaced: Vec<_> = earlier_parts.filter(|one| one.standing == Standing::Checked).collect();
     let runs = |one: &&KnownRelease| {
         let is_published = |one: &&KnownRelease| matches!(one.standing, Standing::Done | Standing::UnderWay);

@@ -16,6 +16,7 @@ fn release(name: &str, number: u64, wants: &[&str], standing: Standing) -> Known
     };
     KnownRelease {
         select: Select::default(),
+        kind: ComponentKind::Service,
         component: ComponentName::new(name).unwrap(),
         version: format!("{number}.0"),
         order: ReleaseOrder { epoch: 0, sequence: number },
@@ -110,6 +111,8 @@ fn a_lower_version_breaks_a_need_unless_an_earlier_part_replaces_it() {
     let (db, web) = (bundled(release("db", 1, &[], Checked)), bundled(release("web", 3, &[], Checked)));
     let running = release("web", 2, &["db >= 2"], Done);
     finds(&[db.clone(), web.clone(), running.clone()], true, false, &["web 2.0", "refuse db 1.0"]);
+    let settings = KnownRelease { kind: ComponentKind::Config, ..db.clone() };
+    assert_eq!(check(&[settings, web.clone(), running.clone()], true), []);
     assert_eq!(check(&[web, db, running], true), []);
 }
 

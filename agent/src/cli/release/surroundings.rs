@@ -217,6 +217,7 @@ fn without_manifest(rollout: &RolloutStatus, standing: Standing) -> KnownRelease
     let requires = rollout.requires.iter();
     KnownRelease {
         component: rollout.component.clone(),
+        kind: rollout.kind,
         version: rollout.version.clone(),
         order: rollout.order,
         select: rollout.select.clone(),

@@ -56,7 +56,7 @@ async fn a_service_never_starts_with_the_settings_of_another_version() {
     story.until_confirmed("web", "3").await;
     story.until_confirmed("db", "3").await;
 
-    story.swell("rollback web --whole --yes --key KEY --dir FLEET --socket SOCKET");
+    story.swell("rollback web --whole --yes --key KEY --socket SOCKET");
     story.until_confirmed("web", "1").await;
     let mut starts: Vec<String> = read(&starts).lines().map(str::to_owned).collect();
     starts.dedup();
