@@ -21,7 +21,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Subcommand;
+use groundswell_protocol::bounds::SEQUENCE_LEAD_MAX;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::MemberStatus;
 use groundswell_protocol::node::{DocumentName, Status};
 use groundswell_protocol::trust::manifest::ReleaseOrder;
@@ -83,13 +85,23 @@ pub(super) fn render_warnings(warnings: &[String], screen: Screen) -> String {
     warnings.iter().map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect()
 }
 
-/// All releases of a component that the agent knows, including retired ones.
+/// All releases of a component that the agent knows, including retired ones. Those that jurors ignore for their sequence
+/// are left out, or every later release would be numbered too far ahead as well.
 pub(super) fn known_releases(
     node: &Status,
     component: &ComponentName,
 ) -> impl Iterator<Item = (ReleaseOrder, RolloutId)> {
-    let kept = node.rollouts.iter().map(|kept| (&kept.component, kept.order, kept.rollout));
-    let ended = node.ended.iter().map(|ended| (&ended.component, ended.order, ended.rollout));
+    let kept = node.rollouts.iter().map(|kept| (&kept.component, kept.order, kept.rollout, kept.ending));
+    let ended =
+        node.ended.iter().map(|ended| (&ended.component, ended.order, ended.rollout, Some(ended.ending)));
+    let all = kept.chain(ended);
+    let done = all.clone().filter(|(of, .., ending)| (*of, *ending) == (component, Some(Ending::Done)));
+    let done = done.map(|(_, order, ..)| order).max().unwrap_or_default();
+    let in_range = all.filter_map(move |(of, order, rollout, _)| {
+        let base = if done.epoch == order.epoch { done.sequence } else { 0 };
+        (order <= done || order.sequence <= base.saturating_add(SEQUENCE_LEAD_MAX))
+            .then_some((of, order, rollout))
+    });
     let newer = node.needs_agent.iter().filter_map(|newer| match &newer.name {
         DocumentName::Release { component, order, rollout, .. } => Some((component, *order, *rollout)),
         DocumentName::Policy { .. } | DocumentName::Census { .. } => None,
@@ -99,7 +111,7 @@ pub(super) fn known_releases(
         let slots = [&installed.active, &installed.previous, &installed.anchor, &installed.trial];
         slots.into_iter().flatten().map(|slot| (&component.component, slot.order, slot.rollout))
     });
-    let of_component = kept.chain(ended).chain(newer).chain(slots).filter(move |(of, ..)| *of == component);
+    let of_component = in_range.chain(newer).chain(slots).filter(move |(of, ..)| *of == component);
     of_component.map(|(_, order, rollout)| (order, rollout))
 }
 
@@ -133,4 +145,21 @@ pub(super) fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) ->
         ),
         "name the socket of that member or of another newer agent",
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample::{rollout, status};
+
+    use super::*;
+
+    #[test]
+    fn a_sequence_that_is_too_far_ahead_numbers_no_later_release() {
+        let mut node = status(vec![rollout("web", 60_000), rollout("web", 100_000), rollout("web", 900_000)]);
+        let web = node.rollouts[0].component.clone();
+        let highest = |node: &Status| known_releases(node, &web).map(|(order, _)| order.sequence).max();
+        assert_eq!(highest(&node), Some(60_000));
+        node.rollouts[0].ending = Some(Ending::Done);
+        assert_eq!(highest(&node), Some(100_000));
+    }
 }
