@@ -45,7 +45,7 @@ async fn a_plans_commands_and_a_definition_on_the_same_files_get_past_no_limit()
     story.limit_users();
     story.plan = "trial_s = 1\nprobes = [{ exec = { command = ['true'] } }]";
     story.release("web", "1", SLEEPS, "user = 'nobody'").await;
-    story.publish_again("1", "2", " --no-definition");
+    story.publish_again("1", "2", " --no-definition --end-service");
     story.until_status("the fleet's policy allows nobody").await;
     story.kill_and_start_agent().await;
     story.until_web_runs("1").await;
