@@ -115,12 +115,10 @@ async fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets()
             "incident web --socket {socket} --dir FLEET --on {} --json",
             nodes.join(" --on ")
         )));
-    assert!(
-        made["missing"]
-            .as_array()
-            .is_some_and(|all| all.len() == 1 && all[0].as_str().unwrap().contains(&nodes[dead])),
-        "{made}"
-    );
+    // The stop may come before the machine that is asked has fetched the release.
+    let missing = made["missing"].as_array().expect("a list").iter().filter_map(|item| item.as_str());
+    let missing: Vec<&str> = missing.filter(|item| !item.starts_with("the files that differ")).collect();
+    assert!(missing.len() == 1 && missing[0].contains(&nodes[dead]), "{made}");
 
     let file = std::fs::File::open(story.path(made["path"].as_str().unwrap())).expect("an archive");
     let mut files = BTreeMap::new();
