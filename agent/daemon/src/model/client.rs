@@ -36,13 +36,18 @@ impl AsyncWrite for LenientWriter {
     }
 }
 
+/// Of a head, and of what is read or written at once, on either side of the proxy.
+pub(super) const BUFFER_MAX: usize = 64 << 10;
+
 /// Each request has a connection of its own: a server may close an idle one just as it is used again.
 pub(super) async fn send(to: SocketAddr, request: Request<Body>) -> io::Result<Response<Incoming>> {
     let stream = TcpStream::connect(to).await?;
     stream.set_nodelay(true)?;
     let (reader, writer) = stream.into_split();
     let stream = TokioIo::new(tokio::io::join(reader, LenientWriter(writer)));
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(explain)?;
+    let mut builder = hyper::client::conn::http1::Builder::new();
+    let (mut sender, connection) =
+        builder.max_buf_size(BUFFER_MAX).handshake(stream).await.map_err(explain)?;
     tokio::spawn(connection.with_upgrades());
     sender.send_request(request).await.map_err(explain)
 }

@@ -16,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::sleep;
 
 use super::answering::Proxy;
+use crate::model::client::BUFFER_MAX;
 
 /// When the service ends, a busy client is told with its next answer to reconnect. A connection that stays idle this
 /// long, after any answer under way, is closed; closing at once would cut off a request that is just being sent.
@@ -23,8 +24,6 @@ const IDLE_TIME: Duration = Duration::from_secs(2);
 const TLS_HANDSHAKE: u8 = 0x16;
 /// For each port. Further ones wait in its queue.
 const CONNECTIONS_MAX: usize = 4_096;
-/// Of a request's head, and of what is read or written at once.
-const BUFFER_MAX: usize = 64 << 10;
 /// For the next request. Longer than load balancers keep an unused connection.
 const UNUSED_MAX: Duration = Duration::from_secs(15 * 60);
 
