@@ -90,10 +90,13 @@ impl Node {
         audiences: impl Iterator<Item = &'a Select> + Clone,
     ) -> bool {
         let own = &rollout.manifest.select;
-        let is_in_one = |labels| audiences.clone().any(|audience| audience.contains(labels));
-        audiences.clone().any(|audience| audience.covers(own))
-            || audiences.clone().any(|audience| audience.overlaps(own))
-                && self.labels_of_members(rollout).all(is_in_one)
+        if audiences.clone().any(|audience| audience.covers(own)) {
+            return true;
+        }
+        audiences.clone().any(|audience| audience.overlaps(own))
+            && self
+                .labels_of_members(rollout)
+                .all(move |labels| audiences.clone().any(|audience| audience.contains(labels)))
     }
 
     /// Each combination of labels among the rollout's members, once.

@@ -87,7 +87,7 @@ impl Select {
         fn labels(list: &[String]) -> impl Iterator<Item = Option<&str>> {
             list.iter().map(|label| Some(label.as_str())).chain(list.is_empty().then_some(None))
         }
-        labels(&self.zones).all(|zone| {
+        labels(&self.zones).all(move |zone| {
             labels(&self.rings).all(|ring| {
                 labels(&self.classes).all(|class| others.clone().any(|one| one.contains([zone, ring, class])))
             })
