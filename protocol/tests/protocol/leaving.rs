@@ -34,9 +34,9 @@ fn orderly_restarts_do_not_end_a_trial_and_crashes_still_do() {
         let (mut fleet, rollout, canary) = until_canary(3, Stage::Trial);
         for turn in 0..6 + crashes {
             if turn < 6 {
-                shut_down(&mut fleet, canary)
+                shut_down(&mut fleet, canary);
             } else {
-                fleet.crash(canary)
+                fleet.crash(canary);
             }
             fleet.start(canary);
             fleet.advance(Span::milliseconds(5 + turn % 2 * 1_000));

@@ -116,6 +116,7 @@ impl Fixture {
                 addresses: Vec::new(),
                 needs_agent: AgentVersion::FIRST,
                 clock: None,
+                behind: Vec::new(),
             });
             let frame = Frame::Gossip(self.sign(other, beacon));
             self.checkers.on_receive(machine, self.fleet.nodes[0], &Message::new(frame.encode()));
