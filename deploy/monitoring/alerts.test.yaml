@@ -137,7 +137,7 @@ tests:
       - expr: *firing
         eval_time: 65m
         exp_samples:
-          - {labels: '{alertname="GroundswellMachineBehind",instance="a",component="web"}', value: 1}
+          - {labels: '{alertname="GroundswellMachineBehind",instance="a",component="web",version="2"}', value: 1}
 
   - name: components
     interval: 1m
