@@ -55,11 +55,12 @@ fn audience(labels: &[Group], draw: &mut Generator) -> Select {
         all.dedup();
         if draw.chance(permille) { all } else { Vec::new() }
     };
-    Select {
+    let select = Select {
         zones: list(850, |group| &group.zone),
         rings: list(300, |group| &group.ring),
         classes: list(300, |group| &group.class),
-    }
+    };
+    if select.is_everybody() { Select { zones: vec![chosen[0].zone.clone()], ..select } } else { select }
 }
 
 #[cfg(test)]

@@ -95,7 +95,8 @@ async fn each_ring_gets_and_leaves_its_own_releases() {
     cluster.fleet.start(3).expect("started again");
     cluster.wait_confirmed(first, PRODUCTION).await;
 
-    run(&cluster, &format!("fleet enrol {} --ring production", cluster.fleet.machines()[0].node()), 0);
+    let (node, socket) = (cluster.fleet.machines()[0].node(), cluster.fleet.machines()[0].socket());
+    run(&cluster, &format!("fleet enrol {node} --ring production --socket {}", socket.display()), 0);
     let says_so = async || run(&cluster, "status", 0).contains("3s was released for other labels");
     cluster.wait_until("the machine says that it keeps its version", says_so).await;
     assert_eq!(cluster.active_version(0).as_deref(), Some("3s"));
