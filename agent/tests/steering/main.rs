@@ -43,6 +43,8 @@ async fn a_component_is_scaled_restarted_and_stopped_and_its_release_waits() {
     assert!(shown[0].contains("\nstopped web: "));
     for text in shown.into_iter().chain([machine.log()]) {
         assert!(text.contains(reason), "{text}");
+        // The name of one of the usual rules.
+        let text = text.replace("disk above", "");
         assert!(
             !["disk", "space", "fetched or", "cannot fetch"].iter().any(|word| text.contains(word)),
             "{text}"
