@@ -125,7 +125,9 @@ impl Alarm {
             (Ok(_), Some(_)) => RuleState::Firing,
             (Err(why), _) => {
                 let has_vanished = is_enough(&rule.metric, self.seen) && why != Missing::TooFewRequests;
-                match !rule.optional || had_before || has_vanished {
+                // A release may do without either, as settings do. A process that should run is the probes' matter.
+                let has_source = !matches!(why, Missing::NoProcess | Missing::NoProbe);
+                match !rule.optional || has_source && (had_before || has_vanished) {
                     true => RuleState::NotKnown(why),
                     false => RuleState::Unused(why),
                 }

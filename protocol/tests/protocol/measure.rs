@@ -206,6 +206,11 @@ fn a_limit_fires_after_its_time_or_repeated_bursts_and_not_for_one() {
     assert_eq!(states(&errors, gone()), [(5, NotKnown(Missing::NotExposed))]);
     assert_eq!(states(&optional, gone()), [(5, Unused(Missing::NotExposed))]);
     assert_eq!(states(&optional, run(0, 1).chain(gone())), [(5, Ok), (65, NotKnown(Missing::NotExposed))]);
+    for why in [Missing::NoProcess, Missing::NoProbe] {
+        let ended = || run(0, 1).chain(std::iter::repeat_n(Sample::Missing(why), 20));
+        assert_eq!(states(&optional, ended()), [(5, Ok), (65, Unused(why))]);
+        assert_eq!(states(&errors, ended()), [(5, Ok), (65, NotKnown(why))]);
+    }
 }
 
 #[test]
