@@ -3,14 +3,17 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::StreamExt as _;
 use groundswell_agent::calls::{Call, Caller};
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::rollout::quorum::Quorum;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
@@ -29,6 +32,8 @@ const LOCAL_SOCKET: &str = "data/agent.sock";
 const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
 const AGENT_VARIABLE: &str = "SWELL_AGENT";
 const CALLS_AT_ONCE: usize = 24;
+/// How long after its start an agent may still be linking to the members.
+const LINKING_TIME: Duration = Duration::from_secs(10);
 
 /// The value of `--agent`, which every command takes.
 pub(super) static AGENT_OPTION: OnceLock<String> = OnceLock::new();
@@ -164,6 +169,26 @@ impl Daemon {
 
     pub(super) fn status(&self) -> Result<AgentStatus, CliError> {
         Ok(self.runtime.block_on(self.client.status())?)
+    }
+
+    /// For building a release. An agent that has just started gets time to learn which agents a jury runs.
+    pub(super) fn settled_status(&self) -> Result<AgentStatus, CliError> {
+        let asked = Instant::now();
+        loop {
+            let status = self.status()?;
+            let members = &status.node.members;
+            let jury = Quorum::of(u32::try_from(members.len().min(JURY_MAX)).unwrap_or(u32::MAX));
+            let is_young =
+                super::clock::now().abs_diff(status.started_unix_ms / 1000) < LINKING_TIME.as_secs();
+            let known = members.iter().filter(|member| member.agent.is_some()).count();
+            if !is_young
+                || known >= members.len().min(jury.quorum as usize)
+                || asked.elapsed() >= LINKING_TIME
+            {
+                return Ok(status);
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
     }
 
     /// Makes any request of the client.

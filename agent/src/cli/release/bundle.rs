@@ -92,7 +92,7 @@ pub(super) fn run(args: &BundleArgs, screen: Screen) -> Result<CommandOutput, Cl
     }
     let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
     let fleet = super::documents(&args.dir, daemon.as_ref())?;
-    let node = daemon.as_ref().map(Daemon::status).transpose()?.map(|status| status.node);
+    let node = daemon.as_ref().map(Daemon::settled_status).transpose()?.map(|status| status.node);
     for release in &given {
         policy_of(release, &fleet)?;
         node.iter().try_for_each(|node| check_unpublished(release, node))?;

@@ -308,7 +308,7 @@ fn draft(
 
 impl Fleet {
     fn read(args: &RollbackArgs, daemon: &Daemon) -> Result<Self, CliError> {
-        let status = daemon.status()?;
+        let status = daemon.settled_status()?;
         check_agent_knows_all_releases(&status, UNSIGNED)?;
         // An agent can hide newer policies but not invent any: a signature names the digest of the first.
         let mut bundle = daemon.bundle()?;
