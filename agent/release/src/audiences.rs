@@ -21,6 +21,18 @@ pub fn describe(audience: &Select) -> String {
     if parts.is_empty() { "all machines".to_owned() } else { parts.join(" and ") }
 }
 
+/// ` (for ring staging)`, or nothing for all machines.
+pub fn suffix(audience: &Select) -> String {
+    if audience.is_everybody() { String::new() } else { format!(" (for {})", describe(audience)) }
+}
+
+/// ` --ring staging`: the options that name it.
+pub fn options(audience: &Select) -> String {
+    let lists = [("zone", &audience.zones), ("ring", &audience.rings), ("class", &audience.classes)];
+    let each = lists.into_iter().flat_map(|(name, labels)| labels.iter().map(move |label| (name, label)));
+    each.map(|(name, label)| [" --", name, " ", label].concat()).collect()
+}
+
 /// The members in an audience.
 pub fn members<'a>(status: &'a Status, audience: &'a Select) -> impl Iterator<Item = &'a Enrolment> {
     status.members.iter().map(|member| &member.enrolment).filter(|member| audience.selects(member))

@@ -23,6 +23,7 @@ use groundswell_protocol::facts::{Failure as VoteFailure, SkipReason, VoteState}
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RolloutStatus, Status, VoteStatus, WaitReason};
+use groundswell_release::audiences;
 
 pub use approval::approval_question;
 pub use approval::{evidence, remaining};
@@ -50,6 +51,7 @@ pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording)
     let reason = gates.reason().filter(|_| rollout.ending.is_none());
     let mut lines =
         vec![if rollout.ending.is_some() { describe_ending(rollout) } else { describe_progress(rollout) }];
+    lines.extend(describe_audience(status, rollout));
     lines.push(describe_this_node(status, rollout));
     lines.extend(gates.own_wait());
     lines.extend(rollout.local_error.iter().map(|error| format!("It {}", describe_error(error))));
@@ -75,6 +77,22 @@ pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording)
         lines.extend([describe_stop_conditions(rollout), gates.advice(reason.as_ref())]);
     }
     lines.join("\n")
+}
+
+/// Whom it is for, and what the component's other audiences have, since its name alone finds only one of them.
+fn describe_audience(status: &Status, rollout: &RolloutStatus) -> Option<String> {
+    let all: Vec<_> = status.rollouts.iter().filter(|one| one.component == rollout.component).collect();
+    let others = audiences::meant_by_component(&all).into_iter().filter(|one| one.select != rollout.select);
+    let others: Vec<String> = others
+        .map(|one| {
+            format!("{} ({}) for {}", one.version, one.rollout.0.short(), audiences::describe(&one.select))
+        })
+        .collect();
+    let own = format!("It is for {}.", audiences::describe(&rollout.select));
+    match others.is_empty() {
+        true => (!rollout.select.is_everybody()).then_some(own),
+        false => Some(format!("{own} There is also {}.", truncated_list(&others, 4))),
+    }
 }
 
 /// A sentence about wrong clocks, if there are any.
@@ -358,7 +376,7 @@ fn superseding_name(status: &Status, rollout: &RolloutStatus) -> String {
     status
         .rollouts
         .iter()
-        .filter(|other| groundswell_release::audiences::follows(other, rollout))
+        .filter(|other| audiences::follows(other, rollout))
         .filter(|other| other.ending != Some(Ending::Stopped))
         .max_by_key(|other| other.order)
         .map_or_else(|| "a later release".to_owned(), name)
@@ -489,7 +507,7 @@ fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
             "It is done in the fleet, but has not passed a trial on this node: `swell status` shows what runs here."
         }
         _ => {
-            return format!("Nothing is left to do; `swell rollback {}` goes back to an older version.", rollout.component);
+            return format!("Nothing is left to do; `swell rollback {}{}` goes back to an older version.", rollout.component, audiences::options(&rollout.select));
         }
     }
     .to_owned()

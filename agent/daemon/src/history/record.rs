@@ -9,7 +9,7 @@ use groundswell_protocol::node::SignedBy;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_protocol::trust::manifest::ReleaseOrder;
+use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +30,9 @@ pub struct RolloutRecord {
     pub version: String,
     /// Position among the component's releases.
     pub order: ReleaseOrder,
+    /// Its audience.
+    #[serde(default, skip_serializing_if = "Select::is_everybody")]
+    pub select: Select,
     /// The signers' note.
     #[serde(default)]
     pub note: String,
@@ -114,6 +117,7 @@ impl RolloutRecord {
             component: status.component.clone(),
             version: status.version.clone(),
             order: status.order,
+            select: status.select.clone(),
             note: status.note.clone(),
             signed_by: status.signed_by.clone(),
             members: status.members,

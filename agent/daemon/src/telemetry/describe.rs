@@ -34,7 +34,9 @@ pub fn without_output(sentence: &str) -> String {
 pub fn describe_vote(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",
-        VoteState::Skip(SkipReason::NoComponent) => "skips: does not have the component",
+        VoteState::Skip(SkipReason::NoComponent) => {
+            "skips: does not have the component, or has other labels now"
+        }
         VoteState::Skip(SkipReason::NoSpace) => "skips: cannot install it now",
         VoteState::Skip(SkipReason::Newer) => "skips: runs a newer release",
         VoteState::Trying => "trying",

@@ -51,7 +51,8 @@ fn parse_note(text: &str) -> Result<String, String> {
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell rollout pause --note 'waiting for the morning'
-  swell rollout pause web --key operator.key")]
+  swell rollout pause web --key operator.key
+  swell rollout pause 2.0                          # by version, if web has rollouts for several audiences")]
 pub(in crate::cli) struct PauseArgs {
     #[command(flatten)]
     order: CommandArgs,

@@ -19,7 +19,7 @@ const CANDIDATES_SHOWN: usize = 6;
 #[derive(Args, Debug)]
 pub(in crate::cli) struct RolloutSelector {
     /// A component (its newest rollout), a version, or a prefix of a rollout id [default: the newest, preferring those
-    /// in progress; commands that sign need it if several components have rollouts]
+    /// in progress; commands that sign never guess among components or audiences]
     #[arg(value_name = "ID")]
     id: Option<String>,
     #[command(flatten)]

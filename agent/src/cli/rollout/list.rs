@@ -7,6 +7,7 @@ use clap::Args;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
+use groundswell_release::audiences;
 use serde::Serialize;
 
 use super::find::recency_key;
@@ -92,7 +93,7 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
     let recorded =
         history.iter().filter(|record| !tracked.contains(&record.rollout)).map(|record| RolloutRow {
             rollout: record.rollout,
-            release: format!("{} {}", record.component, record.version),
+            release: format!("{} {}{}", record.component, record.version, audiences::suffix(&record.select)),
             state: record.ending.map_or("not known", describe_ending),
             open: format!("{}/{}", record.open, record.members),
             why: record.stopped_why.clone().unwrap_or_default(),

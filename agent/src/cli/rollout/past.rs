@@ -5,6 +5,7 @@ use std::fmt::Write;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
 use serde::Serialize;
 
 use super::votes;
@@ -34,7 +35,7 @@ pub(super) struct PastExplainReport<'a> {
 
 pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
-    let release = screen.strong(&format!("{component} {version}"));
+    let release = screen.strong(&format!("{component} {version}{}", audiences::suffix(&record.select)));
     let state = record.ending.map_or("not known", describe_ending);
     let mut text = format!("{release}  sequence {}  {state}  {open}/{members} open\n", order.sequence);
     let _ = writeln!(text, "rollout  {}", record.rollout);

@@ -446,7 +446,7 @@ impl PublishArgs {
                     UNPUBLISHED,
                     format!("{component} has releases for several audiences: {}", all.join("; ")),
                     format!(
-                        "name one, as in `swell config publish --ring RING --replace`; or add --force --replace to publish for {}",
+                        "give this folder one, as in `swell config publish --tree FOLDER --ring RING --replace` (`--force --replace` for {}), and repeat any other command after that",
                         describe(&own)
                     ),
                 ))
