@@ -25,6 +25,7 @@ use serde::Serialize;
 use crate::bundle::FleetBundle;
 use crate::census::CensusChange;
 use crate::changes::Changes;
+use crate::definition::Definition;
 use crate::directory::ReleaseDirectory;
 use crate::limits;
 use crate::plan_file::time_zones;
@@ -437,7 +438,12 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         let (shares, kept) = (&plan.traffic, plan.keep_old_time().0 / 1_000);
         lines.push(format!("over its trial it gets {shares:?} % of a node's new connections; the old version runs {kept} s longer"));
     }
-    if plan.probes.is_empty() {
+    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+    if definition.as_ref().is_some_and(|definition| definition.own_probe().is_some()) {
+        lines.push("a node is healthy only while the probes of its definition pass".to_owned());
+    } else if plan.probes.is_empty() && definition.as_ref().is_some_and(Definition::is_settings) {
+        lines.push("a node is healthy as long as the services that read the settings are".to_owned());
+    } else if plan.probes.is_empty() {
         lines.push("no probe: a node is healthy as long as its process stays up".to_owned());
     }
     lines.extend(plan.probes.iter().map(describe_probe));

@@ -214,8 +214,9 @@ fn tree_path(within: Option<&TreePath>, name: &[u8]) -> io::Result<TreePath> {
 fn kind_of(directory: &OwnedFd, name: &std::ffi::CStr) -> io::Result<(ListedKind, Option<Private>)> {
     let found = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let refused = |what: &str| {
-        let reason =
-            format!("it is a {what}, and a version holds only files, directories and symbolic links");
+        let reason = format!(
+            "it is a {what}, and a version holds only files, directories and symbolic links; name it in .swellignore"
+        );
         Err(io::Error::new(io::ErrorKind::InvalidInput, reason))
     };
     match FileType::from_raw_mode(found.st_mode) {

@@ -75,3 +75,33 @@ async fn a_service_ends_only_on_request() {
     operator.says("fleet sync --trust-agent --dir nowhere", 0, &["the agent's word"]);
     operator.says(show, 0, &["ENDS the service"]);
 }
+
+#[test]
+fn what_goes_along_by_a_link_or_despite_an_outer_list_is_named() {
+    let operator = Operator::offline();
+    operator.write("web/component.toml", "kind = 'config'");
+    for file in ["web/dump.sql", "web/local/notes.txt", "web/app.txt", "outside.txt"] {
+        operator.write(file, "text");
+    }
+    operator.write(".swellignore", "*.sql");
+    operator.write("web/.swellignore", "local\n!meant");
+    for (link, target) in
+        [("a", "local/notes.txt"), ("b", "../outside.txt"), ("c", "app.txt"), ("meant", "../outside.txt")]
+    {
+        std::os::unix::fs::symlink(target, operator.path("web").join(link)).unwrap();
+    }
+    operator.says(&build("1"), 0, &["which does not count: dump.sql;", "to what is left out: a, b;"]);
+}
+
+#[test]
+fn a_trial_outlasts_the_delay_of_the_live_probe() {
+    let operator = Operator::offline();
+    operator.write("plan.toml", "trial = '5 s'");
+    let live = "live = { exec = ['false'], delay = '30s', timeout = '2s' }";
+    operator.write("web/component.toml", &format!("run = ['sleep', '600']\n{live}"));
+    operator.says(&build("1"), 0, &["its trial lasts 33 s instead of 5 s"]);
+    assert_eq!(operator.json("release show web-1.release")["manifest"]["plan"]["trial_s"], 33);
+    let review =
+        operator.says(&format!("release sign web-1.release {KEY}"), 0, &["probes of its definition"]);
+    assert!(!review.contains("no probe"));
+}

@@ -121,7 +121,7 @@ impl Worker {
         let is_confirmed = self.record.version(version.tree).is_some_and(|version| version.confirmed)
             && !self.context.demand.borrow().is_on_trial;
         self.probing.own.judge(report, is_confirmed);
-        // One with a delay could outlast the trial.
+        // The build makes the trial outlast a delay, but older programs did not.
         let is_asked = version.definition.live.as_ref().is_some_and(|live| live.initial_delay_ms == 0);
         if is_asked && self.probing.liveness.is_some() && self.probing.own.live.is_none() {
             worsen(report, Health::Unknown, "its [live] probe has not answered yet");

@@ -33,6 +33,14 @@ impl Ignoring {
         Self { top: top.to_owned(), file_name, patterns: BTreeMap::new() }
     }
 
+    /// The patterns of the folders above the absolute path `top`, for absolute paths.
+    pub(super) fn above(top: &Path) -> Self {
+        let mut above = Self::new(Path::new("/"));
+        // They only lead to warnings.
+        top.ancestors().skip(1).for_each(|folder| drop(above.enter(folder)));
+        above
+    }
+
     /// Reads the folder's patterns, if it has any. One that cannot be read is an error, since its files would be sent.
     pub fn enter(&mut self, folder: &Path) -> io::Result<()> {
         let path = self.top.join(folder).join(self.file_name);
@@ -66,6 +74,11 @@ impl Ignoring {
         wanting.and_then(name).is_some_and(|name| name.contains(char::is_alphanumeric))
     }
 
+    /// Whether a pattern leaves it out.
+    pub(super) fn names(&self, path: &Path, is_folder: bool) -> bool {
+        self.deciding(path, is_folder).is_some_and(|glob| !glob.is_whitelist())
+    }
+
     /// The folders above it must have been entered.
     pub fn leaves_out(&self, path: &Path, is_folder: bool) -> bool {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -75,8 +88,7 @@ impl Ignoring {
                 || name.starts_with(unfinished::PREFIX)
                 || is_folder && ReleaseSet::open(&self.top.join(path)).is_ok()
         };
-        self.deciding(path, is_folder).is_some_and(|glob| !glob.is_whitelist())
-            || is_never_meant() && !self.is_wanted(path, is_folder)
+        self.names(path, is_folder) || is_never_meant() && !self.is_wanted(path, is_folder)
     }
 
     /// Whether it leaves out this file, or a folder above it.

@@ -8,12 +8,12 @@ pub mod programs;
 mod tests;
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use groundswell_delta::{EntryKind, ListedKind, ReadAt, ReadTree, Reading};
 use groundswell_protocol::digest::Digest;
 
-use self::ignoring::IGNORE_FILE;
+use self::ignoring::{IGNORE_FILE, Ignoring};
 use crate::directory::ReleaseDirectory;
 use crate::disk::read_bounded;
 use crate::problem::Problem;
@@ -106,6 +106,10 @@ pub struct Survey {
     pub left_out: Vec<String>,
     /// Files that go into the release, and look like credentials.
     pub credentials: Vec<String>,
+    /// Entries that go into it, although a `.swellignore` above the folder names them.
+    pub ignored_above: Vec<String>,
+    /// Links in settings, which are followed, that lead out of the folder or to what is left out.
+    pub links_out: Vec<String>,
 }
 
 impl Survey {
@@ -113,7 +117,28 @@ impl Survey {
     pub fn of(tree: &Path, is_settings: bool) -> Self {
         let Ok(files) = Directory::open_source(tree) else { return Self::default() };
         let Ok(listing) = files.listing() else { return Self::default() };
-        let mut survey = Self { left_out: listing.left_out, credentials: Vec::new() };
+        let mut survey = Self { left_out: listing.left_out, ..Self::default() };
+        let is_wanted =
+            |path: &str| listing.ignoring.as_ref().is_some_and(|one| one.is_wanted(Path::new(path), false));
+        let top = tree.canonicalize().unwrap_or_else(|_| tree.to_owned());
+        let above = Ignoring::above(&top);
+        for entry in listing.found.iter().filter(|entry| !is_wanted(entry.path.as_str())) {
+            let path = entry.path.as_str();
+            if above.names(&top.join(path), entry.kind == ListedKind::Directory) {
+                survey.ignored_above.push(path.to_owned());
+            }
+            let leads_out = |target: PathBuf| {
+                target
+                    .strip_prefix(&top)
+                    .map_or(true, |inner| survey.left_out.iter().any(|one| inner.starts_with(one)))
+            };
+            if is_settings
+                && matches!(entry.kind, ListedKind::Symlink { .. })
+                && top.join(path).canonicalize().is_ok_and(leads_out)
+            {
+                survey.links_out.push(path.to_owned());
+            }
+        }
         for entry in listing.found.iter().filter(|entry| matches!(entry.kind, ListedKind::File { .. })) {
             let (path, mut content) = (entry.path.as_str(), Vec::new());
             if let Some(file) =
@@ -121,25 +146,44 @@ impl Survey {
             {
                 let _ = Reading::new(file).read_to_end(&mut content);
             }
-            let is_wanted =
-                listing.ignoring.as_ref().is_some_and(|one| one.is_wanted(Path::new(path), false));
-            if !is_wanted && credentials::looks_like_credentials(path, &content, is_settings) {
+            if !is_wanted(path) && credentials::looks_like_credentials(path, &content, is_settings) {
                 survey.credentials.push(path.to_owned());
             }
         }
         survey.left_out.retain(|path| !Path::new(path).ends_with(IGNORE_FILE));
-        survey.left_out.sort();
-        survey.credentials.sort();
+        for list in
+            [&mut survey.left_out, &mut survey.credentials, &mut survey.ignored_above, &mut survey.links_out]
+        {
+            list.sort();
+        }
         survey
     }
 
-    pub fn warning(&self) -> Option<String> {
-        (!self.credentials.is_empty()).then(|| {
-            format!(
-                "every member can read what looks like credentials: {}; hand them over with `swell secret set`, and \
-                 name them in {IGNORE_FILE}, or with a ! in front if they are meant to go",
-                name_some(&self.credentials)
-            )
-        })
+    pub fn warnings(&self, is_encrypted: bool) -> Vec<String> {
+        let credentials = if is_encrypted { &[][..] } else { &self.credentials };
+        let own_file = format!("name them in its own {IGNORE_FILE}");
+        let all = [
+            (
+                credentials,
+                "every member can read what looks like credentials",
+                format!("hand them over with `swell secret set`, and name them in {IGNORE_FILE}"),
+            ),
+            (
+                &self.ignored_above,
+                "it holds what a .swellignore above the folder names, which does not count",
+                own_file.clone(),
+            ),
+            (
+                &self.links_out,
+                "it holds the targets of links that lead out of the folder, or to what is left out",
+                own_file,
+            ),
+        ];
+        let word = |(paths, what, todo): (&[String], &str, String)| {
+            (!paths.is_empty()).then(|| {
+                format!("{what}: {}; {todo}, or with a ! in front if they are meant to go", name_some(paths))
+            })
+        };
+        all.into_iter().filter_map(word).collect()
     }
 }

@@ -10,6 +10,7 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::is_any_time;
 use groundswell_protocol::trust::schedule::Schedule;
 
@@ -144,6 +145,17 @@ pub fn default_boot_plan(fleet: &Fleet) -> Plan {
     let trial_s = usual.trial_s.max(600);
     let hold_s = usual.hold_s.saturating_add(trial_s - usual.trial_s);
     Plan { trial_s, hold_s, revert_spread_s: 300 * fleet.machines().min(12), ..usual }
+}
+
+/// Lengthens a trial that would end before a delayed `[live]` probe has answered once, and says so.
+pub fn await_first_answer(plan: &mut Plan, live: &Probe) -> Option<String> {
+    let needed = live.initial_delay_ms.saturating_add(live.timeout_ms).div_ceil(1000) + 1;
+    let more = needed.checked_sub(plan.trial_s).filter(|more| *more > 0 && live.initial_delay_ms > 0)?;
+    let before = std::mem::replace(&mut plan.trial_s, needed);
+    plan.hold_s = plan.hold_s.saturating_add(more);
+    Some(format!(
+        "its trial lasts {needed} s instead of {before} s, to outlast the `delay` of its [live] probe"
+    ))
 }
 
 /// For times that are too short for a reboot.

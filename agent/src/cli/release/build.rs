@@ -106,7 +106,7 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
     let defined = definition.as_ref().map(|source| &source.definition);
     warnings.extend(defined.iter().flat_map(|definition| definition.warnings()).map(str::to_owned));
     if let Some(daemon) = &daemon {
-        let status = daemon.status()?;
+        let status = daemon.settled_status()?;
         warnings.extend(check_against_agent(args, defined, &status)?);
         node = Some(status.node);
     }
@@ -249,6 +249,9 @@ fn choose_plan(
         (plan.trial_s, plan.revert_spread_s) = (plan.trial_s.max(trial_s), revert_spread_s);
         plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
         warnings.extend(plan_file::boot_warnings(&plan));
+    }
+    if let Some(live) = definition.and_then(|definition| definition.live.as_ref()) {
+        warnings.extend(plan_file::await_first_answer(&mut plan, live));
     }
     let expires =
         args.expires_days.map_or_else(|| plan_file::fitting_expiry(&plan, &members, now), clock::in_days);

@@ -57,6 +57,6 @@ pub(super) fn take(
     warnings.extend(findings.iter().map(ToString::to_string));
 
     let survey = Survey::of(&args.tree, definition.is_some_and(Definition::is_settings));
-    warnings.extend(survey.warning().filter(|_| !args.encrypt));
+    warnings.extend(survey.warnings(args.encrypt));
     Ok(Precautions { losses: &asked | &lost, left_out: survey.left_out })
 }
