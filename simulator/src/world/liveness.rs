@@ -81,7 +81,10 @@ impl World {
                 islands[one as usize] == islands[other as usize]
                     && self.liars.iter().any(|(_, lie)| *lie == Lie::Replays)
             },
-            can_query: &|one, other| can_query(&self.scenario, &self.links, one, other),
+            can_query: &|one, other| {
+                can_query(&self.scenario, &self.links, one, other)
+                    && !self.liars.contains(&(other, Lie::Withholds))
+            },
             timeout_factor: if self.scenario.gossip { 1 } else { TIMEOUT_FACTOR_WITHOUT_GOSSIP },
         };
         self.checkers.check_progress(&view);
