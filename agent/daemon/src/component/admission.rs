@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use groundswell_protocol::node::Node;
-use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, Select};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
 
@@ -75,16 +75,7 @@ fn earlier_parts<'a>(manifest: &'a Manifest, node: &'a Node, statuses: &Statuses
         let mut manifests = node.manifests_of(&part.component).map(|(_, other)| other);
         manifests.find(|other| other.order == part.order && other.bundle == manifest.bundle)
     });
-    known.filter(|other| covers(&other.select, &manifest.select)).collect()
-}
-
-/// Whether `wide` selects every machine that `narrow` does.
-fn covers(wide: &Select, narrow: &Select) -> bool {
-    [(&wide.zones, &narrow.zones), (&wide.rings, &narrow.rings), (&wide.classes, &narrow.classes)]
-        .into_iter()
-        .all(|(wide, narrow)| {
-            wide.is_empty() || !narrow.is_empty() && narrow.iter().all(|label| wide.contains(label))
-        })
+    known.filter(|other| other.select.covers(&manifest.select)).collect()
 }
 
 /// Returns the definition that applies here. Checked again at the switch, since `agent.toml` may have changed.
