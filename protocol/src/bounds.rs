@@ -172,6 +172,8 @@ pub const SILENCE: Span = Span::seconds(60);
 pub const RECEIVING_EVERY: Span = Span::seconds(10);
 /// A rollout does not count as stalled while its bytes arrived within this time.
 pub const RECEIVING_TIMEOUT: Span = Span::seconds(60);
+/// An open member that has neither voted nor been heard from for this long is off, and does not get the plan's `stage_s`.
+pub const UNHEARD_MAX: Span = Span::seconds(30);
 /// A member that is heard from and has not begun keeps a rollout from being done for at most this long.
 pub const OVERDUE_MAX: Span = Span::seconds(24 * 3600);
 /// A silent machine is doubtful rather than bad if most of its zone, and at least this many, fell silent with it.

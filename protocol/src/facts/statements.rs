@@ -66,7 +66,7 @@ pub struct Vote {
     /// From 1 to `ATTEMPTS_MAX`.
     pub attempt: u8,
     /// Orders votes with the same state. `Healthy`: [`Vote::BAKED`] after the bake. `Trying`: even when announced, odd
-    /// when retracted before the switch. With `readings` it rises by 2 for new numbers, and the bake adds
+    /// when retracted before the switch, and then with [`Vote::SKIPS`] if no trial will follow. With `readings` it rises by 2 for new numbers, and the bake adds
     /// [`Vote::BAKED_WITH_READINGS`].
     pub beat: u32,
     pub numbers: HealthNumbers,
@@ -85,6 +85,8 @@ impl Vote {
     /// The beat of a node that has been healthy for the plan's bake on its own clock.
     pub const BAKED: u32 = 1;
     pub const BAKED_WITH_READINGS: u32 = 1 << 31;
+    /// A vote to skip ranks below a retracted `Trying`, so this bit of the beat says it. Earlier agents ignore it.
+    pub const SKIPS: u32 = 1 << 30;
 
     pub fn is_baked(&self) -> bool {
         self.state == VoteState::Healthy && self.beat >= Self::baked_beat(self.readings.is_some())
@@ -94,9 +96,15 @@ impl Vote {
         if has_readings { Self::BAKED_WITH_READINGS } else { Self::BAKED }
     }
 
-    /// A retracted `Trying` counts as `Staged`.
+    /// A retracted `Trying` counts as `Staged`, or as `Skip`.
     pub fn effective_state(&self) -> VoteState {
-        if self.state == VoteState::Trying && self.beat % 2 == 1 { VoteState::Staged } else { self.state }
+        match self.state {
+            VoteState::Trying if self.beat % 2 == 1 && self.beat & Self::SKIPS != 0 => {
+                VoteState::Skip(SkipReason::Newer)
+            }
+            VoteState::Trying if self.beat % 2 == 1 => VoteState::Staged,
+            state => state,
+        }
     }
 
     /// `Failed(Recovered)` outranks everything; otherwise by attempt, state and beat.

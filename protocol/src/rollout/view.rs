@@ -18,7 +18,7 @@ pub use self::deferred::Deferral;
 use super::freshness::LastHeard;
 use super::outage::{Clocks, LastContact, Outages};
 use super::roster::Roster;
-use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, REPROBE, SILENCE, TRIAL_EXTRA};
+use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, REPROBE, SILENCE, TRIAL_EXTRA, UNHEARD_MAX};
 use crate::facts::{Failure, SkipReason, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -44,6 +44,12 @@ impl ViewContext<'_> {
 
     fn quiet_period(&self) -> Span {
         self.roster.quiet_period(self.plan, self.open)
+    }
+
+    fn time_to_begin(&self, is_unheard: bool) -> Span {
+        let stage = Span::seconds(self.plan.stage_s.into());
+        let silence = UNHEARD_MAX.max(self.quiet_period().times(2 * FRESH_PERIODS));
+        if is_unheard { stage.min(silence) } else { stage }
     }
 }
 
@@ -474,7 +480,8 @@ impl View {
         let counted = match vote.map(|(_, state)| state) {
             None | Some(VoteState::Staged) => {
                 freshness_matters = true;
-                let (stage, hold) = (seconds(context.plan.stage_s), seconds(context.plan.hold_s));
+                let is_unheard = vote.is_none() && heard.is_none() && !is_me;
+                let (stage, hold) = (context.time_to_begin(is_unheard), seconds(context.plan.hold_s));
                 let mut for_longer_than = |limit: Span| wait_until(Span(since.0.saturating_add(limit.0)));
                 let (late, overdue) = (for_longer_than(stage), for_longer_than(stage.max(hold)));
                 let absent = for_longer_than(OVERDUE_MAX);

@@ -190,7 +190,7 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     /// The beat of this attempt's `Trying` vote: even while announced, odd once retracted.
-    fn announced_beat(&self) -> Option<u32> {
+    pub(super) fn announced_beat(&self) -> Option<u32> {
         let vote = self.my_vote()?;
         (vote.state == VoteState::Trying && vote.attempt == self.state().attempt_in_votes())
             .then_some(vote.beat)

@@ -4,7 +4,7 @@ use super::recipes::recipes;
 use super::{Installer, Node, Participation};
 use crate::bounds::{HOLDERS_MAX, NO_HOLDER_TIMEOUT, REFUSED_RETRY_MAX, STAGE_RETRY, STAGE_RETRY_MAX};
 use crate::digest::Digest;
-use crate::facts::{SkipReason, Statement, VoteState};
+use crate::facts::{SkipReason, Statement, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::node::event::{Event, Stage};
@@ -107,7 +107,10 @@ impl<O: Outbox> Installer<'_, O> {
         note.clone_into(&mut self.state_mut().note);
         self.state_mut().last_error = None;
         self.state_mut().awaited_part = false;
-        self.ensure_vote(VoteState::Skip(reason));
+        match self.announced_beat().filter(|beat| beat % 2 == 1) {
+            Some(retracted) => self.ensure_vote_with(VoteState::Trying, retracted | Vote::SKIPS),
+            None => self.ensure_vote(VoteState::Skip(reason)),
+        };
         self.enter(Stage::Skipped, None, note);
     }
 
@@ -200,12 +203,14 @@ impl Node {
         }
     }
 
-    /// Members whose votes show that they hold the tree; with a drawn jury, the linked peers.
+    /// Members whose votes show that they hold the tree; with a drawn jury, the linked peers. An audience's members may
+    /// all be out of reach, so after a failure the linked peers follow them: the publisher may be among those.
     pub(in crate::node) fn holders(&self, rollout: &Rollout) -> Vec<NodeId> {
         if rollout.has_drawn_jury() {
             return self.links.iter().take(HOLDERS_MAX).copied().collect();
         }
-        self.registers
+        let mut holders: Vec<NodeId> = self
+            .registers
             .votes(rollout.id)
             .into_iter()
             .filter_map(|fact| match &fact.statement {
@@ -214,6 +219,13 @@ impl Node {
             })
             .filter(|node| *node != self.me)
             .take(HOLDERS_MAX)
-            .collect()
+            .collect();
+        if rollout.install.retries > 0 && !rollout.manifest.select.is_everybody() {
+            let others: Vec<NodeId> =
+                self.links.iter().filter(|peer| !holders.contains(peer)).copied().collect();
+            holders.extend(others);
+            holders.truncate(HOLDERS_MAX);
+        }
+        holders
     }
 }
