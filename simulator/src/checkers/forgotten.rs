@@ -2,7 +2,7 @@
 //! reminded it of the earlier one.
 
 use groundswell_protocol::bounds::JURY_MAX;
-use groundswell_protocol::facts::{Fact, Statement, Vote};
+use groundswell_protocol::facts::{Fact, Statement, Vote, VoteState};
 
 use super::Checkers;
 
@@ -13,13 +13,15 @@ impl Checkers {
     }
 
     /// Whether a vote repeats the attempt and state of the last one, with other numbers. Such votes are signed all the
-    /// time, so the newest may have reached too few peers when the disk was lost.
+    /// time, so the newest may have reached too few peers when the disk was lost. `Staged` contradicts no later vote, and
+    /// without numbers it would be the very same fact.
     pub(super) fn is_forgotten_reading(&self, machine: u32, fact: &Fact) -> bool {
         let Statement::Vote(vote) = &fact.statement else { return false };
         let last_of_state = Vote::rank_of(vote.attempt, vote.state, u32::MAX);
         self.lost_disks.contains(&machine)
             && vote.readings.is_some()
-            && self.shadow.rank(machine, &fact.key).is_some_and(|rank| rank <= last_of_state)
+            && (vote.state == VoteState::Staged
+                || self.shadow.rank(machine, &fact.key).is_some_and(|rank| rank <= last_of_state))
     }
 
     /// Whether the peers asked during recovery may all have missed or lost the earlier beacon. Beacons are held only in

@@ -170,6 +170,8 @@ impl Checkers {
                 // A liar may retract its vote or send it to only some jurors.
                 machine.is_some_and(|machine| {
                     honest(&machine)
+                        // Its vote may have gone with the disk.
+                        && !self.lost_disks.contains(&machine)
                         && view.is_on(machine)
                         && able.iter().all(|juror| view.reaches(*juror, machine))
                 })

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use groundswell_protocol::bounds::SILENCE;
+use groundswell_protocol::bounds::{SILENCE, UNHEARD_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Failure, RolloutId, Vote, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -173,6 +173,7 @@ impl ReleaseModel {
     pub(super) fn record_vote(&mut self, now: Moment, vote: &Vote) {
         let (node, state) = (vote.node, vote.state);
         let history = self.votes.entry(node).or_default();
+        history.skipped |= matches!(vote.effective_state(), VoteState::Skip(_));
         let mut is_clear = true;
         let limits = self
             .rules
@@ -189,8 +190,7 @@ impl ReleaseModel {
         history.cleared |= is_clear && state == VoteState::Healthy;
         history.doubted |= !is_clear && state == VoteState::Healthy;
         match state {
-            VoteState::Staged => {}
-            VoteState::Skip(_) => history.skipped = true,
+            VoteState::Staged | VoteState::Skip(_) => {}
             VoteState::Trying => history.tried = history.tried.or(Some(now)),
             VoteState::Healthy => history.healthy = history.healthy.or(Some(now)),
             VoteState::Failed(failure) => {
@@ -287,6 +287,7 @@ impl ReleaseModel {
         node: NodeId,
         lies: impl Fn(&NodeId) -> bool,
         last_off: impl Fn(&NodeId) -> Moment,
+        cannot_tell: impl Fn(&NodeId) -> bool,
     ) -> Option<usize> {
         let count = self.members();
         if !self.begun.insert(node)
@@ -302,8 +303,7 @@ impl ReleaseModel {
         let begun = self.begun.iter().filter(is_in_ring).count();
         let forgotten = |node: &&NodeId| {
             let history = self.votes.get(*node).copied().unwrap_or_default();
-            !history.failed
-                && history.healthy.is_none()
+            (if history.failed { cannot_tell(node) } else { history.healthy.is_none() })
                 && history.tried.is_some_and(|at| at < last_off(node))
         };
         let forgotten = self.begun.iter().filter(forgotten).count() as u64;
@@ -359,7 +359,8 @@ impl ReleaseModel {
         {
             let history = self.votes.get(node).copied().unwrap_or_default();
             let since = self.opened.iter().find(|(open, _)| *open > rank).map(|(_, at)| *at);
-            let late = !begun && since.is_some_and(|since| passed(since, u64::from(self.plan.stage_s)));
+            let to_begin = u64::from(self.plan.stage_s).min(UNHEARD_MAX.0 / 1000);
+            let late = !begun && since.is_some_and(|since| passed(since, to_begin));
             let gone = |since: Option<Moment>| since.is_some_and(|since| passed(since, silent));
             let good = history.cleared
                 && history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)))

@@ -126,8 +126,13 @@ impl Checkers {
             let others = running.filter(|(other, _)| nodes.get(**other as usize) != Some(node));
             others.map(|(_, at)| *at).min().unwrap_or_default()
         };
-        let begun =
-            self.releases.get_mut(&id)?.record_activation(now, nodes[machine as usize], lies, last_off)?;
+        // So is a failure, if its machine is off or has lost its disk.
+        let cannot_tell = |node: &NodeId| {
+            let mut machines = self.off.keys().chain(&self.lost_disks);
+            machines.any(|other| nodes.get(*other as usize) == Some(node))
+        };
+        let model = self.releases.get_mut(&id)?;
+        let begun = model.record_activation(now, nodes[machine as usize], lies, last_off, cannot_tell)?;
         Some((
             Property::S4,
             format!("switches to the release: {begun} machines have, more than its wave allows"),

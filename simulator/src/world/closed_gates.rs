@@ -93,6 +93,15 @@ impl World {
         if !behind.is_empty() {
             return self.gate_of_all(release, behind);
         }
+        // Jurors hear its beacons and wait for it for a day, but its requests reach nobody.
+        let mut members =
+            roster.members[..open as usize].iter().filter_map(|node| self.fleet.index_of(*node));
+        if let Some(machine) = members.find(|node| self.withholds(*node) && lacks(node))
+            && !release.plan.unavailable.is_empty()
+            && open == roster.count()
+        {
+            return Some(Impossible::NoLease { machine, needed: roster.quorum.quorum as usize });
+        }
         // Single machines are left behind, unless no other of their ring runs the release.
         let is_pinned = |node: u32| self.lasting_pins(release).any(|pin| self.is_under(pin, node));
         let is_kept = |ranks: Range<u32>| {

@@ -73,7 +73,12 @@ impl World {
 
     pub(super) fn publish(&mut self, release: usize, on: Option<u32>) {
         let wanted = on.unwrap_or(0);
-        let node = self.first_running(wanted).unwrap_or(wanted);
+        // A machine that withholds it would be its only source.
+        let count = self.scenario.nodes;
+        let mut others = (0..count).map(|step| (wanted + step) % count);
+        let is_fit =
+            |node: &u32| self.machines[*node as usize].is_on() && (*node == wanted || !self.withholds(*node));
+        let node = others.find(is_fit).or_else(|| self.first_running(wanted)).unwrap_or(wanted);
         let (rollout, fact) = (self.releases[release].rollout, self.releases[release].fact.clone());
         self.narrator.published(self.now, node, &self.releases[release]);
         let version = &self.releases[release].spec.version;
