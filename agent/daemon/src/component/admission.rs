@@ -38,6 +38,10 @@ pub(crate) fn admit(
     // Refusing a part for what an earlier one brings would make jurors pass over this machine.
     let earlier = earlier_parts(manifest, node, statuses);
     let part_of = |other: &ComponentName| earlier.iter().find(|part| part.component == *other);
+    let mut unbundled = definition.config.iter().filter(|settings| part_of(settings).is_none());
+    if let Some(why) = unbundled.find_map(|settings| misfit(settings, manifest, node, statuses)) {
+        return Err(why);
+    }
     let needs_at_switch = |other: &ComponentName| match part_of(other) {
         Some(part) => needs_of(part),
         None => statuses.get(other).map(|status| status.borrow().needs.clone()).unwrap_or_default(),
@@ -65,6 +69,18 @@ pub(crate) fn admit(
             check_cycle(name, &needs, |other| newest_needs(other, node))?;
             Err(unmet)
         })
+}
+
+/// A machine that got other labels must not start the code for those with the settings and secrets for its old ones.
+fn misfit(settings: &ComponentName, code: &Manifest, node: &Node, statuses: &Statuses) -> Option<String> {
+    let status = statuses.get(settings)?.borrow();
+    let tree = status.version.as_ref()?.0;
+    let own = node
+        .manifests_of(settings)
+        .map(|(_, one)| one)
+        .filter(|one| one.tree == tree)
+        .max_by_key(|one| one.order);
+    status.offer.as_ref()?.misfit(own.map(|own| &own.select), &code.select)
 }
 
 /// The parts of its bundle that run here before the core lets this one begin.

@@ -129,7 +129,13 @@ fn render(answer: &CensusReport, change: CensusChange) -> String {
             answer.bundle.display()
         )
     };
-    format!("{what}\n{next}\n")
+    let settings = match change.changed {
+        0 => "",
+        _ => {
+            "with other labels, a machine gets its new overlays and secrets at the next `swell config publish`\n"
+        }
+    };
+    format!("{what}\n{settings}{next}\n")
 }
 
 impl EnrolArgs {

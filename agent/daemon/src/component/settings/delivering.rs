@@ -171,6 +171,9 @@ impl Worker {
         if let Some(keepers) = self.describe_keepers() {
             return Some(keepers);
         }
+        if offer.has_overlays && self.context.keyring.labels().is_some_and(|now| now != offer.labels) {
+            return Some(offer.describe_old_labels());
+        }
         if offer.flags.is_some() && self.context.flags.listen.is_none() {
             return Some(
                 "its flags are not served: write flags = \"127.0.0.1:8016\" at the top of agent.toml"

@@ -110,17 +110,24 @@ impl Worker {
         if let Some(own) =
             subject.definition.own_probe().filter(|_| probes.is_empty() && self.settings.watched.is_some())
         {
-            let quick = Probe {
-                initial_delay_ms: 0,
-                period_ms: PROBE_PERIOD_MS,
-                failure_threshold: 3,
-                ..own.clone()
+            // One with a delay is left to the reader, and the build makes the trial outlast that.
+            let live =
+                subject.definition.live.iter().filter(|live| *live != own && live.initial_delay_ms == 0);
+            let quick = |probe: &Probe| {
+                let mut quick = Probe {
+                    initial_delay_ms: 0,
+                    period_ms: PROBE_PERIOD_MS,
+                    failure_threshold: 3,
+                    ..probe.clone()
+                };
+                if let ProbeAction::Exec { command } = &mut quick.action {
+                    command.iter_mut().for_each(|word| *word = expand(word, &subject.program.environment));
+                }
+                quick
             };
-            // The reader's own probe, which runs for as long as the reader does.
-            (target.program, *probes) = (Program { forbidden: None, ..subject.program.clone() }, vec![quick]);
-            if let ProbeAction::Exec { command } = &mut probes[0].action {
-                command.iter_mut().for_each(|word| *word = expand(word, &subject.program.environment));
-            }
+            // The reader's own probes, which run for as long as the reader does.
+            target.program = Program { forbidden: None, ..subject.program.clone() };
+            *probes = std::iter::once(own).chain(live).map(quick).collect();
         } else if probes.is_empty() {
             target.service = None;
         }

@@ -24,6 +24,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_settings::flags::FlagSet;
 use groundswell_settings::secrets::About;
@@ -35,6 +37,10 @@ pub(super) use self::links::Links;
 pub(crate) struct Offer {
     component: ComponentName,
     version: String,
+    /// The labels that it was made for.
+    labels: Labels,
+    /// Whether its folder has overlays for labels.
+    has_overlays: bool,
     /// The name of its folders.
     id: String,
     files: PathBuf,
@@ -45,6 +51,20 @@ pub(crate) struct Offer {
     /// A file that holds a secret.
     private_file: Option<String>,
     flags: Option<Arc<FlagSet>>,
+}
+
+impl Offer {
+    /// Why a release for `audience` must not start with these settings, which were released for `own`.
+    pub(super) fn misfit(&self, own: Option<&Select>, audience: &Select) -> Option<String> {
+        let differs = self.has_overlays || own.is_some_and(|own| !own.covers(audience));
+        (differs && !audience.matches(&self.labels)).then(|| self.describe_old_labels())
+    }
+
+    fn describe_old_labels(&self) -> String {
+        format!(
+            "{self:?} was made for this machine's earlier labels: run `swell config publish` for its present ones"
+        )
+    }
 }
 
 struct OfferedSecret {

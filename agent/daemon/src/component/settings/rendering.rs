@@ -14,7 +14,7 @@ use groundswell_protocol::wire::codec;
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_settings::flags::{self, FlagSet};
 use groundswell_settings::folder::Folder;
-use groundswell_settings::overlay::Machine;
+use groundswell_settings::overlay::{Machine, Overlay};
 use groundswell_settings::render::{Rendered, RenderedFile, render};
 use groundswell_settings::secrets::{self, About};
 
@@ -62,6 +62,11 @@ impl Worker {
             let mut offer = Offer {
                 component,
                 version: version.name.clone(),
+                labels: machine.labels.clone(),
+                has_overlays: folder
+                    .overlays
+                    .keys()
+                    .any(|one| !matches!(one, Overlay::Base | Overlay::Machine(_))),
                 id: format!("{:.16}", id.to_string()),
                 files: disk,
                 files_digest: Digest::of_parts("groundswell 2026 settings", &parts),
