@@ -1,14 +1,17 @@
 //! Explains delays that the tally does not show: unmet requirements, trials not yet started, doubtful failures.
 
-use groundswell_protocol::bounds::ATTEMPTS_MAX;
+use groundswell_protocol::bounds::{ATTEMPTS_MAX, JURY_MAX};
 use groundswell_protocol::facts::{Failure, VoteState};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status};
+use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status, VoteStatus};
 
-use super::formatting::{count, truncated_list};
+use super::formatting::{count, seconds, truncated_list};
 use super::{NODES_SHOWN, name};
 use crate::telemetry::describe::{describe_ending, describe_hold};
+
+/// An open node sends beacons every few seconds.
+const OFF_AFTER_MS: u64 = 15_000;
 
 /// A line for each requirement that is not met, in the fleet or on this node.
 pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
@@ -67,22 +70,47 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
 
 /// Other open nodes that have not begun. Their votes do not say why.
 pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<String> {
-    let nodes: Vec<String> = rollout
+    let waiting = rollout
         .votes
         .iter()
         .filter(|vote| vote.rank < rollout.open && vote.node != status.node)
-        .filter(|vote| matches!(vote.state, None | Some(VoteState::Staged)))
-        .map(|vote| vote.node.short())
-        .collect();
-    let are_explained = nodes.len() <= (rollout.tally.deferred + rollout.tally.pinned) as usize;
-    (rollout.hold == Hold::WaitingForHealth && !are_explained).then(|| {
+        .filter(|vote| matches!(vote.state, None | Some(VoteState::Staged)));
+    let are_explained = waiting.clone().count() <= (rollout.tally.deferred + rollout.tally.pinned) as usize;
+    if rollout.hold != Hold::WaitingForHealth || are_explained {
+        return None;
+    }
+    // Beyond a jury's size, a machine may be neither heard nor linked and yet at work.
+    let is_off = |vote: &&VoteStatus| {
+        let mut members = status.members.iter().filter(|_| status.members.len() <= JURY_MAX);
+        let member = members.find(|member| member.enrolment.node == vote.node);
+        member.is_some_and(|member| !member.linked && member.silent_ms.is_none_or(|ms| ms > OFF_AFTER_MS))
+    };
+    let (off, others): (Vec<_>, Vec<_>) = waiting.partition(is_off);
+    let names = |votes: &[&VoteStatus]| {
+        truncated_list(&votes.iter().map(|vote| vote.node.short()).collect::<Vec<_>>(), NODES_SHOWN)
+    };
+    let id = rollout.rollout.0.short();
+    let of_off = (!off.is_empty()).then(|| {
+        let now = match rollout.open < rollout.members {
+            true => format!("`swell rollout promote {id}` opens the next wave now"),
+            false => {
+                format!("`swell rollout promote {id} --to done` ends it now, whatever the others' trials say")
+            }
+        };
         format!(
-            "No trial is known to have begun on {}: a node may be off, still be fetching, or be queued behind other \
-             trials (`trials_at_once`). Run `swell rollout explain {}` on that machine.",
-            truncated_list(&nodes, NODES_SHOWN),
-            rollout.rollout.0.short()
+            "Open, and silent as if off: {}. It goes on without such a node at most {} after opening it; {now}.",
+            names(&off),
+            seconds(rollout.plan.stage_s)
         )
-    })
+    });
+    let of_others = (!others.is_empty()).then(|| {
+        format!(
+            "No trial is known to have begun on {}: a node may be off, still be fetching, measuring its old version, or \
+             queued behind other trials (`trials_at_once`). Run `swell rollout explain {id}` on that machine.",
+            names(&others)
+        )
+    });
+    Some(of_off.into_iter().chain(of_others).collect::<Vec<_>>().join("\n"))
 }
 
 pub(super) fn shut_down(rollout: &RolloutStatus) -> Option<String> {

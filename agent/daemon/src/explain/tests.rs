@@ -368,3 +368,15 @@ fn advice_names_the_rollout_and_the_sequence_that_it_means() {
     assert!(explain(&status, &old).contains(&abort), "`abort web` would stop the later one");
     assert!(explain(&status, &far).contains("`--sequence 4`"));
 }
+
+#[test]
+fn an_open_machine_that_is_off_is_named_with_the_way_past_it() {
+    let mut rollout = opened(rollout("web", 2), 3, &[HEALTHY, HEALTHY]);
+    rollout.hold = Hold::WaitingForHealth;
+    let mut status = status(vec![rollout.clone()]);
+    assert!(explain(&status, &rollout).contains("No trial is known"));
+    (status.members[2].linked, status.members[2].silent_ms) = (false, Some(60_000));
+    let text = explain(&status, &rollout);
+    assert!(text.contains(&format!("silent as if off: {}", rollout.votes[2].node.short())), "{text}");
+    assert!(text.contains("opens the next wave") && !text.contains("No trial is known"), "{text}");
+}

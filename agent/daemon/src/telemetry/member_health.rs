@@ -23,12 +23,13 @@ impl MemberHealth {
     /// A beacon says only whether the probes have passed, so the member's vote distinguishes a trial from a failure.
     /// For the local node the probe results are used.
     pub fn of(status: &Status, member: &MemberStatus, installed: &BeaconInstalled) -> Self {
-        if installed.healthy {
-            return Self::Healthy;
-        }
         let node = member.enrolment.node;
-        if node == status.node {
-            return Self::of_own(status, installed);
+        // Its own last beacon may be a minute old.
+        match (node == status.node).then(|| Self::of_own(status, installed)) {
+            Some(Self::Unhealthy) => return Self::Unhealthy,
+            _ if installed.healthy => return Self::Healthy,
+            Some(own) => return own,
+            None => {}
         }
         let rollout = status.rollouts.iter().find(|rollout| rollout.rollout == installed.rollout);
         let vote = rollout.and_then(|rollout| rollout.votes.iter().find(|vote| vote.node == node));
@@ -67,6 +68,7 @@ impl MemberHealth {
 mod tests {
     use super::*;
     use groundswell_protocol::facts::Failure;
+    use groundswell_protocol::facts::health::{HealthNumbers, HealthReport};
     use groundswell_release::sample::{self, opened, rollout};
 
     #[test]
@@ -90,5 +92,13 @@ mod tests {
             MemberHealth::OnTrial,
             "of itself a node knows more than it tells others"
         );
+        let failing = HealthReport {
+            health: Health::Unhealthy,
+            numbers: HealthNumbers::default(),
+            note: String::new(),
+        };
+        status.components[0].health = Some(failing);
+        let before = BeaconInstalled { healthy: true, ..installed };
+        assert_eq!(MemberHealth::of(&status, &status.members[5], &before), MemberHealth::Unhealthy);
     }
 }

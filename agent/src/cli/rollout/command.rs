@@ -231,7 +231,10 @@ fn send_command(
     if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
         now.push_str(&format!("\n  {vouched}, verified against {}", own.path.display()));
     }
-    let what = describe_instruction(instruction);
+    let what = match instruction {
+        Instruction::Promote(open) if open > rollout.members => "promote to done".to_owned(),
+        _ => describe_instruction(instruction),
+    };
     if !confirmed {
         let paused = if rollout.paused { " (it is paused)" } else { "" };
         confirm(&format!("{now}\n{what}{paused}: {next}"))?;

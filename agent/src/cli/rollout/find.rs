@@ -84,6 +84,11 @@ impl RolloutSelector {
         if !of_component.is_empty() {
             return only_audience(&of_component);
         }
+        // No command changes one that has ended, so such a one is no rival for the version.
+        let mut live = status.rollouts.iter().filter(|one| one.version == id.trim() && one.ending.is_none());
+        if let (Some(only), None) = (live.next(), live.next()) {
+            return Ok(only);
+        }
         match find_by_name(&status.rollouts, id.trim(), history)? {
             RolloutMatch::Tracked(rollout) => Ok(rollout),
             RolloutMatch::Past(record) => Err(ended_error(&record.component, &record.version)),
@@ -196,7 +201,7 @@ fn only_audience<'a>(of_component: &[&'a RolloutStatus]) -> Result<&'a RolloutSt
                 all[0].component,
                 list(&all.iter().copied().map(RolloutMatch::Tracked).collect::<Vec<_>>())
             ),
-            "name one by its version, or by its id",
+            "name one by its id, which stands first, or by its version",
         )),
     }
 }
@@ -206,7 +211,7 @@ fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> CliError {
         Code::Usage,
         "cannot tell which rollout is meant",
         format!("{why}: {}", list(candidates)),
-        "name one by its component, or by its id",
+        "name one by its id, which stands first",
     )
 }
 
@@ -309,6 +314,16 @@ mod tests {
         assert_eq!(failure.code, Code::Usage);
         assert!(failure.why.contains("web") && failure.why.contains("database"), "{failure}");
         assert!(find(Some(""), &status).is_err());
+    }
+
+    #[test]
+    fn a_command_means_the_one_of_a_version_that_is_under_way() {
+        let done = RolloutStatus { ending: Some(Ending::Done), ..rollout("site", 1) };
+        let status = status(vec![done, rollout("web", 1)]);
+        assert_eq!(
+            which(Some("1.1.0")).find_for_command(&status, || Ok(Vec::new())),
+            Ok(&status.rollouts[1])
+        );
     }
 
     #[test]

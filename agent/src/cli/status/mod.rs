@@ -12,6 +12,7 @@ use std::fmt::Write;
 use clap::Args;
 use groundswell_agent::history::RolloutRecord;
 use groundswell_agent::link::NoticeKind;
+use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
@@ -154,7 +155,13 @@ fn notable_components(all: &[ComponentStatus], views: &[ComponentView], most: us
 fn header(agent: &AgentStatus, screen: Screen, now: u64, most: usize) -> String {
     let status = &agent.node;
     let mut text = String::new();
-    let heard = status.members.iter().filter(|member| member.silent_ms.is_some()).count();
+    // Beyond a jury's size, no machine hears all others regularly.
+    let is_recent = |ms| ms <= 2 * BEACON_IDLE.0 || status.members.len() > JURY_MAX;
+    let heard = status
+        .members
+        .iter()
+        .filter(|member| member.silent_ms.is_some_and(|ms| member.linked || is_recent(ms)))
+        .count();
     let linked = status.members.iter().filter(|member| member.linked).count();
     let policy = when(status.policy_expires, now);
     let policy = if status.policy_expires <= now {

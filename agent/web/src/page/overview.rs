@@ -11,6 +11,7 @@ use groundswell_agent::telemetry::describe::gates::marks;
 use groundswell_agent::telemetry::describe::{
     describe_health, describe_rollout_state, describe_waiting, needs_operator,
 };
+use groundswell_agent::telemetry::member_health::MemberHealth;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::status::{BehindStatus, ComponentStatus, RolloutStatus, Signing};
 use maud::{Markup, html};
@@ -181,9 +182,14 @@ fn fleet(view: &View<'_>) -> Markup {
 fn versions(view: &View<'_>) -> Markup {
     let status = &view.snapshot.agent.node;
     let mut counts = BTreeMap::<_, (usize, usize)>::new();
-    for installed in status.members.iter().flat_map(|member| &member.installed) {
+    for (member, installed) in
+        status.members.iter().flat_map(|member| member.installed.iter().map(move |one| (member, one)))
+    {
         let (all, healthy) = counts.entry(installed.rollout).or_default();
-        (*all, *healthy) = (*all + 1, *healthy + usize::from(installed.healthy));
+        // Only its own can be known to be worse than its beacon says.
+        let is_healthy =
+            installed.healthy && MemberHealth::of(status, member, installed) == MemberHealth::Healthy;
+        (*all, *healthy) = (*all + 1, *healthy + usize::from(is_healthy));
     }
     let names = release_names(status, &view.snapshot.records);
     let mut rows: Vec<_> = counts
