@@ -105,3 +105,18 @@ fn a_trial_outlasts_the_delay_of_the_live_probe() {
         operator.says(&format!("release sign web-1.release {KEY}"), 0, &["probes of its definition"]);
     assert!(!review.contains("no probe"));
 }
+
+#[test]
+fn a_lower_version_is_pointed_out() {
+    let operator = Operator::offline();
+    operator.write("web/version", "1");
+    operator.says(&build("1.10"), 0, &[]);
+    operator.says(
+        &format!("{} --from web-1.10.release", build("1.9.5")),
+        0,
+        &["it replaces web 1.10, although"],
+    );
+    assert!(
+        !operator.says(&format!("{} --from web-1.10.release", build("1.11")), 0, &[]).contains("although")
+    );
+}

@@ -9,6 +9,7 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::is_any_time;
@@ -147,14 +148,19 @@ pub fn default_boot_plan(fleet: &Fleet) -> Plan {
     Plan { trial_s, hold_s, revert_spread_s: 300 * fleet.machines().min(12), ..usual }
 }
 
-/// Lengthens a trial that would end before a delayed `[live]` probe has answered once, and says so.
-pub fn await_first_answer(plan: &mut Plan, live: &Probe) -> Option<String> {
-    let needed = live.initial_delay_ms.saturating_add(live.timeout_ms).div_ceil(1000) + 1;
+/// Lengthens a trial that would end before a delayed `[live]` probe has answered, and says so. `reader` is the service
+/// that has the probe, if the plan is of its settings.
+pub fn await_live_probe(plan: &mut Plan, live: &Probe, reader: Option<&ComponentName>) -> Option<String> {
+    // A reader may take settings without a restart, and they are judged only by whether it fails often enough.
+    let failing = reader.map_or(0, |_| live.period_ms.saturating_mul(live.failure_threshold.into()));
+    let needed =
+        live.initial_delay_ms.saturating_add(failing).saturating_add(live.timeout_ms).div_ceil(1000) + 1;
     let more = needed.checked_sub(plan.trial_s).filter(|more| *more > 0 && live.initial_delay_ms > 0)?;
     let before = std::mem::replace(&mut plan.trial_s, needed);
     plan.hold_s = plan.hold_s.saturating_add(more);
+    let whose = reader.map_or_else(|| "its".to_owned(), |name| format!("{name}'s"));
     Some(format!(
-        "its trial lasts {needed} s instead of {before} s, to outlast the `delay` of its [live] probe"
+        "its trial lasts {needed} s instead of {before} s, to outlast the `delay` of {whose} [live] probe"
     ))
 }
 

@@ -145,12 +145,20 @@ pub(in crate::cli) fn build_release(args: &BuildArgs, screen: Screen) -> Result<
     }
     let mut left_out = args.leave_out.clone();
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
-    let (plan, expires) = choose_plan(args, written, defined, (&fleet, &select, &left_out), &mut warnings)?;
+    let (mut plan, expires) =
+        choose_plan(args, written, defined, (&fleet, &select, &left_out), &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
-    if !defined.is_some_and(Definition::is_settings) {
+    if defined.is_some_and(Definition::is_settings) {
+        for (reader, live) in surroundings.live_probes_of_readers(&args.component, &select) {
+            warnings.extend(plan_file::await_live_probe(&mut plan, &live, Some(&reader)));
+        }
+    } else {
+        let live = defined.and_then(|definition| definition.live.as_ref());
+        warnings.extend(live.and_then(|live| plan_file::await_live_probe(&mut plan, live, None)));
         warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
     }
     let before = Predecessors::find((&args.component, &select), &fleet, surroundings.holders(), &args.from);
+    warnings.extend(before.higher_version(&args.release_version));
     let precautions = precautions::take(args, (definition.as_ref(), &plan), &before, &mut warnings)?;
     let sealed = sealed::prepare(args, definition.as_ref(), (&fleet, &select), &out, screen, &mut warnings)?;
     let request = BuildRequest {
@@ -249,9 +257,6 @@ fn choose_plan(
         (plan.trial_s, plan.revert_spread_s) = (plan.trial_s.max(trial_s), revert_spread_s);
         plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
         warnings.extend(plan_file::boot_warnings(&plan));
-    }
-    if let Some(live) = definition.and_then(|definition| definition.live.as_ref()) {
-        warnings.extend(plan_file::await_first_answer(&mut plan, live));
     }
     let expires =
         args.expires_days.map_or_else(|| plan_file::fitting_expiry(&plan, &members, now), clock::in_days);

@@ -72,6 +72,23 @@ impl<'a> Predecessors<'a> {
         Self { holders, in_force, lately, of_folders }
     }
 
+    /// A warning, if it replaces a higher version, as a job that was overtaken does. Only numbers with dots compare.
+    pub(super) fn higher_version(&self, version: &str) -> Option<String> {
+        let numbers = |text: &str| {
+            let parts = text.trim_start_matches('v').split('.').map(|part| part.parse::<u64>().ok());
+            parts.collect::<Option<Vec<_>>>().filter(|all| all.len() > 1)
+        };
+        let own = numbers(version)?;
+        let higher = self
+            .in_force
+            .iter()
+            .find(|one| numbers(&one.manifest.version).is_some_and(|other| other > own))?;
+        Some(format!(
+            "it replaces {}, although {version} is lower: the later build wins, whatever its version",
+            name(higher)
+        ))
+    }
+
     /// `hint` says what is known otherwise.
     pub(in crate::cli) fn encrypted(&self, hint: impl Fn(&PastRelease) -> Option<bool>) -> Encrypted<'_> {
         let mut answer = Encrypted::No;

@@ -200,8 +200,8 @@ fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Resul
             manifest.order.sequence,
             rollout.0.short()
         ),
-        "two releases of one sequence stop each other: build it again with --from the release before it, --socket or \
-         --sequence, so that it gets a later one",
+        "two releases of one sequence stop each other: take in what the other changed, and build again with an agent \
+         named, so that yours gets a later one",
     ))
 }
 

@@ -7,10 +7,13 @@ use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{RolloutId, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::manifest::{Manifest, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::probe::Probe;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::Definition;
 use groundswell_release::definition::Need;
 use groundswell_release::dependencies::{self, Finding, KnownRelease, Standing};
 use groundswell_release::directory::ReleaseDirectory;
@@ -183,6 +186,28 @@ impl<'a> Surroundings<'a> {
                 "build that version first{ask}, or give its sequence with --requires {component}=SEQUENCE"
             ),
         ))
+    }
+
+    /// Of the services that read these settings on some machine of the audience.
+    pub(super) fn live_probes_of_readers(
+        &self,
+        settings: &ComponentName,
+        audience: &Select,
+    ) -> Vec<(ComponentName, Probe)> {
+        let Some((_, node)) = self.agent else { return Vec::new() };
+        let services = node.rollouts.iter().filter(|one| one.kind != ComponentKind::Config);
+        let mut probes = Vec::new();
+        for service in services.map(|one| &one.component).collect::<BTreeSet<_>>() {
+            let present =
+                [audiences::present, audiences::done].map(|find| find(node, service, audience)).concat();
+            let mut releases = self.archived(service);
+            releases.retain(|one| {
+                one.manifest.uses.contains(settings) && present.iter().any(|it| it.rollout == one.rollout)
+            });
+            let live = |one: &PastRelease| Definition::parse(one.manifest.definition.as_deref()?).ok()?.live;
+            probes.extend(releases.iter().filter_map(live).map(|live| (service.clone(), live)));
+        }
+        probes
     }
 
     /// A warning, if its deltas start from releases of other audiences.

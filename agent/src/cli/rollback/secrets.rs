@@ -117,7 +117,7 @@ pub(super) fn keep_newest(
     };
     draft.release = refill(&draft.release, &tree, &scratch.join("release"))?;
     draft.warnings.push(format!(
-        "the secrets {} keep their newest values; --old-secrets takes them back too",
+        "secrets keep their newest values ({}); --old-secrets takes them back too",
         kept.join(", ")
     ));
     Ok(draft)

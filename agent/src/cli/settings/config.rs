@@ -135,7 +135,7 @@ pub(in crate::cli) fn run(verb: ConfigVerb, screen: Screen) -> Result<CommandOut
         ConfigVerb::Publish(args) => {
             let WholeArgs { folder, zone, ring, class, mut how } = *args;
             how.audience = Select { zones: zone, rings: ring, classes: class };
-            Ok(how.publish(&folder.lock()?, "", screen)?.output(screen))
+            Ok(how.publish(&folder.lock()?, None, screen)?.output(screen))
         }
     }
 }

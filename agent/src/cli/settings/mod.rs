@@ -6,3 +6,4 @@ pub(super) mod folder;
 mod kill;
 mod publish;
 pub(super) mod secret;
+mod waiting;

@@ -3,14 +3,12 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_agent::explain::formatting::truncated_list;
-use groundswell_protocol::facts::{Fact, RolloutId, Statement, VoteState};
+use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_protocol::rollout::gate::Hold;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
@@ -33,10 +31,9 @@ use groundswell_settings::overlay::Overlay;
 use serde::{Deserialize, Serialize};
 
 use super::folder::{Settings, refuse_findings};
+use super::waiting::{Outcome, wait_for_end};
 use crate::cli::daemon::{Daemon, SocketArgs};
 use crate::cli::failure::{CliError, Code};
-use crate::cli::progress::spinner;
-use crate::cli::prompt::print_note;
 use crate::cli::release::audience::watch_for_twin;
 use crate::cli::release::build::build_release;
 use crate::cli::release::build_args::{BuildArgs, parse_lane, parse_note, parse_version};
@@ -49,8 +46,6 @@ use crate::cli::secrets_key::SecretsKeyArgs;
 use crate::cli::signers::SignerArgs;
 
 const UNPUBLISHED: &str = "the settings were not published";
-const WATCH_EVERY: Duration = Duration::from_millis(300);
-const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
 const RECORD_MAX: usize = 4_096;
 
 #[derive(Args, Clone, Debug)]
@@ -59,7 +54,7 @@ pub(super) struct PublishArgs {
     /// Set by `config publish` alone: elsewhere these options name an overlay.
     #[arg(skip)]
     pub(super) audience: Select,
-    /// Wait for the rollout's end, and exit with 1 if it is stopped
+    /// Wait for the rollout's end, and exit with 1 unless it is done
     #[arg(long)]
     wait: bool,
     /// The rollout plan [default: short waves, within the policy's limits]
@@ -139,6 +134,8 @@ pub(super) struct PublishReport {
     release: Published,
     /// Where it waits for more signatures, in which case it is not published.
     unsigned: Option<PathBuf>,
+    #[serde(skip)]
+    has_waited: bool,
     /// With `--wait`.
     ending: Option<Ending>,
     stopped_why: Option<String>,
@@ -154,6 +151,29 @@ pub(super) struct Edit {
     pub(super) lines: Vec<String>,
     /// Nothing is lost if it is taken back, should the fleet not take it.
     pub(super) may_undo: bool,
+}
+
+impl Edit {
+    /// Refuses a change to overlays that no machine of the folder's audience can have.
+    fn check_reaches(&self, audience: &Select) -> Result<(), CliError> {
+        let is_outside = |overlay: &Overlay| {
+            overlay
+                .audience(audience)
+                .is_some_and(|both| both.selects.iter().any(|one| !one.overlaps(audience)))
+        };
+        match self.files.first().filter(|_| self.files.iter().all(|(overlay, ..)| is_outside(overlay))) {
+            None => Ok(()),
+            Some((overlay, ..)) => Err(CliError::new(
+                Code::Refused,
+                UNPUBLISHED,
+                format!(
+                    "the change is for {overlay}, and this folder is published only for {}",
+                    describe(audience)
+                ),
+                "make it in the folder that is published for those machines, with --tree",
+            )),
+        }
+    }
 }
 
 /// Goes on a line about a change that these overlays override.
@@ -201,8 +221,7 @@ impl SaveArgs {
         let warnings = refuse_findings(&found, "nothing was changed", self.how.force)?;
         edit.files.iter().try_for_each(|(.., file)| write(&settings.path.join(&file.origin), &file.bytes))?;
         let mut text: String = edit.lines.iter().map(|line| format!("{line}\n")).collect();
-        let published =
-            publishes.then(|| self.how.publish(&settings, &edit.lines.join("; "), screen)).transpose();
+        let published = publishes.then(|| self.how.publish(&settings, Some(edit), screen)).transpose();
         let has_failed = published
             .as_ref()
             .map_or(true, |report| report.as_ref().is_some_and(|one| one.stopped_why.is_some()));
@@ -229,17 +248,21 @@ impl SaveArgs {
         }
         text.extend(has_failed.then(|| format!("{fate}\n")));
         let json = serde_json::json!({ "changes": edit.lines, "warnings": warnings, "published": published });
-        Ok(CommandOutput::new(text, &json).with_success(!has_failed))
+        Ok(CommandOutput::new(text, &json).with_success(published.is_none_or(|one| one.is_success())))
     }
 }
 
 impl PublishReport {
     pub(super) fn output(&self, screen: Screen) -> CommandOutput {
-        CommandOutput::new(self.render(screen), self).with_success(self.stopped_why.is_none())
+        CommandOutput::new(self.render(screen), self).with_success(self.is_success())
+    }
+
+    fn is_success(&self) -> bool {
+        !self.has_waited || self.ending == Some(Ending::Done)
     }
 
     fn render(&self, screen: Screen) -> String {
-        let Published { component, version, rollout, .. } = &self.release;
+        let Published { component, version, rollout, select, .. } = &self.release;
         let explain = format!("swell rollout explain {}", rollout.0.short());
         let (state, next) = match (&self.unsigned, &self.stopped_why, self.ending) {
             (Some(path), ..) => (
@@ -255,7 +278,7 @@ impl PublishReport {
         format!(
             "{}{} {state}\n{next}",
             render_warnings(&self.warnings, screen) + &render_unwatched(&self.unwatched, screen),
-            screen.strong(&format!("{component} {version}"))
+            screen.strong(&format!("{component} {version}{}", audiences::suffix(select)))
         )
     }
 }
@@ -323,7 +346,7 @@ impl PublishArgs {
     pub(super) fn publish(
         &self,
         settings: &Settings,
-        change: &str,
+        edit: Option<&Edit>,
         screen: Screen,
     ) -> Result<PublishReport, CliError> {
         let (component, mut daemon) = (settings.component()?, self.socket.daemon()?);
@@ -334,6 +357,8 @@ impl PublishArgs {
             noted => noted?.filter(|noted| noted.component == component),
         };
         let audience = self.choose_audience(noted.as_ref(), &daemon, &node, &component)?;
+        edit.iter().try_for_each(|edit| edit.check_reaches(&audience))?;
+        let change = &edit.map(|edit| edit.lines.join("; ")).unwrap_or_default();
         let base = noted.filter(|_| !self.replace);
         if !self.replace {
             check_base(base.as_ref(), &daemon, &node, (&component, &audience))?;
@@ -354,7 +379,7 @@ impl PublishArgs {
             ReleaseSet::open(release.path())?,
             Published { component, version, order, rollout, encrypted, select: audience },
         );
-        let (mut unsigned, mut last) = (None, None);
+        let mut unsigned = None;
         if is_signed {
             warnings.extend(check_release(&release, &daemon.status()?, &fleet, self.force)?);
             publish_set(&set, &mut daemon, None, &|_, _| {})?;
@@ -367,16 +392,25 @@ impl PublishArgs {
             warnings
                 .push(format!("the next publication will need --replace: {}: {}", problem.what, problem.why));
         }
-        if is_signed && self.wait {
-            last = wait_for_end(&daemon, &published, screen)
-                .map_err(|error| warnings.push(format!("it goes on unwatched: {}", error.why)))
-                .ok();
-        }
+        let has_waited = is_signed && self.wait;
+        let outcome = match has_waited.then(|| wait_for_end(&self.socket, daemon, rollout, screen)) {
+            Some(Err(error)) => {
+                warnings.push(format!("its end is not known: {}", error.why));
+                Outcome::default()
+            }
+            outcome => outcome.and_then(Result::ok).unwrap_or_default(),
+        };
         warnings.dedup();
-        let (ending, stopped_why) = last
-            .map(|last| (last.ending, last.stopped_why.as_ref().map(|why| stop_reason(why, &last))))
-            .unwrap_or_default();
-        Ok(PublishReport { release: published, unsigned, ending, stopped_why, unwatched, warnings })
+        let Outcome { ending, stopped_why } = outcome;
+        Ok(PublishReport {
+            release: published,
+            unsigned,
+            has_waited,
+            ending,
+            stopped_why,
+            unwatched,
+            warnings,
+        })
     }
 
     fn build_args(
@@ -505,46 +539,4 @@ impl PublishArgs {
         }
         Ok(sign(release, fleet, &keys)?.signatures.is_enough())
     }
-}
-
-/// With what the first failing machine said.
-fn stop_reason(why: &str, rollout: &RolloutStatus) -> String {
-    let failed = rollout.votes.iter().find(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
-    failed.map_or_else(|| why.to_owned(), |vote| format!("{why} ({}: {})", vote.node.short(), vote.note))
-}
-
-fn wait_for_end(daemon: &Daemon, own: &Published, screen: Screen) -> Result<RolloutStatus, CliError> {
-    let progress = spinner("waiting for the rollout", screen);
-    let (began, mut said) = (Instant::now(), false);
-    let ended = loop {
-        let found = daemon
-            .status()
-            .map(|status| status.node.rollouts.into_iter().find(|one| one.rollout == own.rollout));
-        match found {
-            Ok(Some(rollout)) if rollout.ending.is_none() && rollout.stopped_why.is_none() => {
-                let is_held =
-                    !matches!(rollout.hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader);
-                if is_held && began.elapsed() > HELD_NOTE_AFTER && !std::mem::replace(&mut said, true) {
-                    let id = own.rollout.0.short();
-                    print_note(&format!(
-                        "it is held: `swell rollout explain {id}` says why, and Ctrl-C only ends this wait"
-                    ));
-                }
-                progress.iter().for_each(|bar| bar.set_message(format!("open on {} machines", rollout.open)));
-            }
-            Ok(Some(rollout)) => break Ok(rollout),
-            Ok(None) => {
-                break Err(CliError::new(
-                    Code::NotFound,
-                    "cannot wait",
-                    "the agent has retired it",
-                    "see `swell rollout list`",
-                ));
-            }
-            Err(error) => break Err(error),
-        }
-        std::thread::sleep(WATCH_EVERY);
-    };
-    progress.iter().for_each(indicatif::ProgressBar::finish_and_clear);
-    ended
 }
