@@ -5,6 +5,8 @@ use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::{Fact, Statement, Vote, VoteState};
 
 use super::Checkers;
+use super::release::ReleaseModel;
+use crate::world::queue::Moment;
 
 impl Checkers {
     /// Call when a machine's disk loses what was durable.
@@ -12,16 +14,20 @@ impl Checkers {
         self.lost_disks.insert(machine);
     }
 
-    /// Whether a vote repeats the attempt and state of the last one, with other numbers. Such votes are signed all the
-    /// time, so the newest may have reached too few peers when the disk was lost. `Staged` contradicts no later vote, and
-    /// without numbers it would be the very same fact.
+    /// Whether a vote after a lost disk differs from an earlier one that may have reached too few peers.
     pub(super) fn is_forgotten_reading(&self, machine: u32, fact: &Fact) -> bool {
         let Statement::Vote(vote) = &fact.statement else { return false };
-        let last_of_state = Vote::rank_of(vote.attempt, vote.state, u32::MAX);
-        self.lost_disks.contains(&machine)
-            && vote.readings.is_some()
-            && (vote.state == VoteState::Staged
-                || self.shadow.rank(machine, &fact.key).is_some_and(|rank| rank <= last_of_state))
+        let Some(highest) =
+            self.shadow.rank(machine, &fact.key).filter(|_| self.lost_disks.contains(&machine))
+        else {
+            return false;
+        };
+        let opened_at = self.releases.get(&vote.rollout).and_then(ReleaseModel::first_opened_at);
+        // Without readings, each of these would be the very same fact as before.
+        let is_repeated = highest <= Vote::rank_of(vote.attempt, vote.state, u32::MAX)
+            || vote.state == VoteState::Staged
+            || opened_at.is_some_and(|at| self.have_enough_restarted(machine, at));
+        highest == fact.rank || vote.readings.is_some() && is_repeated
     }
 
     /// Whether the peers asked during recovery may all have missed or lost the earlier beacon. Beacons are held only in
@@ -35,9 +41,13 @@ impl Checkers {
         if !self.gossip || self.links_faulty_until > *last {
             return true;
         }
+        self.have_enough_restarted(machine, *last)
+    }
+
+    /// As many as a machine asks during its recovery.
+    fn have_enough_restarted(&self, machine: u32, since: Moment) -> bool {
         let others = self.nodes.len().min(JURY_MAX).saturating_sub(1);
         let asked = (others / 3 + 1).min(others);
-        let forgot = self.started.iter().filter(|(other, at)| **other != machine && *at > last).count();
-        forgot >= asked
+        self.started.iter().filter(|(other, at)| **other != machine && **at > since).count() >= asked
     }
 }

@@ -25,6 +25,8 @@ pub enum Impossible {
     Paused { version: String },
     /// The fleet fails more requests than the plan's objective allows.
     BudgetUsedUp { version: String },
+    /// A good release's first machines happen to be slower than the others, and too few to tell whether that is chance.
+    Unclear { version: String },
     /// Nobody approves a ring that needs it.
     NotApproved { version: String, ring: String },
     /// Jurors wait for machines that are pinned until after the scenario's limit.
@@ -57,6 +59,7 @@ impl fmt::Display for Impossible {
             Self::BudgetUsedUp { version } => {
                 write!(f, "{version} waits for an error budget that is used up")
             }
+            Self::Unclear { version } => write!(f, "a comparison of {version} stayed unclear"),
             Self::NotApproved { version, ring } => write!(f, "nobody approves {version} for {ring}"),
             Self::Pinned { version } => write!(f, "{version} waits for machines that stay pinned"),
             Self::WindowClosed { version } => write!(f, "the window of {version} stays closed"),

@@ -213,6 +213,11 @@ impl Checkers {
         self.given_up.len() > usize::from(faulty > 0)
     }
 
+    /// Whether it stalled on a comparison that could decide nothing, as happens by chance to a good release.
+    pub fn stayed_unclear(&self, rollout: RolloutId) -> bool {
+        self.releases.get(&rollout).is_some_and(|model| model.stayed_unclear)
+    }
+
     /// Whether some juror that runs holds the rollout for this reason.
     pub fn is_held(&self, rollout: RolloutId, hold: Hold) -> bool {
         let holds = |((machine, of), state): (&(u32, RolloutId), &NodeRollout)| {
@@ -449,8 +454,10 @@ impl Checkers {
                     self.record_violation(now, Property::S9, Some(machine), what);
                 }
             }
-            Event::StopBallot { rollout, .. } => {
+            Event::StopBallot { rollout, reason } => {
+                let is_unclear = *reason == StopReason::Expired && self.is_held(*rollout, Hold::Comparison);
                 if let Some(model) = self.releases.get_mut(rollout) {
+                    model.stayed_unclear |= is_unclear;
                     model.stop_voters.insert(machine);
                 }
             }

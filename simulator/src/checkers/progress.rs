@@ -162,7 +162,7 @@ impl Checkers {
             let ended = || {
                 self.node_rollouts
                     .iter()
-                    .any(|((_, r), state)| of_release(r) && (state.stopped || state.done))
+                    .any(|((_, r), state)| of_release(r) && (state.stopped || state.done || state.cancelled))
             };
             let able: Vec<u32> = jurors.iter().copied().filter(|p| view.is_on(*p) && honest(p)).collect();
             let counts = |node: &groundswell_protocol::identity::NodeId| {

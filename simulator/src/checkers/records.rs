@@ -39,6 +39,10 @@ impl Checkers {
 
     fn update_trial(&mut self, machine: u32, component: &ComponentName, installed: &Installed) {
         let trial = (machine, component.clone());
+        // The first anchor was there before the run, so no confirmation names it.
+        if let Some(anchor) = &installed.anchor {
+            self.anchors.entry(trial.clone()).or_insert(anchor.tree);
+        }
         match &installed.trial {
             Some(of) => self.trials.insert(trial, (of.tree, installed.trial_boots)),
             None => self.trials.remove(&trial),

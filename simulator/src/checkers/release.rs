@@ -85,6 +85,8 @@ pub(super) struct ReleaseModel {
     recovered: BTreeSet<NodeId>,
     /// Indices of jurors that voted to stop. They open no further ranks.
     pub(super) stop_voters: BTreeSet<u32>,
+    /// A juror gave up on it while a comparison held it.
+    pub(super) stayed_unclear: bool,
     /// Since when there have been enough failures to require a stop.
     pub(super) evidence_since: Option<Moment>,
 }
@@ -136,6 +138,7 @@ impl ReleaseModel {
             votes: BTreeMap::new(),
             recovered: BTreeSet::new(),
             stop_voters: BTreeSet::new(),
+            stayed_unclear: false,
             evidence_since: None,
         }
     }
@@ -218,6 +221,10 @@ impl ReleaseModel {
         if open > self.opened.last().map_or(0, |(open, _)| *open) {
             self.opened.push((open, now));
         }
+    }
+
+    pub(super) fn first_opened_at(&self) -> Option<Moment> {
+        self.opened.first().map(|(_, at)| *at)
     }
 
     /// How many ranks a quorum or an operator has opened.

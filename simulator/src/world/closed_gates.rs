@@ -145,6 +145,10 @@ impl World {
         if electors().take(grantors).filter(answers).count() < needed {
             return Some(Impossible::NoLease { machine, needed });
         }
+        // An idle fleet syncs so rarely that, without gossip, some member always seems to be down.
+        if !self.scenario.gossip && self.ending_of(release) == Some(Ending::Done) {
+            return Some(Impossible::NoPlace { version });
+        }
         // In a larger fleet only leases count, and they run out.
         let gone = (0..self.scenario.nodes).filter(|node| !self.is_heard(*node));
         (electors().count() <= JURY_MAX && self.checkers.fills_budget(release.rollout, machine, &gone))

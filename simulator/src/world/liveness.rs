@@ -124,7 +124,11 @@ impl World {
     /// A reason outside the protocol's control why the machines cannot settle, if there is one.
     pub(super) fn why_impossible(&self) -> Option<Impossible> {
         let rivals = self.outstanding().filter(|one| self.has_audiences(one));
-        std::iter::once(self.goal()).chain(rivals).find_map(|release| self.why_impossible_for(release))
+        let of_goal =
+            std::iter::once(self.goal()).chain(rivals).find_map(|release| self.why_impossible_for(release));
+        // It holds every rollout, also those of other components that outlast the goal's.
+        let mut of_others = self.outstanding().filter_map(|release| self.why_impossible_for(release));
+        of_goal.or_else(|| of_others.find(|why| matches!(why, Impossible::TooFewElectors { .. })))
     }
 
     fn why_impossible_for(&self, goal: &Release) -> Option<Impossible> {

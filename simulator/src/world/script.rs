@@ -6,6 +6,7 @@ use super::fingerprint::Fingerprint;
 use super::queue::{Moment, WORLD};
 use super::{SimEvent, World};
 use crate::checkers::Property;
+use crate::checkers::impossible::Impossible;
 use crate::fleet::{Expect, Release};
 use crate::machine::Machine;
 use crate::machine::service::HealthModel;
@@ -229,10 +230,14 @@ impl World {
             Goal::Stops(_) => Expect::Stops,
             Goal::Ends(_) => Expect::Ends,
         };
-        let mut violations = Vec::new();
+        let (mut violations, mut unclear) = (Vec::new(), None);
         if let Some(ending) = self.ending().filter(|ending| !is_met(of_goal, *ending)) {
             let what = format!("the release ended {ending:?}; the scenario expects {:?}", self.scenario.goal);
-            violations.push((Property::L3, what));
+            if ending == Ending::Stopped && self.checkers.stayed_unclear(self.goal().rollout) {
+                unclear = Some(Impossible::Unclear { version: self.goal().spec.version.clone() });
+            } else {
+                violations.push((Property::L3, what));
+            }
         }
         for release in &self.releases {
             let (version, Some(ending)) = (&release.spec.version, self.ending_of(release)) else { continue };
@@ -251,6 +256,7 @@ impl World {
                 ));
             }
         }
+        self.impossible = unclear;
         for (property, what) in violations {
             self.checkers.record_violation(self.now, property, None, what);
         }
