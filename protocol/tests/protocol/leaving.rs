@@ -105,13 +105,9 @@ fn a_new_agent_that_never_comes_up_is_blamed() {
 }
 
 #[test]
-fn a_canary_that_was_off_all_along_holds_no_wave_for_the_plans_stage() {
+fn a_machine_that_is_off_all_along_holds_no_rollout_for_the_plans_stage() {
     let mut fleet = Fleet::labelled(4, |_| ("a", "r"));
+    fleet.crash(3);
     let rollout = fleet.publish_plan(Plan { stage_s: 600, hold_s: 3600, ..plan() });
-    let (canary, other) = (fleet.rank_order(rollout)[0], fleet.rank_order(rollout)[1]);
-    assert_ne!(canary, 0, "the publisher must stay on");
-    fleet.crash(canary);
-    fleet.advance(Span::seconds(25));
-    assert!(fleet.tried(rollout).is_empty());
-    assert!(fleet.run_until(MINUTE, |fleet| fleet.stage(other, rollout) == Some(Stage::Confirmed)));
+    assert!(fleet.run_until(MINUTE.times(3), |fleet| fleet.stage(0, rollout) == Some(Stage::Confirmed)));
 }

@@ -286,7 +286,8 @@ impl<O: Outbox> Installer<'_, O> {
             Stage::Reverted if !rollout.is_stopped() => {
                 self.enter(Stage::Known, None, "it is not stopped");
             }
-            Stage::Staging | Stage::Activating | Stage::Reverted | Stage::Stuck => {}
+            Stage::Stuck => self.leave_stuck_if_proven(),
+            Stage::Staging | Stage::Activating | Stage::Reverted => {}
         }
     }
 

@@ -65,6 +65,14 @@ impl<O: Outbox> Installer<'_, O> {
         self.request_revert(note);
     }
 
+    /// A first release that failed in its bake kept running. Unconfirmed, it would hold all that requires it for ever.
+    pub(super) fn leave_stuck_if_proven(&mut self) {
+        let is_healthy = || self.health_report().is_some_and(|report| report.health == Health::Healthy);
+        if self.rollout().is_done() && self.is_active() && is_healthy() {
+            self.enter(Stage::Healthy, None, "it is done in the fleet, and healthy here");
+        }
+    }
+
     /// The first of the active, previous and anchor slots that is neither this release nor stopped.
     pub(super) fn revert_target(&self) -> Option<SlotRecord> {
         swappable!(revert_target(&self.component()?.installed));
