@@ -85,7 +85,13 @@ fn describe_audience(status: &Status, rollout: &RolloutStatus) -> Option<String>
     let others = audiences::meant_by_component(&all).into_iter().filter(|one| one.select != rollout.select);
     let others: Vec<String> = others
         .map(|one| {
-            format!("{} ({}) for {}", one.version, one.rollout.0.short(), audiences::describe(&one.select))
+            format!(
+                "{} {} ({}) for {}",
+                one.component,
+                one.version,
+                one.rollout.0.short(),
+                audiences::describe(&one.select)
+            )
         })
         .collect();
     let own = format!("It is for {}.", audiences::describe(&rollout.select));

@@ -52,7 +52,7 @@ fn parse_note(text: &str) -> Result<String, String> {
 #[command(after_help = "EXAMPLES:
   swell rollout pause --note 'waiting for the morning'
   swell rollout pause web --key operator.key
-  swell rollout pause 2.0                          # by version, if web has rollouts for several audiences")]
+  swell rollout pause 2.0         # by version, if web has several rollouts")]
 pub(in crate::cli) struct PauseArgs {
     #[command(flatten)]
     order: CommandArgs,

@@ -54,7 +54,7 @@ pub(super) struct PublishArgs {
     /// Set by `config publish` alone: elsewhere these options name an overlay.
     #[arg(skip)]
     pub(super) audience: Select,
-    /// Wait for the rollout's end, and exit with 1 unless it is done
+    /// Wait for the rollout's end, and exit with 1 if it is stopped or its end is not seen
     #[arg(long)]
     wait: bool,
     /// The rollout plan [default: short waves, within the policy's limits]
@@ -258,7 +258,7 @@ impl PublishReport {
     }
 
     fn is_success(&self) -> bool {
-        !self.has_waited || self.ending == Some(Ending::Done)
+        self.stopped_why.is_none() && (!self.has_waited || self.ending.is_some())
     }
 
     fn render(&self, screen: Screen) -> String {

@@ -77,7 +77,8 @@ fn attention(view: &View<'_>) -> Markup {
             .map(|newer| format!("{} needs agent {}: this one takes no part", newer.name, newer.needs)),
     );
     warnings.extend(clock_warning(status));
-    let lacks = |one: &BehindStatus| format!("{} {}", view.wording.machine(&one.node), behind::describe(one));
+    let lacks =
+        |one: &BehindStatus| format!("Machine {} {}", view.wording.machine(&one.node), behind::describe(one));
     warnings.extend(behind::by_urgency(status).into_iter().take(CARDS_MAX).map(lacks));
     let pins = status
         .pins
