@@ -201,7 +201,7 @@ fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Resul
             rollout.0.short()
         ),
         "two releases of one sequence stop each other: take in what the other changed, and build again with an agent \
-         named, so that yours gets a later one",
+         named or --from that release, so that yours gets a later one",
     ))
 }
 
