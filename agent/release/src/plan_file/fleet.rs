@@ -152,7 +152,7 @@ pub fn default_boot_plan(fleet: &Fleet) -> Plan {
 /// that has the probe, if the plan is of its settings.
 pub fn await_live_probe(plan: &mut Plan, live: &Probe, reader: Option<&ComponentName>) -> Option<String> {
     // A reader may take settings without a restart, and they are judged only by whether it fails often enough.
-    let failing = reader.map_or(0, |_| live.period_ms.saturating_mul(live.failure_threshold.into()));
+    let failing = reader.map_or(0, |_| live.period_ms.saturating_mul(live.failure_threshold));
     let needed =
         live.initial_delay_ms.saturating_add(failing).saturating_add(live.timeout_ms).div_ceil(1000) + 1;
     let more = needed.checked_sub(plan.trial_s).filter(|more| *more > 0 && live.initial_delay_ms > 0)?;
