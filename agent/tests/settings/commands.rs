@@ -76,7 +76,7 @@ async fn each_folder_keeps_its_audience_and_none_is_guessed() {
 async fn a_machine_with_other_labels_takes_their_code_only_with_their_settings() {
     let story = Story::begin(2, "", SETTINGS).await;
     let relabel = |machine: usize| {
-        story.change_census(&format!("enrol {} --ring staging", story.fleet.machines()[machine].node()))
+        story.change_census(&format!("enrol {} --ring staging", story.fleet.machines()[machine].node()));
     };
     relabel(1);
     story.write("site/component.toml", "kind = 'config'");

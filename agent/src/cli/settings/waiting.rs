@@ -83,7 +83,7 @@ pub(super) fn wait_for_end(
             }
             Ok(None) => {}
             Err(_) => {
-                daemon = socket.connect_again().and_then(|client| Daemon::new(client).ok()).unwrap_or(daemon)
+                daemon = socket.connect_again().and_then(|client| Daemon::new(client).ok()).unwrap_or(daemon);
             }
         }
         std::thread::sleep(WATCH_EVERY);
