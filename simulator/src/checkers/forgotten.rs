@@ -26,7 +26,8 @@ impl Checkers {
         // Without readings, each of these would be the very same fact as before.
         let is_repeated = highest <= Vote::rank_of(vote.attempt, vote.state, u32::MAX)
             || vote.state == VoteState::Staged
-            || opened_at.is_some_and(|at| self.have_enough_restarted(machine, at));
+            || opened_at
+                .is_some_and(|at| self.links_faulty_until > at || self.have_enough_restarted(machine, at));
         highest == fact.rank || vote.readings.is_some() && is_repeated
     }
 

@@ -120,11 +120,16 @@ impl Checkers {
     fn wave_overrun(&mut self, now: Moment, machine: u32, id: RolloutId) -> Option<(Property, String)> {
         let (nodes, liars, started) = (&self.nodes, &self.liars, &self.started);
         let lies = |node: &NodeId| !liars.is_empty() && super::is_liar(nodes, liars, node);
-        // A node that vanished during its trial is forgotten once all other machines have restarted.
+        // A node that vanished during its trial is forgotten once this machine and the jurors that it asks have restarted.
         let last_off = |node: &NodeId| {
-            let running = started.iter().filter(|(other, _)| !self.off.contains_key(other));
+            let running =
+                started.iter().filter(|(other, _)| **other != machine && !self.off.contains_key(other));
             let others = running.filter(|(other, _)| nodes.get(**other as usize) != Some(node));
-            others.map(|(_, at)| *at).min().unwrap_or_default()
+            let mut starts: Vec<Moment> = others.map(|(_, at)| *at).collect();
+            starts.sort_unstable();
+            let asked = nodes.len().saturating_sub(1) / 3 + 1;
+            let own = started.get(&machine).copied().unwrap_or_default();
+            starts.get(starts.len().saturating_sub(asked)).map_or(own, |at| own.min(*at))
         };
         // So is a failure, if its machine is off or has lost its disk.
         let cannot_tell = |node: &NodeId| {

@@ -114,6 +114,7 @@ impl World {
     fn superseded_in_progress(&self) -> Option<&Release> {
         let goal = self.goal();
         let older = |one: &&Release| one.spec.component == goal.spec.component && one.order < goal.order;
+        let has_members = |one: &&Release| !self.has_audiences(one) || !self.has_lost_its_members(one);
         let in_progress = |release: &Release| {
             self.machines.iter().filter(|machine| self.must_settle(machine.index)).any(|machine| {
                 machine.progress(release.rollout).is_some()
@@ -121,7 +122,7 @@ impl World {
             })
         };
         self.ending().filter(|ending| *ending == Ending::Stopped)?;
-        self.releases.iter().skip(1).filter(older).find(|release| in_progress(release))
+        self.releases.iter().skip(1).filter(older).filter(has_members).find(|release| in_progress(release))
     }
 
     /// Machines whose state does not match this ending.
