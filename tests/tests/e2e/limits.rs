@@ -18,6 +18,10 @@ use groundswell_tests::trees;
 
 /// Makes the next policy with these limits, and waits until every agent has it.
 async fn set_limits(cluster: &Cluster, limits: &str) {
+    let knows_all = async || {
+        cluster.status(0).await.is_some_and(|all| all.node.members.iter().all(|one| one.agent.is_some()))
+    };
+    cluster.wait_until("the first agent knows what the others run", knows_all).await;
     let file = cluster.path().join("limits.toml");
     fs::write(&file, limits).expect("written");
     let output = Command::new(swell())
