@@ -1,8 +1,8 @@
-//! The exceptions to S10: a node may sign a lower beacon, or other numbers in the same vote, if no peer could have
+//! The exceptions to S10: a node may sign a lower beacon, or after a lost disk another vote, if no peer could have
 //! reminded it of the earlier one.
 
 use groundswell_protocol::bounds::JURY_MAX;
-use groundswell_protocol::facts::{Fact, Statement, Vote, VoteState};
+use groundswell_protocol::facts::{Fact, Statement};
 
 use super::Checkers;
 use super::release::ReleaseModel;
@@ -23,12 +23,10 @@ impl Checkers {
             return false;
         };
         let opened_at = self.releases.get(&vote.rollout).and_then(ReleaseModel::first_opened_at);
-        // Without readings, each of these would be the very same fact as before.
-        let is_repeated = highest <= Vote::rank_of(vote.attempt, vote.state, u32::MAX)
-            || vote.state == VoteState::Staged
-            || opened_at
-                .is_some_and(|at| self.links_faulty_until > at || self.have_enough_restarted(machine, at));
-        highest == fact.rank || vote.readings.is_some() && is_repeated
+        let is_unheard = opened_at
+            .is_some_and(|at| self.links_faulty_until > at || self.have_enough_restarted(machine, at));
+        // Votes with readings are signed all the time, so the newest may not have left when the disk was lost.
+        highest == fact.rank || vote.readings.is_some() || is_unheard
     }
 
     /// Whether the peers asked during recovery may all have missed or lost the earlier beacon. Beacons are held only in
