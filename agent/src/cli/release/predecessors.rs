@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::census::{Census, Member};
-use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::read_text;
+use groundswell_release::definition::{Need, read_text};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::encryption::release::KEYS_FILE;
 use groundswell_release::losses::{self, Loss};
@@ -74,15 +74,14 @@ impl<'a> Predecessors<'a> {
 
     /// A warning, if it replaces a higher version, as a job that was overtaken does. Only numbers with dots compare.
     pub(super) fn higher_version(&self, version: &str) -> Option<String> {
-        let numbers = |text: &str| {
-            let parts = text.trim_start_matches('v').split('.').map(|part| part.parse::<u64>().ok());
-            parts.collect::<Option<Vec<_>>>().filter(|all| all.len() > 1)
+        let is_numbered =
+            |text: &str| text.contains('.') && text.split('.').all(|part| part.parse::<u64>().is_ok());
+        let is_higher = |other: &Manifest| {
+            is_numbered(version)
+                && is_numbered(&other.version)
+                && !Need::at_least(&other.component, &other.version).accepts(version)
         };
-        let own = numbers(version)?;
-        let higher = self
-            .in_force
-            .iter()
-            .find(|one| numbers(&one.manifest.version).is_some_and(|other| other > own))?;
+        let higher = self.in_force.iter().find(|one| is_higher(&one.manifest))?;
         Some(format!(
             "it replaces {}, although {version} is lower: the later build wins, whatever its version",
             name(higher)

@@ -84,7 +84,7 @@ impl RolloutSelector {
         if !of_component.is_empty() {
             return only_audience(&of_component);
         }
-        // No command changes one that has ended, so such a one is no rival for the version.
+        // Commands change only live rollouts, so an ended one of the same version is not ambiguous.
         let mut live = status.rollouts.iter().filter(|one| one.version == id.trim() && one.ending.is_none());
         if let (Some(only), None) = (live.next(), live.next()) {
             return Ok(only);
@@ -201,7 +201,7 @@ fn only_audience<'a>(of_component: &[&'a RolloutStatus]) -> Result<&'a RolloutSt
                 all[0].component,
                 list(&all.iter().copied().map(RolloutMatch::Tracked).collect::<Vec<_>>())
             ),
-            "name one by its id, which stands first, or by its version",
+            "name one by its id, or by its version",
         )),
     }
 }
@@ -211,7 +211,7 @@ fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> CliError {
         Code::Usage,
         "cannot tell which rollout is meant",
         format!("{why}: {}", list(candidates)),
-        "name one by its id, which stands first",
+        "name one by its id",
     )
 }
 
