@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use groundswell_agent::control::api::ServiceView;
+use groundswell_api::messages::ServiceView;
 use groundswell_lab::demo::fleet::Fleet;
 use groundswell_lab::demo::machine::ComponentSection;
 use groundswell_lab::demo::publisher::{Draft, blocking, build_and_sign, publish_to_agent};

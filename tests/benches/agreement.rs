@@ -2,6 +2,8 @@
 //!
 //! `cargo bench -p groundswell-tests --bench agreement -- --agents 30 --rollouts 10 --seeds 40`
 
+#![allow(clippy::print_stderr)]
+
 use groundswell_tests::agreement::table::{Samples, quantile, table};
 use groundswell_tests::agreement::{real, simulated};
 

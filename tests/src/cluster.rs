@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use groundswell_agent::control::Client;
-use groundswell_agent::control::api::{AgentStatus, StreamLine};
+use groundswell_api::Client;
+use groundswell_api::messages::{AgentStatus, StreamLine};
 use groundswell_lab::demo::fleet::{Fleet, enrolment};
 use groundswell_lab::demo::machine::{ComponentSection, Machine};
 use groundswell_lab::demo::publisher::{Draft, blocking, build_and_sign, publish_to_agent};

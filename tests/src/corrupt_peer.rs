@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use groundswell_agent::control::Client;
-use groundswell_agent::link::{Link, LinkSettings, PieceStream, parse_address};
+use groundswell_api::Client;
+use groundswell_config::addresses::parse_address;
 use groundswell_lab::demo::machine::Machine;
+use groundswell_network::link::{Link, LinkSettings, PieceStream};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthNumbers;
 use groundswell_protocol::facts::{Fact, Statement, Vote, VoteState};

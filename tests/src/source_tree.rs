@@ -145,17 +145,25 @@ fn mark_tests(sources: &mut [SourceFile]) {
     }
 }
 
-/// The workspace crates listed in one section of `package`'s Cargo.toml, without the `groundswell-` prefix.
-pub fn workspace_dependencies(package: &str, section: &str) -> Vec<String> {
-    let manifest = workspace().join(package).join("Cargo.toml");
-    let text = std::fs::read_to_string(&manifest).expect("a package's Cargo.toml");
-    let table: Table = text.parse().expect("TOML");
-    let Some(dependencies) = table.get(section).and_then(toml::Value::as_table) else { return Vec::new() };
-    dependencies.keys().filter_map(|name| Some(name.strip_prefix("groundswell-")?.to_owned())).collect()
+fn manifest(folder: &str) -> Table {
+    let text = std::fs::read_to_string(workspace().join(folder).join("Cargo.toml"));
+    text.expect("a Cargo.toml").parse().expect("TOML")
 }
 
-/// The sections of a Cargo.toml that make one package depend on another.
-pub const SECTIONS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
+/// The folders of the workspace's crates.
+pub fn workspace_members() -> Vec<String> {
+    manifest("")["workspace"]["members"].clone().try_into().expect("a list of folders")
+}
+
+/// The workspace crates that `package` needs outside its tests, without the `groundswell-` prefix.
+pub fn workspace_dependencies(package: &str) -> Vec<String> {
+    let manifest = manifest(package);
+    let targets = manifest.get("target").and_then(toml::Value::as_table).into_iter().flat_map(Table::values);
+    let lists =
+        manifest.get("dependencies").into_iter().chain(targets.filter_map(|one| one.get("dependencies")));
+    let names = lists.filter_map(toml::Value::as_table).flat_map(Table::keys);
+    names.filter_map(|name| Some(name.strip_prefix("groundswell-")?.to_owned())).collect()
+}
 
 /// The file of module `name`, which is declared in the file `parent`.
 pub fn module_file(parent: &Path, name: &str) -> Option<PathBuf> {

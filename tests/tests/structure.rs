@@ -1,7 +1,7 @@
 //! Checks on the source tree: crate dependencies, purity of the core, file length, module headers and doc links.
 
 use groundswell_tests::source_tree::{
-    PACKAGES, SECTIONS, module_file, pages, sources, workspace_dependencies,
+    PACKAGES, module_file, pages, sources, workspace_dependencies, workspace_members,
 };
 
 const FILE_LINES_MAX: usize = 600;
@@ -32,25 +32,49 @@ fn assert_no_problems(problems: &[String]) {
     assert!(problems.is_empty(), "\n{}", problems.join("\n"));
 }
 
+/// The folders of all crates. Each may use those before it; the first two use no other.
+const LAYERS: [&str; 25] = [
+    "protocol",
+    "delta",
+    "agent/units",
+    "simulator",
+    "agent/release",
+    "agent/settings",
+    "agent/http",
+    "agent/api",
+    "agent/explain",
+    "agent/history",
+    "agent/config",
+    "agent/storage",
+    "agent/secrets",
+    "agent/scrape",
+    "agent/web",
+    // The operator's commands come before everything that runs an agent.
+    "agent/cli",
+    "agent/network",
+    "agent/reporting",
+    "agent/running",
+    "agent/measuring",
+    "agent/components",
+    "agent/lab",
+    "agent/daemon",
+    "agent",
+    "tests",
+];
+
 #[test]
 fn crates_depend_on_each_other_in_one_direction() {
-    let allowed: [(&str, &[&str]); 9] = [
-        ("protocol", &[]),
-        ("delta", &[]),
-        ("simulator", &["protocol", "delta"]),
-        ("agent/release", &["protocol", "delta"]),
-        ("agent/settings", &["protocol", "release"]),
-        ("agent/daemon", &["protocol", "delta", "release", "settings"]),
-        ("agent/lab", &["protocol", "delta", "release", "daemon"]),
-        ("agent/web", &["protocol", "release", "daemon"]),
-        ("agent", &["protocol", "delta", "release", "settings", "daemon", "lab", "web", "simulator"]),
-    ];
-    for (package, allowed) in allowed {
-        for used in SECTIONS.iter().flat_map(|section| workspace_dependencies(package, section)) {
-            assert!(allowed.contains(&used.as_str()), "{package} depends on {used}");
+    let mut members = workspace_members();
+    members.retain(|member| !LAYERS.contains(&member.as_str()));
+    assert!(members.is_empty(), "give these a place in LAYERS: {members:?}");
+    for (place, package) in LAYERS.iter().enumerate() {
+        let before = if place < 2 { &[] } else { &LAYERS[..place] };
+        for used in workspace_dependencies(package) {
+            let is_before = before.iter().any(|folder| folder.rsplit('/').next() == Some(&used));
+            assert!(is_before, "{package} depends on {used}");
         }
     }
-    assert_eq!(workspace_dependencies("agent/release", "dependencies"), ["delta", "protocol"]);
+    assert_eq!(workspace_dependencies("agent/release"), ["delta", "protocol"]);
 }
 
 #[test]

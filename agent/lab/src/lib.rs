@@ -6,9 +6,6 @@
 //! | [`bench`](mod@bench) | `swell bench`: transfers compared with other clients, and cost by size |
 //! | [`delta_bench`] | `swell delta bench`: deltas compared with other tools |
 
-// `eprintln!` panics if standard error is closed or full, which would kill a service.
-#![warn(clippy::print_stderr)]
-
 pub mod bench;
 pub mod delta_bench;
 pub mod demo;

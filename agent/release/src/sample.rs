@@ -299,3 +299,10 @@ pub fn condition() -> Condition {
         budget: Some(budget()),
     }
 }
+
+/// A ring that waits. All but `dev` need an approval.
+pub fn ring(name: &str, first: u32, end: u32) -> RingStatus {
+    let plan = Ring { name: name.to_owned(), approve: name != "dev", ..Ring::default() };
+    let state = RingState::Waiting;
+    RingStatus { plan, first, end, state, approved: false, soak_left_ms: None, checked_by: None, check: None }
+}

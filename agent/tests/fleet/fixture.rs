@@ -1,5 +1,7 @@
 //! Machines on loopback that join with a token. Each has a folder of its name, which `@NAME` in a command stands for.
 
+#![allow(clippy::print_stderr)]
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
@@ -8,7 +10,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
 
-use groundswell_agent::control::api::AgentStatus;
+use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::node::status::Signing;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Machines that nobody can dial.
 
-use groundswell_agent::link::RouteKind;
+use groundswell_api::network::RouteKind;
 use rustix::process::Signal;
 
 use crate::fixture::Fleet;

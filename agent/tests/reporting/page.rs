@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use groundswell_agent::control::testing::{TestServer, large_fleet};
+use groundswell_daemon::control::testing::{TestServer, large_fleet};
 use groundswell_lab::demo::fleet::enrolment;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::census::Enrolment;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use groundswell_agent::service::runner::{InstanceCommand, InstanceState, Program};
+use groundswell_running::service::runner::{InstanceCommand, InstanceState, Program};
 
 use crate::fixture::*;
 

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use groundswell_agent::service::process::ProcessRunner;
-use groundswell_agent::service::runner::{
+use groundswell_running::service::process::ProcessRunner;
+use groundswell_running::service::runner::{
     Instance, InstanceCommand, InstanceState, InstanceStatus, Program, Runner, Socket, SocketSpec,
 };
-use groundswell_agent::service::systemd::SystemdRunner;
+use groundswell_running::service::systemd::SystemdRunner;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

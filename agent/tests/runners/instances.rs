@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use groundswell_agent::service::runner::{InstanceCommand, InstanceState, Program};
+use groundswell_running::service::runner::{InstanceCommand, InstanceState, Program};
 
 use crate::fixture::*;
 

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use groundswell_agent::service::ServiceError;
-use groundswell_agent::service::runner::{InstanceState, Program, Socket, SocketSpec};
+use groundswell_running::service::ServiceError;
+use groundswell_running::service::runner::{InstanceState, Program, Socket, SocketSpec};
 use rustix::fs::{OFlags, fcntl_getfl, fstat};
 use rustix::net::sockopt::{set_socket_reuseport, socket_acceptconn, socket_reuseport};
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_agent::service::RunAs;
-use groundswell_agent::service::runner::{InstanceState, Program};
-use groundswell_agent::service::systemd::journal_arguments;
 use groundswell_release::definition::{Resources, Sandbox};
+use groundswell_running::service::RunAs;
+use groundswell_running::service::runner::{InstanceState, Program};
+use groundswell_running::service::systemd::journal_arguments;
 
 use crate::fixture::*;
 use crate::sockets::{identity, two_on_one_port};

@@ -4,8 +4,8 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use groundswell_agent::service::runner::Program;
-use groundswell_agent::service::sandbox::{keeper_command, unenforced};
+use groundswell_running::service::runner::Program;
+use groundswell_running::service::sandbox::{keeper_command, unenforced};
 use rustix::process::Signal;
 
 use crate::fixture::{Keeper, SWELL, assert_contains, folder, nobody, read, shell, wait_until, write};

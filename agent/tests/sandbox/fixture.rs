@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use groundswell_agent::service::runner::Program;
-use groundswell_agent::service::sandbox::keeper_command;
-use groundswell_agent::service::{Account, KILL_NOW, RunAs};
+use groundswell_running::service::runner::Program;
+use groundswell_running::service::sandbox::keeper_command;
+use groundswell_running::service::{Account, KILL_NOW, RunAs};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::{NamedTempFile, TempDir};
 

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use groundswell_agent::service::KILL_NOW;
-use groundswell_agent::service::image::{load, prune};
-use groundswell_agent::service::runner::Program;
+use groundswell_running::service::KILL_NOW;
+use groundswell_running::service::image::{load, prune};
+use groundswell_running::service::runner::Program;
 use rustix::process::Signal;
 use serde_json::json;
 

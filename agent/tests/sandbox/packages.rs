@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-use groundswell_agent::service::package::{self, find_replaced, install_command};
-use groundswell_agent::service::runner::Program;
+use groundswell_running::service::package::{self, find_replaced, install_command};
+use groundswell_running::service::runner::Program;
 use rustix::fs::{FlockOperation, fcntl_lock};
 
 use crate::fixture::{Keeper, SWELL, assert_contains, nobody, read, rerun_with, wait_until, write};

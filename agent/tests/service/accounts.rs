@@ -1,14 +1,16 @@
 //! Tests services and probes that run as a different user than the agent. They need root.
 
-use super::fixture::{DEADLINE, Fixture, read_when_there, switch};
-use super::probes::{RunningProbe, in_slot, shell};
-use groundswell_agent::service::{Account, Folders, RunAs, ServiceError, check_access};
-use groundswell_protocol::facts::health::Health;
-use groundswell_release::tree_files::Directory;
-use rustix::process::geteuid;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
+
+use groundswell_protocol::facts::health::Health;
+use groundswell_release::tree_files::Directory;
+use groundswell_running::service::{Account, Folders, RunAs, ServiceError, check_access};
+use rustix::process::geteuid;
+
+use super::fixture::{DEADLINE, Fixture, read_when_there, switch};
+use super::probes::{RunningProbe, in_slot, shell};
 
 /// The `nobody` account. Without root, checks the error and returns `None`, and the caller skips its test.
 async fn nobody() -> Option<Account> {

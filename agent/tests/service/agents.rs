@@ -1,15 +1,17 @@
 //! Tests that services survive an agent restart and are adopted by the next agent.
 
-use crate::fixture::{
-    Fixture, Load, SWELL, is_running, port, read_when_there, served_version, service_in, signal, switch,
-    until, until_gone,
-};
-use command_fds::{CommandFdExt, FdMapping};
-use groundswell_agent::service::{Service, ServiceError, Sockets, Supervisor};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Child;
+
+use command_fds::{CommandFdExt, FdMapping};
+use groundswell_running::service::{Service, ServiceError, Sockets, Supervisor};
+
+use crate::fixture::{
+    Fixture, Load, SWELL, is_running, port, read_when_there, served_version, service_in, signal, switch,
+    until, until_gone,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn running_service_is_adopted_without_a_restart() {

@@ -1,15 +1,16 @@
 //! Test helpers: a component's slots and settings, an HTTP load generator, and polling functions.
 
-use groundswell_agent::service::runner::{Program, RunnerKind};
-use groundswell_agent::service::{Service, ServiceError, ServiceStatus, Sockets, Supervisor};
-use groundswell_release::definition::{OpenedBy, Port, SwitchMode};
-use rustix::process::{Pid, test_kill_process};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
+
+use groundswell_release::definition::{OpenedBy, Port, SwitchMode};
+use groundswell_running::service::runner::{Program, RunnerKind};
+use groundswell_running::service::{Service, ServiceError, ServiceStatus, Sockets, Supervisor};
+use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

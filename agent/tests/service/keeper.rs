@@ -1,11 +1,13 @@
 //! Tests the keeper: all of a version's processes stop with it, and its sockets and folders last while it runs.
 
-use crate::fixture::{DEADLINE, Fixture, is_running, read_when_there, switch, until, until_gone};
-use groundswell_agent::service::{Service, ServiceError};
-use groundswell_lab::demo::process::kill_services;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
+
+use groundswell_lab::demo::process::kill_services;
+use groundswell_running::service::{Service, ServiceError};
+
+use crate::fixture::{DEADLINE, Fixture, is_running, read_when_there, switch, until, until_gone};
 
 /// Starts a daemon in a new session, which writes its pid to the file `daemon`.
 const DAEMON: &str = "setsid sh -c 'echo $$ > daemon.new; mv daemon.new daemon; exec sleep 600' & ";

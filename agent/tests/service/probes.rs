@@ -1,15 +1,17 @@
 //! Tests exec probes: their environment, and that a timeout kills all of their processes.
 
-use crate::fixture::{DEADLINE, SWELL, is_running, until_gone};
-use crate::keeper::read_pid;
-use groundswell_agent::health::{Monitor, ProbeTarget};
-use groundswell_agent::service::runner::Program;
+use std::path::Path;
+
 use groundswell_protocol::facts::health::{Health, HealthReport, NOTE_MAX};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-use std::path::Path;
+use groundswell_running::health::{Monitor, ProbeTarget};
+use groundswell_running::service::runner::Program;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+
+use crate::fixture::{DEADLINE, SWELL, is_running, until_gone};
+use crate::keeper::read_pid;
 
 pub(crate) struct RunningProbe {
     reports: mpsc::Receiver<HealthReport>,

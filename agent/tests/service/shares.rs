@@ -1,10 +1,11 @@
 //! Tests two versions that run side by side, each on a socket of its own.
 
-use crate::fixture::{Fixture, Load, answers_of, is_running, request, signal, start, switch};
-use groundswell_agent::service::runner::RunnerKind;
-use groundswell_agent::service::{Service, Sockets};
 use groundswell_protocol::trust::traffic::TrafficBy::Random;
+use groundswell_running::service::runner::RunnerKind;
+use groundswell_running::service::{Service, Sockets};
 use rustix::process::Signal;
+
+use crate::fixture::{Fixture, Load, answers_of, is_running, request, signal, start, switch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_moves_in_shares_across_agents_and_runners_and_no_request_fails() {

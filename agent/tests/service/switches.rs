@@ -1,13 +1,15 @@
 //! Tests switches between versions on shared sockets.
 
-use crate::fixture::{
-    Fixture, Load, is_running, port, read_when_there, served_version, switch, until, until_gone,
-};
-use groundswell_agent::service::{Service, ServiceError, ServiceState, Sockets};
-use groundswell_release::definition::SwitchMode;
 use std::collections::BTreeMap;
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
+
+use groundswell_release::definition::SwitchMode;
+use groundswell_running::service::{Service, ServiceError, ServiceState, Sockets};
+
+use crate::fixture::{
+    Fixture, Load, is_running, port, read_when_there, served_version, switch, until, until_gone,
+};
 
 async fn switch_under_load(switches: u32, switch_mode: SwitchMode) {
     let fixture = Fixture::new();

@@ -1,7 +1,7 @@
 //! An encrypted release: carried by a member that cannot read it.
 
 use data_encoding::BASE64;
-use groundswell_agent::calls::{Call, Caller};
+use groundswell_api::calls::{Call, Caller};
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_release::encryption::release::KEYS_FILE;
 

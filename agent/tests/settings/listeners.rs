@@ -4,8 +4,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use groundswell_agent::calls::{Call, Caller, message};
-use groundswell_agent::link::{Multiaddr, send_join_request};
+use groundswell_api::calls::{Call, Caller, message};
+use groundswell_config::addresses::Multiaddr;
+use groundswell_network::link::send_join_request;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use serde_json::json;
 

@@ -112,9 +112,9 @@ async fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
     let envelope = Envelope::parse(&sealed).expect("an envelope");
     assert!(envelope.recipients().count() == 4 && envelope.sealed_for(&gone).is_none());
 
-    let ask = groundswell_agent::calls::Call::Key { header: envelope.binding.text.clone(), sealed: None };
+    let ask = groundswell_api::calls::Call::Key { header: envelope.binding.text.clone(), sealed: None };
     let (client, holder) = (story.fleet.client(3), story.fleet.machines()[0].node());
-    assert!(groundswell_agent::calls::Caller::call::<String>(&client, holder, ask).await.is_err());
+    assert!(groundswell_api::calls::Caller::call::<String>(&client, holder, ask).await.is_err());
 
     std::fs::remove_file(story.path("site/secrets/db.secret")).expect("removed");
     story.write("site/other.conf", "x");

@@ -6,7 +6,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Stdio;
 
-use groundswell_agent::component::logs::LogRequest;
+use groundswell_api::logs::LogRequest;
 use groundswell_protocol::trust::names::ComponentName;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};

@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use groundswell_agent::audit::Entry;
-use groundswell_agent::control::Client;
-use groundswell_agent::control::api::AgentStatus;
-use groundswell_agent::control::client::{ClientError, ClientErrorKind};
-use groundswell_agent::control::timeline::Step;
-use groundswell_agent::history::RolloutRecord;
-use groundswell_agent::telemetry::describe::without_output;
+use groundswell_api::Client;
+use groundswell_api::client::{ClientError, ClientErrorKind};
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_api::timeline::Step;
+use groundswell_explain::describe::without_output;
+use groundswell_history::audit::{Entry, line};
 use groundswell_protocol::facts::RolloutId;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
@@ -55,7 +55,7 @@ impl Snapshot {
                 entries: Arc::clone(&before.entries),
             });
         }
-        let entries = match client.audit_entries(ENTRIES_SHOWN).await {
+        let entries = match client.audit_lines(ENTRIES_SHOWN).await.map(|lines| line::entries(&lines)) {
             // An older agent has none, and the status tells of a disk that fails.
             Err(error) if matches!(error.kind, ClientErrorKind::NotFound | ClientErrorKind::Disk) => {
                 Vec::new()

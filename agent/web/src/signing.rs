@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_agent::control::api::SubmitOutcome;
-use groundswell_agent::control::client::ClientError;
-use groundswell_agent::control::command::{self, CommandTarget, Operator};
-use groundswell_agent::control::{approval, promotion};
-use groundswell_agent::explain::{approval_question, commands};
-use groundswell_agent::telemetry::describe::describe_instruction;
+use groundswell_api::client::ClientError;
+use groundswell_api::command::{self, CommandTarget, Operator};
+use groundswell_api::messages::SubmitOutcome;
+use groundswell_api::{approval, promotion};
+use groundswell_explain::describe::describe_instruction;
+use groundswell_explain::{approval_question, commands};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::command::Instruction;

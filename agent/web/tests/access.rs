@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_rustls::TlsConnector;
-use groundswell_agent::config::web::WebConfig;
-use groundswell_agent::control::command::Operator;
-use groundswell_agent::control::testing::{TestServer, large_fleet};
+use groundswell_api::command::Operator;
+use groundswell_config::web::WebConfig;
+use groundswell_daemon::control::testing::{TestServer, large_fleet};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::bundle::FleetBundle;

@@ -1,5 +1,7 @@
 //! `swell-exam`: plants bugs in the protocol core and checks that the simulator catches them.
 
+#![allow(clippy::print_stderr)]
+
 use std::process::ExitCode;
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! `swell-sim report` and `run --report`: run a scenario and write its HTML report.
 
+#![allow(clippy::print_stderr)]
+
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use groundswell_agent::control::api::StreamLine;
+use groundswell_api::messages::StreamLine;
 use groundswell_protocol::node::Event;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::RoleName;

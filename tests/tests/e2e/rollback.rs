@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use groundswell_agent::snapshots::{Reason, Snapshots};
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_storage::snapshots::{Reason, Snapshots};
 use groundswell_tests::binary::swell;
 use groundswell_tests::cluster::{COMPONENT, Cluster};
 use groundswell_tests::trees;

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_agent::control::client::ClientErrorKind;
+use groundswell_api::client::ClientErrorKind;
 use groundswell_protocol::facts::{Fact, Statement};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::RoleName;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_agent::control::client::ClientErrorKind;
+use groundswell_api::client::ClientErrorKind;
 use groundswell_lab::demo::publisher::{Draft, build_unsigned};
 use groundswell_protocol::facts::fact::sign_body;
 use groundswell_protocol::facts::{Beacon, Fact, Heads, RolloutId, SignedFact, Statement};

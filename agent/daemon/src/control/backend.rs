@@ -1,10 +1,15 @@
 //! The interface that an agent implements to serve the control API.
 
-#![cfg(target_os = "linux")]
-
 use std::future::Future;
 
 use axum::body::Bytes;
+use groundswell_api::calls::Answers;
+use groundswell_api::components::{Action, ActionError, ActionOutcome};
+use groundswell_api::maintenance::{RunAnswer, RunRequest};
+use groundswell_api::messages::{AgentStatus, EgressRequest, ReloadOutcome};
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_api::versions::{CleanReport, CleanRequest};
+use groundswell_components::logs::LogSources;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
@@ -12,14 +17,7 @@ use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::io::AsyncRead;
 
-use super::api::{AgentStatus, EgressRequest, ReloadOutcome};
 use super::events::EventStream;
-use crate::calls::Answers;
-use crate::component::api::{Action, ActionError, ActionOutcome};
-use crate::component::keep::{CleanReport, CleanRequest};
-use crate::component::logs::LogSources;
-use crate::history::RolloutRecord;
-use crate::maintenance::api::{RunAnswer, RunRequest};
 
 /// An agent, as the control API's server sees it.
 pub trait Backend: Clone + Send + Sync + 'static {
@@ -85,12 +83,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
 
     /// A rollout's steps, without the first so many.
-    fn timeline(&self, _: RolloutId, _: usize) -> Vec<super::timeline::Step> {
+    fn timeline(&self, _: RolloutId, _: usize) -> Vec<groundswell_api::timeline::Step> {
         Vec::new()
     }
 
-    fn flags(&self) -> crate::flags::FlagList {
-        crate::flags::FlagList::default()
+    fn flags(&self) -> groundswell_api::settings::FlagList {
+        groundswell_api::settings::FlagList::default()
     }
 
     /// Sends a test message. `None` if there is no such receiver.

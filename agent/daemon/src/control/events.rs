@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use groundswell_api::messages::{EventLine, StreamLine};
 use groundswell_protocol::node::{Event, SignedBy};
+use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
-
-use super::api::{EventLine, StreamLine};
 
 /// Events that are kept for late and slow readers.
 pub const RING_MAX: usize = 1_024;
@@ -120,8 +120,6 @@ impl EventStream {
         }
     }
 }
-
-pub use crate::clock::unix_ms;
 
 #[cfg(test)]
 mod tests {

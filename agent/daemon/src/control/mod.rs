@@ -1,21 +1,13 @@
-//! The control API: how people and tools on this machine talk to a running agent.
+//! Serves the control API, whose types and client are in [`groundswell_api`].
 //!
-//! HTTP/1.1 with JSON over a Unix socket; the file mode restricts access to its owner. [`server::Server`] serves a
-//! [`Backend`], [`client::Client`] calls it, [`api`] defines the messages, and [`events::EventLog`] buffers the live
-//! stream.
-//!
-//! The server holds no keys: clients sign operator commands (see [`command`]). It has no port: the optional
-//! TCP listener serves only `GET /metrics`.
+//! [`server::Server`] serves a [`Backend`] on a Unix socket, and [`events::EventLog`] buffers the live stream. The
+//! optional TCP listener serves only `GET /metrics`.
 
-pub mod api;
-pub mod approval;
 pub mod backend;
-mod batch;
-pub mod client;
-pub mod command;
+#[cfg(test)]
+mod command_tests;
 pub mod events;
 mod exposition;
-pub mod promotion;
 mod routes;
 pub mod server;
 mod socket;
@@ -24,16 +16,7 @@ pub mod stored;
 pub mod testing;
 #[cfg(test)]
 mod tests;
-pub mod timeline;
 
-#[cfg(target_os = "linux")]
 pub use backend::{Backend, ImportError};
-pub use client::Client;
 pub use events::{EventLog, EventStream};
-#[cfg(target_os = "linux")]
 pub use socket::check_length as check_socket_path;
-
-/// While this file exists, one agent hands over to another, and clients wait for the socket.
-pub(crate) fn switch_mark(socket: &std::path::Path) -> std::path::PathBuf {
-    socket.with_added_extension("switching")
-}

@@ -1,7 +1,5 @@
 //! The control API's routes and request handlers.
 
-#![cfg(target_os = "linux")]
-
 mod components;
 mod history;
 mod maintenance;
@@ -19,24 +17,25 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post, put};
 use futures::{Stream, StreamExt, stream};
+use groundswell_api::batch;
+use groundswell_api::calls::message::PART_MAX;
+use groundswell_api::messages::{
+    BLOB_MAX, DIGESTS_MAX, DigestList, EgressRequest, ErrorAnswer, ErrorView, EventsQuery, FACT_BODY_MAX,
+    JSON_BODY_MAX, MissingAnswer, ReloadOutcome, Submission, SubmitOutcome,
+};
+use groundswell_api::rollouts::RolloutsAnswer;
+use groundswell_http::budget::{Budget, Share};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::wire::codec;
+use groundswell_release::bundle::encode_facts;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::{ReaderStream, StreamReader};
 use tokio_util::sync::CancellationToken;
 
-use super::api::{
-    BLOB_MAX, DIGESTS_MAX, DigestList, EgressRequest, ErrorAnswer, ErrorView, EventsQuery, FACT_BODY_MAX,
-    JSON_BODY_MAX, MissingAnswer, ReloadOutcome, Submission, SubmitOutcome,
-};
 use super::backend::{Backend, ImportError};
-use super::{batch, exposition};
-use crate::budget::{Budget, Share};
-use crate::calls::message::PART_MAX;
-use crate::history::RolloutsAnswer;
-use groundswell_release::bundle::encode_facts;
+use super::exposition;
 
 /// How long the rest of a refused document is read and dropped.
 const DOCUMENT_DRAIN: Duration = Duration::from_secs(2);

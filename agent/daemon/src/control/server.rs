@@ -1,7 +1,5 @@
 //! The control API server: accepts, limits and shuts down connections. The handlers are in `routes`.
 
-#![cfg(target_os = "linux")]
-
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -90,7 +88,7 @@ impl Listener for TcpListener {
     type Stream = tokio::net::TcpStream;
     async fn accept(&self) -> std::io::Result<Self::Stream> {
         let (stream, _) = TcpListener::accept(self).await?;
-        crate::budget::end_when_unread(&stream, HEAD_TIMEOUT);
+        groundswell_http::budget::end_when_unread(&stream, HEAD_TIMEOUT);
         Ok(stream)
     }
 }

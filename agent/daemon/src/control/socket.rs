@@ -1,7 +1,5 @@
 //! Creates the control socket file: owner-only, exclusive to one agent, and removed on exit.
 
-#![cfg(target_os = "linux")]
-
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::fd::OwnedFd;

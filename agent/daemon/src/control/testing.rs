@@ -6,6 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use groundswell_api::client::Client;
+use groundswell_api::messages::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_api::timeline::{Change, Step};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BeaconInstalled, Fact, Failure, RolloutId, SignedFact, VoteState};
 use groundswell_protocol::identity::KeyPair;
@@ -21,13 +25,9 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::api::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
-use super::client::Client;
 use super::events::{EventLog, EventStream};
 use super::server::Server;
-use super::timeline::{Change, Step};
 use super::{Backend, ImportError};
-use crate::history::RolloutRecord;
 
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 pub const CAPACITY_BYTES: u64 = 1_000_000;

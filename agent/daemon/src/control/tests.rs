@@ -3,6 +3,10 @@
 use std::io::Cursor;
 use std::os::unix::fs::PermissionsExt;
 
+use groundswell_api::calls::{Call, Caller};
+use groundswell_api::client::{Client, ClientErrorKind};
+use groundswell_api::command;
+use groundswell_api::messages::{BLOB_MAX, DIGESTS_MAX, FACT_BODY_MAX, StreamLine, SubmitOutcome};
 use groundswell_protocol::bounds::NOTE_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
@@ -14,13 +18,9 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use super::Backend;
-use super::api::{BLOB_MAX, DIGESTS_MAX, FACT_BODY_MAX, StreamLine, SubmitOutcome};
-use super::client::{Client, ClientErrorKind};
-use super::command;
 use super::events::RING_MAX;
 use super::server::{BindError, Server};
 use super::testing::{TEST_TIMEOUT, TestServer, fleet, key, rollout};
-use crate::calls::{Call, Caller};
 
 /// Sends raw bytes and returns the whole answer.
 async fn raw_request(server: &TestServer, request: &[u8]) -> String {

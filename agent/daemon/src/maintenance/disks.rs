@@ -1,7 +1,5 @@
 //! Measures free space, and foresees from its trend when a disk will be full.
 
-#![cfg(target_os = "linux")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -9,17 +7,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_api::maintenance::DiskView;
+use groundswell_config::FreeSpace;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::{read_json, write_json};
+use groundswell_running::service::Folders;
+use groundswell_units::clock::unix_ms;
+use groundswell_units::words::{list, roughly, size};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::api::DiskView;
 use super::jobs::Surroundings;
-use super::words::{list, roughly, size};
-use crate::clock::unix_ms;
-use crate::config::FreeSpace;
-use crate::service::Folders;
 
 /// In the data folder.
 const FILE: &str = "disks.json";

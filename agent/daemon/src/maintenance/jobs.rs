@@ -1,32 +1,30 @@
 //! Keeps a task for each configured job, and gathers what they show.
 
-#![cfg(target_os = "linux")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use groundswell_api::components::ActionError;
+use groundswell_api::maintenance::{DiskView, JobView, MaintenanceView, Run, RunAnswer, RunRequest};
+use groundswell_api::versions::{CleanReport, CleanRequest};
+use groundswell_components::backup::{BackupOutcome, BackupRequest};
+use groundswell_components::status::Statuses;
+use groundswell_config::timetable::Place;
+use groundswell_config::{JobConfig, JobKind};
+use groundswell_measuring::Demand;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::nearest::nearest;
+use groundswell_running::service::systemd::timers;
+use groundswell_units::clock::unix_ms;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::api::{DiskView, JobView, MaintenanceView, Run, RunAnswer, RunRequest};
 use super::scheduler::{self, Channels};
-use super::timetable::Place;
 use super::warnings::{self, WarningLog};
 use super::{disks, record};
-use crate::clock::unix_ms;
-use crate::component::api::ActionError;
-use crate::component::backup::{BackupOutcome, BackupRequest};
-use crate::component::keep::{CleanReport, CleanRequest};
-use crate::component::status::Statuses;
-use crate::config::{JobConfig, JobKind};
-use crate::measure::Demand;
-use crate::service::systemd::timers;
 
 /// Requests to run that wait for one job's task.
 const CALLS_MAX: usize = 8;

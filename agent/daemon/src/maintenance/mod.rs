@@ -4,22 +4,18 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`timetable`] | this machine's slots in a job's windows |
 //! | `jobs`, `scheduler`, `record` | a task for each job, and what it keeps across restarts |
 //! | `work`, `rotation` | what the jobs do |
 //! | `disks`, `warnings` | free space and its trend; the policy's and the token's end |
-//! | [`api`] | an operator's views |
 
-pub mod api;
 mod disks;
 mod jobs;
 mod record;
+mod requirements;
 mod rotation;
 mod scheduler;
-pub mod timetable;
 mod warnings;
-mod words;
 mod work;
 
-#[cfg(target_os = "linux")]
 pub(crate) use jobs::{Maintenance, Request, RunResult, Surroundings};
+pub use requirements::check_job;

@@ -1,15 +1,12 @@
 //! `maintenance/NAME/record.json` in the data folder: what a job keeps across restarts.
 
-#![cfg(target_os = "linux")]
-
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use groundswell_api::maintenance::{Outcome, Run, StartedBy};
+use groundswell_config::timetable::Progress;
 use groundswell_release::disk::{read_json, write_json};
 use serde::{Deserialize, Serialize};
-
-use super::api::{Outcome, Run, StartedBy};
-use super::timetable::Progress;
 
 const FILE: &str = "record.json";
 const RUNS_MAX: usize = 10;

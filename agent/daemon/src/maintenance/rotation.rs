@@ -3,8 +3,6 @@
 //! A log is copied and truncated, so its program needs no signal. Lines written in that instant may be lost. The logs
 //! folder belongs to the program's user, so nothing in it is reached through a link.
 
-#![cfg(target_os = "linux")]
-
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
@@ -14,10 +12,9 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use groundswell_running::service::{Folders, rotate_output};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
-
-use crate::service::{Folders, rotate_output};
 
 /// Levels of folders below the logs folder.
 const DEPTH_MAX: u8 = 4;

@@ -1,25 +1,23 @@
 //! One job's task: waits for its slot, has it done, and reports each run.
 
-#![cfg(target_os = "linux")]
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use groundswell_api::components::ActionError;
+use groundswell_api::maintenance::{DiskView, JobView, Outcome, Run, RunAnswer, RunRequest, Slot, StartedBy};
+use groundswell_config::JobConfig;
+use groundswell_config::timetable::Place;
+use groundswell_running::service::systemd::timers::Timer;
+use groundswell_units::clock::unix_ms;
+use groundswell_units::words::roughly;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::api::{DiskView, JobView, Outcome, Run, RunAnswer, RunRequest, Slot, StartedBy};
 use super::jobs::{Request, RunResult, Surroundings};
 use super::record::{self, JobRecord};
-use super::timetable::Place;
-use super::words::roughly;
 use super::work::{self, Attempt, TRIAL_POLL};
-use crate::clock::unix_ms;
-use crate::component::api::ActionError;
-use crate::config::JobConfig;
-use crate::service::systemd::timers::Timer;
 
 /// The wall clock may be set, and the machine may sleep.
 const SLEEP_MAX: Duration = Duration::from_secs(30);

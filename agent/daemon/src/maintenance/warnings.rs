@@ -1,13 +1,12 @@
 //! Warns in time before the policy, this machine's token or a disk runs out.
 
-#![cfg(target_os = "linux")]
-
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::api::{DiskView, Resource, Warning};
+use groundswell_api::maintenance::{DiskView, Resource, Warning};
+use groundswell_units::words::roughly;
+
 use super::disks::shortage;
-use super::words::roughly;
 
 const DAY: u64 = 86_400;
 /// The holders of the root keys may take weeks to gather.

@@ -1,25 +1,23 @@
 //! Performs one run of a job.
 
-#![cfg(target_os = "linux")]
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use groundswell_api::maintenance::{DiskView, Outcome};
+use groundswell_api::versions::CleanRequest;
+use groundswell_components::backup::{BackupOutcome, BackupRequest};
+use groundswell_config::{FreeSpace, JobCommand, JobConfig, JobKind};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::service::OWN_BINARY;
+use groundswell_running::service::process::ProcessRunner;
+use groundswell_running::service::runner::{Program, Runner, RunnerKind};
+use groundswell_running::service::systemd::{self, timers};
+use groundswell_units::clock::unix_ms;
+use groundswell_units::words::{count, list, size};
 use tokio_util::sync::CancellationToken;
 
-use super::api::{DiskView, Outcome};
 use super::jobs::{Request, Surroundings};
-use super::words::{count, list, size};
 use super::{disks, record, rotation};
-use crate::clock::unix_ms;
-use crate::component::backup::{BackupOutcome, BackupRequest};
-use crate::component::keep::CleanRequest;
-use crate::config::{FreeSpace, JobCommand, JobConfig, JobKind};
-use crate::service::OWN_BINARY;
-use crate::service::process::ProcessRunner;
-use crate::service::runner::{Program, Runner, RunnerKind};
-use crate::service::systemd::{self, timers};
 
 /// How often a job that waits for a trial looks whether it has ended.
 pub(super) const TRIAL_POLL: Duration = Duration::from_millis(500);
@@ -210,7 +208,7 @@ impl Attempt<'_> {
             ..Program::default()
         };
         program.environment.insert("SWELL_JOB".to_owned(), name.clone());
-        if let Some(wanted) = self.job.run_as() {
+        if let Some(wanted) = super::requirements::run_as(&self.job) {
             program.account = Some(wanted.look_up().await.map_err(|error| error.to_string())?);
         }
         let runner: Box<dyn Runner> = match uses_systemd(self.job) {

@@ -2,10 +2,10 @@
 
 use std::io;
 
+use groundswell_api::network::Caps;
+use groundswell_network::transfer::{Pacing, TransferClock};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use groundswell_agent::transfer::{Caps, Pacing, TransferClock};
 
 /// Streams that share the cap.
 const STREAMS: usize = 4;

@@ -13,19 +13,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use groundswell_config::addresses::parse_address;
+use groundswell_network::courtesy::{BackgroundLimit, Uplink};
+use groundswell_network::link::{IncomingPieces, Link, LinkSettings};
+use groundswell_network::streams::{LinkStreams, opened_by_peers, start_background_limit};
+use groundswell_network::transfer::{Transfer, TransferEvent, TransferLimits, Want};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_storage::store::blobs::{BlobStore, StoreLimits};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::network::address_of;
 use super::{foreground, tracker};
-use groundswell_agent::courtesy::{BackgroundLimit, Uplink};
-use groundswell_agent::driver::streams::{LinkStreams, opened_by_peers};
-use groundswell_agent::link::{IncomingPieces, Link, LinkSettings, parse_address};
-use groundswell_agent::store::blobs::{BlobStore, StoreLimits};
-use groundswell_agent::transfer::{Transfer, TransferEvent, TransferLimits, Want};
 
 const PORT: u16 = 7400;
 const READ_BYTES: usize = 256 << 10;
@@ -120,7 +121,7 @@ async fn swarm(task: &NodeTask) -> Result<(), BoxError> {
 
 /// Starts the background limit in the same way as an agent.
 fn background_limit(link: &Link, transfer: &Transfer) -> BackgroundLimit {
-    groundswell_agent::driver::start_background_limit(Uplink::new(Some("eth0".to_owned())), link, transfer)
+    start_background_limit(Uplink::new(Some("eth0".to_owned())), link, transfer)
 }
 
 /// One link stream per receiver, to measure the transport alone.
@@ -229,7 +230,7 @@ fn add_peer_addresses(task: &NodeTask, link: &Link) {
 /// Adds all peers and waits for as many connections as an agent maintains.
 async fn connect_to_peers(task: &NodeTask, link: &Link) {
     add_peer_addresses(task, link);
-    let expected = (task.nodes - 1).min(groundswell_agent::link::CONNECTIONS_TARGET);
+    let expected = (task.nodes - 1).min(groundswell_network::link::CONNECTIONS_TARGET);
     while link.connected().len() < expected {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }

@@ -1,14 +1,13 @@
 //! Child processes of a benchmark: spawning, line-based control and resource usage.
 
-use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use groundswell_agent::courtesy::Uplink;
+use groundswell_network::courtesy::Uplink;
 
 /// For steps that are normally instant.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(20);

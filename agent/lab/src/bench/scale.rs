@@ -11,14 +11,14 @@ use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::problem::Problem;
+use groundswell_running::own_usage;
 use serde::Serialize;
 
 use crate::demo::fleet::Fleet;
 use crate::demo::machine::ComponentSection;
 use crate::demo::process::peak_resident_bytes;
 use crate::demo::publisher::{Draft, build_and_sign, client_problem, publish_to_agent};
-use groundswell_agent::telemetry::process;
-use groundswell_release::problem::Problem;
 
 const TIMEOUT: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -79,7 +79,7 @@ pub async fn measure_cost(
     drafts.iter().try_for_each(|draft| write_tree(draft, load)).map_err(write_error)?;
 
     check_stop(stop)?;
-    let own_cpu = || process::usage().unwrap_or_default().cpu;
+    let own_cpu = || own_usage::usage().unwrap_or_default().cpu;
     let before = own_cpu();
     let releases: Result<Vec<_>, _> =
         drafts.iter().map(|draft| build_and_sign(fleet.directory(), draft)).collect();

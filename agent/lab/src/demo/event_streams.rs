@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use groundswell_api::Client;
+use groundswell_api::messages::StreamLine;
 use groundswell_protocol::node::Event;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout_at};
-
-use groundswell_agent::control::Client;
-use groundswell_agent::control::api::StreamLine;
 
 const INBOX_MAX: usize = 1_024;
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);

@@ -3,20 +3,20 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use groundswell_api::Client;
+use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Signing;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::census::enrol;
+use groundswell_release::fleet::{FleetDirectory, KeyStorage, NewRole};
+use groundswell_release::problem::Problem;
 use tokio::time::{Instant, sleep};
 
 use super::machine::{ComponentSection, Machine, shut_down_all};
 use super::publisher::valid_until;
-use groundswell_agent::control::Client;
-use groundswell_agent::control::api::AgentStatus;
-use groundswell_release::census::enrol;
-use groundswell_release::fleet::{FleetDirectory, KeyStorage, NewRole};
-use groundswell_release::problem::Problem;
 
 const BOOTSTRAP_NODES: usize = 3;
 /// Links that a node needs to count as ready. Smaller fleets must be fully meshed.

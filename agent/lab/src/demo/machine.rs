@@ -4,14 +4,14 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
+use groundswell_api::Client;
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_release::keys;
+use groundswell_release::problem::Problem;
 use libp2p::identity::Keypair;
 use serde::Serialize;
 
 use super::process::AgentProcess;
-use groundswell_agent::control::Client;
-use groundswell_release::keys;
-use groundswell_release::problem::Problem;
 
 /// Longest path of a Unix socket: sun_path of unix(7), with its final zero.
 const SOCKET_PATH_MAX: usize = 107;
@@ -314,7 +314,7 @@ mod tests {
         let fleet = dir.path().join("it's a \"fleet\".bundle");
         let file = machine.agent_file(&fleet, vec![machine.peer_address()], vec![component]);
         machine.configure(&file).expect("written");
-        let config = groundswell_agent::config::Config::read(&machine.config()).expect("valid");
+        let config = groundswell_config::Config::read(&machine.config()).expect("valid");
         assert_eq!((config.fleet, config.data), (fleet, machine.data()));
         assert_eq!(config.components[0].listen, [machine.service()]);
         assert_eq!(config.bootstrap[0].to_string(), machine.peer_address());

@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use groundswell_release::problem::Problem;
+use groundswell_running::service::base_environment;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
+use super::UserVersions;
+use super::narrator::Narrator;
 use super::publisher::blocking;
 use super::tree::copy_tree;
-use super::{UserVersions, narrator::Narrator};
-use groundswell_agent::service::base_environment;
-use groundswell_release::problem::Problem;
 
 /// Limits the search for a bad version; each candidate costs one run of the check.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,17 +4,15 @@
 //! [`kill_services`] uses those records so that no service outlives its data directory.
 
 use std::fs::{self, OpenOptions};
-use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
-use rustix::process::{Pid, Signal, kill_process};
-
-use groundswell_agent::service::KILL_NOW;
 use groundswell_release::problem::Problem;
+use groundswell_running::service::KILL_NOW;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Covers the services' grace period and the agent's final writes.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);

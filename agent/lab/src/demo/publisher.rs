@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use groundswell_api::Client;
+use groundswell_api::client::{ClientError, ClientErrorKind};
+use groundswell_api::messages::SubmitOutcome;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::time::UnixSeconds;
@@ -11,11 +14,6 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
-use tokio::runtime::Handle;
-
-use groundswell_agent::control::Client;
-use groundswell_agent::control::api::SubmitOutcome;
-use groundswell_agent::control::client::{ClientError, ClientErrorKind};
 use groundswell_release::build::{BuildRequest, build};
 use groundswell_release::directory::{NamedBlob, ReleaseDirectory};
 use groundswell_release::fleet::FleetDirectory;
@@ -23,6 +21,7 @@ use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::{PublishSummary, Recipient, publish};
 use groundswell_release::sign::sign;
+use tokio::runtime::Handle;
 
 /// How long documents of a fleet on loopback are valid.
 const VALID_FOR: Duration = Duration::from_secs(24 * 3600);

@@ -5,6 +5,9 @@ use std::time::Duration;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::rollout::roster::Roster;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_ms;
 use tokio::time::Instant;
 
 use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
@@ -12,9 +15,6 @@ use super::narrator::{Narrator, bytes};
 use super::publisher::{client_problem, publish_to_agent};
 use super::testbed::{CounterSnapshot, Testbed};
 use super::timeline::{Milestone, Timeline, seconds};
-use groundswell_agent::control::events::unix_ms;
-use groundswell_release::directory::ReleaseDirectory;
-use groundswell_release::problem::Problem;
 
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Added to the timeout for each megabyte of the release.

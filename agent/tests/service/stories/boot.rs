@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use groundswell_agent::component::api::Action;
-use groundswell_agent::views::RunnerKind;
+use groundswell_api::components::{Action, RunnerKind};
 use groundswell_protocol::trust::names::ComponentName;
 use tempfile::TempDir;
 

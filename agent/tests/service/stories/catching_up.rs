@@ -1,6 +1,6 @@
 //! Code and settings change as one step, a machine that has failed catches up, and health tells the truth.
 
-use groundswell_agent::component::api::Action;
+use groundswell_api::components::Action;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::{SLEEPS, Story, read};

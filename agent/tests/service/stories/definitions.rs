@@ -1,6 +1,6 @@
 //! What a machine takes and refuses, needs, shares of traffic, and an operator's commands.
 
-use groundswell_agent::component::api::{Action, ComponentState};
+use groundswell_api::components::{Action, ComponentState};
 
 use super::{SLEEPS, Story, http_service, read};
 use crate::fixture::{Load, answers_of, is_running, request, served_version, until_gone};

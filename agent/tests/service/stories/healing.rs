@@ -1,6 +1,6 @@
 //! The steps of healing.
 
-use groundswell_agent::component::api::{Action, ComponentState};
+use groundswell_api::components::{Action, ComponentState};
 use rustix::process::Signal;
 
 use super::{SLEEPS, Story, http_service};

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use groundswell_agent::component::record::ComponentRecord;
+use groundswell_components::record::ComponentRecord;
 use rustix::process::{Signal, geteuid};
 
 use super::{SLEEPS, Story, read};

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use groundswell_agent::maintenance::api::{JobView, Outcome, Run, RunRequest, StartedBy};
-use groundswell_agent::snapshots::Snapshots;
-use groundswell_agent::views::RunnerKind;
+use groundswell_api::components::RunnerKind;
+use groundswell_api::maintenance::{JobView, Outcome, Run, RunRequest, StartedBy};
+use groundswell_storage::snapshots::Snapshots;
 
 use super::{SLEEPS, Story, read};
 use crate::fixture::{SWELL, tested_runner, until_gone};

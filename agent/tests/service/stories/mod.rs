@@ -19,8 +19,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use groundswell_agent::component::api::{Action, ComponentState, ComponentView};
-use groundswell_agent::component::record::ComponentRecord;
+use groundswell_api::components::{Action, ComponentState, ComponentView};
+use groundswell_components::record::ComponentRecord;
 use groundswell_lab::demo::fleet::Fleet;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::names::ComponentName;

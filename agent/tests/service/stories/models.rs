@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use groundswell_agent::component::api::Action;
+use groundswell_api::components::Action;
 use rustix::process::Signal;
 use serde_json::Value;
 

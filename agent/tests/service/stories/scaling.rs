@@ -1,6 +1,6 @@
 //! Instances follow the load, and a recommendation says why they do not.
 
-use groundswell_agent::component::api::ComponentState;
+use groundswell_api::components::ComponentState;
 
 use super::{SLEEPS, Story, http_service, read};
 use crate::fixture::Load;

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use groundswell_agent::config::web::WebConfig;
+use groundswell_config::web::WebConfig;
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
 use groundswell_release::text;

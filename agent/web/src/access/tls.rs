@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures_rustls::TlsAcceptor;
-use groundswell_agent::config::web::WebConfig;
+use groundswell_config::web::WebConfig;
 use groundswell_release::problem::Problem;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::ops::Range;
 
-use groundswell_agent::control::timeline::{Change, Step};
-use groundswell_agent::explain::formatting::{count, span};
+use groundswell_api::timeline::{Change, Step};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_units::formatting::{count, span};
 use maud::{Markup, html};
 
 use super::parts::{Tone, notice};

@@ -1,6 +1,6 @@
 //! The pages that do not change by themselves: signing in, confirming a command, and errors.
 
-use groundswell_agent::telemetry::describe::describe_instruction;
+use groundswell_explain::describe::describe_instruction;
 use groundswell_release::problem::Problem;
 use maud::{Markup, html};
 

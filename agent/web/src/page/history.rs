@@ -1,9 +1,9 @@
 //! Earlier rollouts, and the end of the audit log.
 
-use groundswell_agent::audit::Entry;
-use groundswell_agent::explain::formatting::span;
-use groundswell_agent::history::RolloutRecord;
-use groundswell_agent::telemetry::describe::{describe_ending, describe_signers};
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_explain::describe::{describe_ending, describe_signers};
+use groundswell_history::audit::Entry;
+use groundswell_units::formatting::span;
 use maud::{Markup, html};
 
 use super::parts::{ROWS, Tone, badge, cell, notice, titled};

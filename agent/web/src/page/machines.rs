@@ -1,12 +1,12 @@
 //! The table of machines.
 
-use groundswell_agent::control::api::AgentStatus;
-use groundswell_agent::explain::formatting::{count, span, truncated_list};
-use groundswell_agent::explain::past::release_names;
-use groundswell_agent::telemetry::behind::{by_machine, describe};
-use groundswell_agent::telemetry::member_health::MemberHealth;
+use groundswell_api::messages::AgentStatus;
+use groundswell_explain::behind::{by_machine, describe};
+use groundswell_explain::member_health::MemberHealth;
+use groundswell_explain::past::release_names;
 use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
 use groundswell_protocol::node::status::MemberStatus;
+use groundswell_units::formatting::{count, span, truncated_list};
 use maud::html;
 
 use super::parts::{Tone, badge, cell, pager, sentence, shown, table};

@@ -14,10 +14,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use groundswell_agent::control::timeline::Step;
-use groundswell_agent::explain::Wording;
-use groundswell_agent::telemetry::describe::describe_rollout_state;
-use groundswell_agent::telemetry::describe::gates::utc;
+use groundswell_api::timeline::Step;
+use groundswell_explain::Wording;
+use groundswell_explain::describe::describe_rollout_state;
+use groundswell_explain::describe::gates::utc;
 use groundswell_protocol::facts::RolloutId;
 use maud::{Markup, html};
 use serde::Deserialize;

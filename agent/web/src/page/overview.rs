@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_agent::explain::formatting::{bytes, count, when};
-use groundswell_agent::explain::past::release_names;
-use groundswell_agent::explain::rules::unwatched_here;
-use groundswell_agent::explain::{clock_warning, explain_with, missing_lines};
-use groundswell_agent::telemetry::behind;
-use groundswell_agent::telemetry::describe::gates::marks;
-use groundswell_agent::telemetry::describe::{
+use groundswell_explain::behind;
+use groundswell_explain::describe::gates::marks;
+use groundswell_explain::describe::{
     describe_health, describe_rollout_state, describe_waiting, needs_operator,
 };
-use groundswell_agent::telemetry::member_health::MemberHealth;
+use groundswell_explain::member_health::MemberHealth;
+use groundswell_explain::past::release_names;
+use groundswell_explain::rules::unwatched_here;
+use groundswell_explain::{clock_warning, explain_with, missing_lines};
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::status::{BehindStatus, ComponentStatus, RolloutStatus, Signing};
+use groundswell_units::formatting::{bytes, count, when};
 use maud::{Markup, html};
 
 use super::machines::is_silent;

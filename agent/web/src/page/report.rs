@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_agent::audit::dora::Figures;
-use groundswell_agent::audit::verify::Verification;
-use groundswell_agent::audit::{Entry, Kind};
-use groundswell_agent::telemetry::describe::describe_signers;
-use groundswell_agent::telemetry::describe::gates::utc;
+use groundswell_explain::describe::describe_signers;
+use groundswell_explain::describe::gates::utc;
+use groundswell_history::audit::dora::Figures;
+use groundswell_history::audit::verify::Verification;
+use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;

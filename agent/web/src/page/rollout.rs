@@ -1,17 +1,16 @@
 //! One rollout: why it is where it is, its waves and rings, charts, numbers and votes.
 
-use groundswell_agent::control::approval::next_unapproved;
-use groundswell_agent::control::timeline::Step;
-use groundswell_agent::explain::formatting::{bytes, seconds};
-use groundswell_agent::explain::{explain_with, past, rings, rules};
-use groundswell_agent::history::RolloutRecord;
-use groundswell_agent::telemetry::describe::gates::describe_ring;
-use groundswell_agent::telemetry::describe::{
+use groundswell_api::rollouts::next_unapproved;
+use groundswell_api::rollouts::{RolloutRecord, describe_ring};
+use groundswell_api::timeline::Step;
+use groundswell_explain::describe::{
     describe_ending, describe_health_numbers, describe_signers, describe_stop_reason, describe_vote,
 };
+use groundswell_explain::{explain_with, past, rings, rules};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::measure::words::amount;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
+use groundswell_units::formatting::{bytes, seconds};
 use maud::{Markup, html};
 
 use super::overview::state_badges;

@@ -1,8 +1,8 @@
-use groundswell_agent::audit::{Entry, Kind};
-use groundswell_agent::control::Backend;
-use groundswell_agent::control::testing::{FakeBackend, large_fleet};
-use groundswell_agent::explain::explain_with;
-use groundswell_agent::history::RolloutRecord;
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_daemon::control::Backend;
+use groundswell_daemon::control::testing::{FakeBackend, large_fleet};
+use groundswell_explain::explain_with;
+use groundswell_history::audit::{Entry, Kind};
 
 use super::*;
 
@@ -10,7 +10,7 @@ const HOSTILE: &str = "<script>alert(\"x\")</script>";
 
 async fn snapshot(machines: u32) -> (Snapshot, Vec<Step>) {
     let (node, steps) = large_fleet(machines, 0);
-    let agent = groundswell_agent::control::api::AgentStatus {
+    let agent = groundswell_api::messages::AgentStatus {
         node,
         now_unix_ms: 600_000,
         ..FakeBackend::default().status().await

@@ -13,7 +13,7 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Extension, Router, middleware};
 use futures::{StreamExt, stream};
-use groundswell_agent::explain::Wording;
+use groundswell_explain::Wording;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_release::problem::Problem;
 use serde::Deserialize;

@@ -12,22 +12,23 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::StreamExt;
+use groundswell_api::components::{Action, ActionError, ActionOutcome};
+use groundswell_api::diff::{Diff, DiffRequest, VersionDiff};
+use groundswell_api::logs::{LogItem, LogLine, LogRequest};
+use groundswell_api::messages::ComponentList;
+use groundswell_api::versions::{CleanReport, CleanRequest, History};
+use groundswell_components::diff::compare;
+use groundswell_components::record::ComponentRecord;
+use groundswell_components::{logs, versions};
 use groundswell_protocol::node::status::ComponentStatus;
 use groundswell_release::nearest::nearest;
+use groundswell_storage::slots::Component;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::{ApiError, RouterState, read_body};
-use crate::component::api::{Action, ActionError, ActionOutcome};
-use crate::component::diff::{Diff, DiffRequest, VersionDiff, compare};
-use crate::component::keep::{CleanReport, CleanRequest};
-use crate::component::logs::{self, LogItem, LogLine, LogRequest};
-use crate::component::record::ComponentRecord;
-use crate::component::versions::{self, History};
 use crate::control::Backend;
-use crate::control::api::ComponentList;
 use crate::control::server::CONNECTIONS_MAX;
-use crate::slots::Component;
 
 const BODY_MAX: usize = 4 * 1024;
 /// Readers of output may stay for days, and must leave connections for other requests.

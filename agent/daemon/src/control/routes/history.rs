@@ -10,15 +10,15 @@ use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use groundswell_api::timeline::Step;
+use groundswell_history::audit::{self, line};
 use groundswell_protocol::facts::RolloutId;
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
 
 use super::{ApiError, RouterState};
-use crate::audit::{self, line};
 use crate::control::Backend;
-use crate::control::timeline::Step;
 
 pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
     Router::new()

@@ -4,12 +4,12 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::routing::post;
 use axum::{Json, Router};
+use groundswell_api::components::ActionError;
+use groundswell_api::maintenance::RunAnswer;
 
 use super::components::read_json;
 use super::{ApiError, RouterState};
-use crate::component::api::ActionError;
 use crate::control::Backend;
-use crate::maintenance::api::RunAnswer;
 
 pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
     Router::new().route("/v1/maintenance/{job}/run", post(run::<B>))

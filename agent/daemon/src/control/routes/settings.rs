@@ -5,15 +5,14 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
 use data_encoding::BASE64;
+use groundswell_api::settings::{FlagList, SettingsFile, SettingsView};
+use groundswell_components::decrypting::plain_files;
+use groundswell_components::record::ComponentRecord;
 use groundswell_settings::folder::Folder;
 
 use super::stored::on_disk;
 use super::{ApiError, RouterState};
-use crate::component::decrypting::plain_files;
-use crate::component::record::ComponentRecord;
 use crate::control::Backend;
-use crate::control::stored::{SettingsFile, SettingsView};
-use crate::flags::FlagList;
 
 pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
     Router::new().route("/v1/flags", get(flags::<B>)).route("/v1/settings/{component}", get(settings::<B>))

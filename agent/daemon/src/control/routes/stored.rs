@@ -4,15 +4,16 @@ use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
+use groundswell_api::snapshots::{SnapshotVerdict, SnapshotView};
+use groundswell_components::record::ComponentRecord;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::ArchivedRelease;
+use groundswell_storage::archive;
+use groundswell_storage::snapshots::{SnapshotError, Snapshots};
 
 use super::{ApiError, RouterState};
-use crate::component::record::ComponentRecord;
 use crate::control::Backend;
-use crate::control::stored::{SnapshotVerdict, SnapshotView, Storage};
-use crate::history::archive;
-use crate::snapshots::{SnapshotError, Snapshots};
+use crate::control::stored::Storage;
 
 const SEE_LIST: &str = "see those that exist with `swell snapshot list`";
 

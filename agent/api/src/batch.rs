@@ -1,0 +1,47 @@
+//! Many small blobs in one request: for each its digest, its length in 8 bytes (little-endian), and its bytes.
+
+use axum::body::Bytes;
+use groundswell_protocol::digest::Digest;
+
+/// In bytes.
+pub const BODY_MAX: usize = 16 << 20;
+pub const BLOBS_MAX: usize = 8_192;
+
+pub fn encode(blobs: &[(Digest, Vec<u8>)]) -> Vec<u8> {
+    let mut body = Vec::new();
+    for (digest, content) in blobs {
+        body.extend(digest.0);
+        body.extend((content.len() as u64).to_le_bytes());
+        body.extend(content);
+    }
+    body
+}
+
+/// `None` if it ends in the middle of a blob, or has too many.
+pub fn decode(body: &Bytes) -> Option<Vec<(Digest, Bytes)>> {
+    let (mut blobs, mut rest) = (Vec::new(), &body[..]);
+    while !rest.is_empty() && blobs.len() < BLOBS_MAX {
+        let (digest, after) = rest.split_first_chunk()?;
+        let (length, after) = after.split_first_chunk()?;
+        let (content, after) = after.split_at_checked(u64::from_le_bytes(*length).try_into().ok()?)?;
+        blobs.push((Digest(*digest), body.slice_ref(content)));
+        rest = after;
+    }
+    rest.is_empty().then_some(blobs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_or_oversized_batch_is_rejected() {
+        let (one, two) = (Digest([1; 32]), Digest([2; 32]));
+        let body = Bytes::from(encode(&[(one, b"abc".to_vec()), (two, Vec::new())]));
+        assert_eq!(decode(&body), Some(vec![(one, Bytes::from("abc")), (two, Bytes::new())]));
+        let readable: Vec<usize> =
+            (0..body.len()).filter(|end| decode(&body.slice(..end)).is_some()).collect();
+        assert_eq!(readable, [0, 43]);
+        assert_eq!(decode(&encode(&vec![(one, Vec::new()); BLOBS_MAX + 1]).into()), None);
+    }
+}

@@ -1,0 +1,99 @@
+//! A person's signed order to one machine. It answers a challenge of that machine, so it works once and needs no clock.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::signed::{Message, Signed, Signers};
+use serde::{Deserialize, Serialize};
+use wincode::{SchemaRead, SchemaWrite};
+
+use super::message::refusal;
+
+const OPEN_MAX: usize = 1_024;
+/// Time to type a passphrase, or to touch a token.
+const VALID_FOR: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Debug, SchemaRead, SchemaWrite)]
+pub struct Permit {
+    pub node: NodeId,
+    pub challenge: Digest,
+    pub order: Order,
+}
+
+impl Message for Permit {
+    const KIND: &str = "permit 1";
+}
+
+#[derive(Clone, Debug, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Order {
+    /// Answered with batches of lines, and at the end with `null`.
+    Logs { component: ComponentName, lines: u32, follow: bool },
+    /// Makes a snapshot from a copy, and is answered with its id. A machine that waits for state also restores it.
+    FetchCopy {
+        head: Signed,
+        holders: Vec<NodeId>,
+        /// The copy's secret, sealed for this machine.
+        secret: Vec<u8>,
+    },
+    /// Like `Logs`, with secrets removed before the lines leave the machine.
+    RedactedLogs { component: ComponentName, lines: u32 },
+}
+
+/// The challenges that this node has given out, and to whom.
+#[derive(Default)]
+pub struct Challenges(Mutex<VecDeque<(Digest, NodeId, Instant)>>);
+
+impl Challenges {
+    pub fn issue(&self, caller: NodeId) -> io::Result<Digest> {
+        let mut challenge = Digest([0; 32]);
+        getrandom::fill(&mut challenge.0).map_err(|error| io::Error::other(error.to_string()))?;
+        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        open.truncate(OPEN_MAX - 1);
+        open.push_front((challenge, caller, Instant::now()));
+        Ok(challenge)
+    }
+
+    /// The caller must still decide whether these signers may give this order.
+    pub fn redeem(&self, permit: &Signed, own: NodeId, caller: NodeId) -> io::Result<(Order, Signers)> {
+        let (permit, signers) = permit
+            .open::<Permit>()
+            .filter(|(permit, _)| permit.node == own)
+            .ok_or_else(|| refusal("the permit is not valid for this machine"))?;
+        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = open.iter().position(|(challenge, to, at)| {
+            (*challenge, *to) == (permit.challenge, caller) && at.elapsed() < VALID_FOR
+        });
+        open.remove(found.ok_or_else(|| refusal("the permit is used or too old"))?);
+        Ok((permit.order, signers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::identity::KeyPair;
+
+    use super::*;
+
+    #[test]
+    fn a_permit_works_once_on_its_machine_for_its_caller() {
+        let [own, caller, other] = [1, 2, 3].map(|seed| KeyPair::from_seed(&[seed; 32]).public());
+        let (challenges, order) = (
+            Challenges::default(),
+            Order::Logs { component: ComponentName::new("web").unwrap(), lines: 1, follow: false },
+        );
+        let permit = Signed::by(
+            &Permit { node: own, challenge: challenges.issue(caller).unwrap(), order },
+            &[&KeyPair::from_seed(&[4; 32])],
+        );
+        assert!(challenges.redeem(&permit, other, caller).is_err());
+        assert!(challenges.redeem(&permit, own, other).is_err());
+        assert!(challenges.redeem(&permit, own, caller).is_ok());
+        assert!(challenges.redeem(&permit, own, caller).is_err());
+    }
+}

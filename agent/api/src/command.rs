@@ -1,0 +1,172 @@
+//! Builds and signs operator commands on the client side: no agent ever holds an operator's key.
+
+use std::sync::Arc;
+
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::command::{Command, Instruction};
+use groundswell_protocol::trust::names::to_note;
+use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::{self, AnySigner, Signer};
+use groundswell_release::problem::Problem;
+use groundswell_release::signers::choose_signers;
+use groundswell_release::verified::VerifiedRelease;
+
+use crate::Client;
+use crate::client::{ClientError, ClientErrorKind};
+
+/// Supplies the operator's keys and fleet bundle.
+pub trait Operator {
+    /// Loads the keys. Called for each command, so that they do not stay in memory.
+    fn keys(&self) -> Result<Vec<AnySigner>, Problem>;
+
+    /// The bundle to verify the agent's claims against. `None` means that the agent is trusted.
+    fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<FleetBundle>, Problem>;
+}
+
+/// The rollout that a command targets, and the documents needed to sign it.
+#[derive(Clone, Debug)]
+pub struct CommandTarget {
+    /// If `vouched` is set, the signed fields come from the verified documents.
+    pub rollout: RolloutStatus,
+    /// The fleet's documents.
+    pub bundle: FleetBundle,
+    /// The verified release; `None` if the agent was trusted without verification.
+    pub vouched: Option<VerifiedRelease>,
+}
+
+impl CommandTarget {
+    /// Looks up the rollout that an agent reports. Given the operator's `own` bundle, verifies the agent's claims
+    /// against it; the agent's bundle is used if it is a valid successor.
+    ///
+    /// # Errors
+    /// If the request fails, or the agent's claims are not backed by signatures.
+    pub async fn look_up(
+        client: &Client,
+        claimed: &RolloutStatus,
+        own: Option<&FleetBundle>,
+    ) -> Result<Self, ClientError> {
+        let bundle = fleet_documents(client, own).await?;
+        if own.is_none() {
+            return Ok(Self { rollout: claimed.clone(), bundle, vouched: None });
+        }
+        let what = "cannot verify which release the command is for";
+        let documents = match client.release(claimed.rollout).await {
+            Ok(documents) => documents,
+            Err(error) if error.kind != ClientErrorKind::NotFound => return Err(error),
+            // Keeps scripts working during a fleet upgrade. Once the policy excludes old agents, none can pose as one.
+            Err(_) if may_be_too_old(&client.status().await?.version, &bundle) => {
+                return Ok(Self { rollout: claimed.clone(), bundle, vouched: None });
+            }
+            Err(error) => {
+                return Err(ClientError {
+                    what: what.to_owned(),
+                    why: format!("the agent does not provide the signed release ({})", error.why),
+                    todo: "name the socket of another agent, or pass --trust-agent to skip verification"
+                        .to_owned(),
+                    ..error
+                });
+            }
+        };
+        let manifest = documents.first().cloned();
+        let vouched = VerifiedRelease::check(claimed, documents, &bundle)
+            .and_then(|vouched| check_gates(claimed, manifest, &bundle).map(|()| vouched))
+            .map_err(|why| {
+                bad_input(
+                    what,
+                    why,
+                    "do not trust this agent: name another one's socket, and look at its machine",
+                )
+            })?;
+        let (members, targets) = (vouched.members, vouched.targets.clone());
+        let rollout = RolloutStatus { members, targets, ..claimed.clone() };
+        Ok(Self { rollout, bundle, vouched: Some(vouched) })
+    }
+
+    /// Picks the policy version to sign under and as many of `keys` as it requires. Fails if there are too few.
+    pub fn signers<'a, S: Signer>(&self, keys: &'a [S]) -> Result<(u32, Vec<&'a S>), Problem> {
+        let choose = |policy: &Arc<Policy>| {
+            let signers = choose_signers(policy, RoleName::Operator, keys, "cannot sign the command")?;
+            Ok((policy.version, signers))
+        };
+        let newest = self.bundle.newest_policy();
+        // Prefer a policy that every member of the rollout understands, so that the command reaches them all.
+        let mut understood = (1..=newest.version).rev().filter_map(|version| self.bundle.policy(version));
+        match understood.find(|policy| policy.needs_agent <= self.rollout.needs_agent).map(choose) {
+            Some(Ok(chosen)) => Ok(chosen),
+            _ => choose(newest),
+        }
+    }
+
+    /// Signs the command under the given policy version.
+    pub fn sign<S: Signer>(
+        &self,
+        instruction: Instruction,
+        note: &str,
+        policy: u32,
+        signers: &[&S],
+    ) -> Result<SignedFact, Problem> {
+        let statement = statement(self.rollout.rollout, instruction, note, policy);
+        Ok(keys::sign_statement(self.bundle.fleet(), statement, signers)?.signed)
+    }
+}
+
+/// The agent's policies and census. With the operator's `own` bundle, the newer of the two, which must agree.
+pub async fn fleet_documents(client: &Client, own: Option<&FleetBundle>) -> Result<FleetBundle, ClientError> {
+    let theirs = FleetBundle::from_facts(client.trust().await?).map_err(|why| {
+        let todo = "check the agent's log and its fleet bundle";
+        bad_input("cannot use the agent's fleet documents", why, todo)
+    })?;
+    let Some(own) = own else { return Ok(theirs) };
+    own.clone().newer_of(&theirs).map_err(|why| {
+        let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
+        bad_input("your fleet bundle and the agent disagree", why, todo)
+    })
+}
+
+/// An approval names its ring by position, so an agent that renamed rings could get the wrong one approved.
+fn check_gates(
+    claimed: &RolloutStatus,
+    manifest: Option<SignedFact>,
+    bundle: &FleetBundle,
+) -> Result<(), String> {
+    let fact = manifest.and_then(|signed| Fact::read(bundle.fleet(), signed).ok());
+    let Some(Statement::Manifest(manifest)) = fact.as_ref().map(|fact| &fact.statement) else {
+        return Err("the document is not a manifest".to_owned());
+    };
+    let parts =
+        manifest.bundle.iter().flat_map(|bundle| &bundle.parts).map(|part| (&part.component, part.order));
+    let is_as_signed = claimed.gates.rings.iter().map(|ring| &ring.plan).eq(&manifest.plan.rings)
+        && claimed.gates.bundle.iter().map(|part| (&part.component, part.order)).eq(parts);
+    is_as_signed
+        .then_some(())
+        .ok_or_else(|| "the agent reports other rings or parts than were signed".to_owned())
+}
+
+/// Whether an agent of this version may be unable to serve the signed documents.
+fn may_be_too_old(agent: &str, bundle: &FleetBundle) -> bool {
+    let is_old = agent.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::EXTENSIBLE);
+    is_old && bundle.newest_policy().needs_agent < AgentVersion::EXTENSIBLE
+}
+
+fn bad_input(what: &str, why: String, todo: &str) -> ClientError {
+    ClientError { kind: ClientErrorKind::BadInput, what: what.to_owned(), why, todo: todo.to_owned() }
+}
+
+/// Builds the command statement, truncating `note` to fit.
+pub fn statement(rollout: RolloutId, instruction: Instruction, note: &str, policy: u32) -> Statement {
+    Statement::Command(Command { rollout, policy, instruction, note: to_note(note) })
+}
+
+/// Pause, outranking every pause and resume that `rollout` has seen.
+pub fn pause(rollout: &RolloutStatus) -> Instruction {
+    Instruction::Flow { counter: rollout.next_flow_counter, pause: true }
+}
+
+/// Resume, outranking every pause and resume that `rollout` has seen.
+pub fn resume(rollout: &RolloutStatus) -> Instruction {
+    Instruction::Flow { counter: rollout.next_flow_counter, pause: false }
+}

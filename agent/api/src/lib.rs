@@ -1,0 +1,26 @@
+//! The control API: how people and tools talk to a running agent. The command line, the page and the daemon share it.
+//!
+//! HTTP/1.1 with JSON over a Unix socket, whose mode restricts access to its owner. [`messages`] lists the requests, and
+//! [`Client`] makes them. The agent holds no operator's key: clients sign ([`command`], [`approval`], [`promotion`]).
+//! [`calls`] go through the agent to any other member. The other modules are plain data, by topic.
+
+pub mod approval;
+pub mod batch;
+pub mod calls;
+pub mod client;
+pub mod command;
+pub mod components;
+pub mod diff;
+pub mod logs;
+pub mod maintenance;
+pub mod messages;
+pub mod network;
+pub mod promotion;
+pub mod receivers;
+pub mod rollouts;
+pub mod settings;
+pub mod snapshots;
+pub mod timeline;
+pub mod versions;
+
+pub use client::Client;

@@ -1,0 +1,252 @@
+//! Runs the console against a fake fleet over a real socket, for work on the screen layout.
+//!
+//! ```text
+//! cargo run -p groundswell-cli --example console_preview -- serve /tmp/preview.sock
+//! cargo run -p groundswell-cli --example console_preview -- show /tmp/preview.sock
+//! ```
+//! The fleet alternates between good and bad releases, and accepts commands from the console.
+
+#[path = "../src/console/sample.rs"]
+mod sample;
+
+use std::error::Error;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use groundswell_api::command::Operator;
+use groundswell_api::messages::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_cli::console::{self, ConsoleOptions};
+use groundswell_daemon::control::server::Server;
+use groundswell_daemon::control::{Backend, EventLog, EventStream, ImportError};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::node::event::{Event, Refusal};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::{InputVerdict, Status};
+use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::policy::{FleetId, RoleName};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::policy::{RolePlan, create_fleet};
+use groundswell_release::problem::Problem;
+use groundswell_reporting::telemetry::metrics::Metrics;
+use groundswell_running::own_usage;
+use groundswell_units::clock::unix_ms;
+use tokio::io::AsyncRead;
+use tokio_util::sync::CancellationToken;
+
+use sample::SampleFleet;
+
+const STEP: Duration = Duration::from_millis(700);
+
+#[derive(Clone)]
+struct Preview {
+    scenario: Arc<Mutex<SampleFleet>>,
+    bundle: FleetBundle,
+    log: EventLog,
+    metrics: Metrics,
+    started_unix_ms: u64,
+}
+
+impl Preview {
+    fn with_scenario<T>(&self, act: impl FnOnce(&mut SampleFleet) -> T) -> T {
+        act(&mut self.scenario.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn emit(&self, events: Vec<Event>) {
+        for event in events {
+            self.metrics.observe(&event);
+            self.log.push(event);
+        }
+    }
+
+    async fn run_releases(self) {
+        for sequence in 3_u64.. {
+            let version = format!("1.{}.0", sequence - 1);
+            let bad = sequence % 2 == 0;
+            self.emit(self.with_scenario(|scenario| scenario.publish(&version, sequence, bad)));
+            while !self.with_scenario(|scenario| scenario.is_idle()) {
+                tokio::time::sleep(STEP).await;
+                self.emit(self.with_scenario(SampleFleet::step));
+            }
+            tokio::time::sleep(STEP * 6).await;
+        }
+    }
+}
+
+fn apply_instruction(rollout: &mut RolloutStatus, instruction: Instruction) {
+    match instruction {
+        Instruction::Flow { counter, pause } => {
+            rollout.paused = pause;
+            rollout.next_flow_counter = counter + 1;
+        }
+        Instruction::Stop => {
+            rollout.ending = Some(Ending::Stopped);
+            rollout.stopped_why = Some("an operator ended it".to_owned());
+        }
+        Instruction::Promote(open) => rollout.open = open,
+        Instruction::Waive(waiver) => rollout.gates.waiver = Some(waiver),
+        Instruction::Approve(last) => {
+            rollout.gates.rings.iter_mut().take(last as usize + 1).for_each(|ring| ring.approved = true);
+        }
+    }
+}
+
+impl Backend for Preview {
+    async fn status(&self) -> AgentStatus {
+        let usage = own_usage::usage().unwrap_or_default();
+        let counters = Counters { resident_bytes: usage.resident_bytes, ..Counters::default() };
+        self.metrics.set_counters(&counters);
+        AgentStatus {
+            maintenance: Default::default(),
+            history: Default::default(),
+            receivers: Vec::new(),
+            membership: Default::default(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            pid: std::process::id(),
+            started_unix_ms: self.started_unix_ms,
+            now_unix_ms: unix_ms(),
+            node: self.with_scenario(|scenario| scenario.status.clone()),
+            services: Vec::new(),
+            written: Vec::new(),
+            components: Vec::new(),
+            transfers: Vec::new(),
+            swarm: SwarmView::default(),
+            counters,
+        }
+    }
+
+    async fn submit(&self, fact: SignedFact) -> InputVerdict {
+        let events = self.with_scenario(|scenario| {
+            let fact = Fact::read(scenario.status.fleet, fact).ok()?;
+            let Statement::Command(command) = fact.statement else { return None };
+            let known = scenario.status.rollouts.iter_mut().find(|it| it.rollout == command.rollout)?;
+            apply_instruction(known, command.instruction);
+            let rollout = command.rollout;
+            Some(vec![Event::Commanded { rollout, instruction: command.instruction, note: command.note }])
+        });
+        match events {
+            Some(events) => {
+                self.emit(events);
+                InputVerdict::Accepted
+            }
+            None => InputVerdict::Refused(Refusal::MissingParent),
+        }
+    }
+
+    async fn trust(&self) -> Vec<SignedFact> {
+        self.bundle.facts()
+    }
+
+    async fn release(&self, _: RolloutId) -> Vec<SignedFact> {
+        Vec::new()
+    }
+
+    async fn reload(&self) -> Result<ReloadOutcome, String> {
+        Err("a preview has no configuration".to_owned())
+    }
+
+    async fn rollouts(&self) -> Vec<RolloutRecord> {
+        Vec::new()
+    }
+
+    fn events(&self, after: u64) -> EventStream {
+        self.log.subscribe(after)
+    }
+
+    async fn missing(&self, digests: Vec<Digest>) -> Vec<Digest> {
+        digests
+    }
+
+    async fn import(&self, _: Digest, _: u64, _: impl AsyncRead + Send + Unpin) -> Result<(), ImportError> {
+        Err(ImportError::Local("a preview keeps no blobs".to_owned()))
+    }
+
+    async fn import_many(&self, blobs: Vec<(Digest, axum::body::Bytes)>) -> Result<(), ImportError> {
+        for (digest, content) in blobs {
+            self.import(digest, content.len() as u64, &content[..]).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_egress(&self, _: EgressRequest) -> Result<(), String> {
+        Err("a preview sends nothing".to_owned())
+    }
+
+    fn metrics(&self) -> String {
+        self.metrics.render()
+    }
+}
+
+async fn serve(socket: PathBuf) -> Result<(), Box<dyn Error>> {
+    let server = Server::bind(socket, None).await?;
+    let key = sample_key();
+    let role = |role| RolePlan { role, keys: vec![key.public()], threshold: 1 };
+    let bundle = create_fleet("acme", &RoleName::ALL.map(role), 4_000_000_000, &[&key])?;
+    let mut generated = SampleFleet::idle(12);
+    generated.status.fleet = bundle.fleet();
+    let preview = Preview {
+        scenario: Arc::new(Mutex::new(generated)),
+        bundle,
+        log: EventLog::new(),
+        metrics: Metrics::new(),
+        started_unix_ms: unix_ms(),
+    };
+    preview.emit(vec![Event::Recovered { boot: 2 }, Event::Census { version: 3, members: 12 }]);
+    let stop = CancellationToken::new();
+    let serving = tokio::spawn(server.serve(preview.clone(), stop.clone()));
+    tokio::select! {
+        () = preview.run_releases() => {}
+        ended = tokio::signal::ctrl_c() => ended?,
+    }
+    stop.cancel();
+    Ok(serving.await?)
+}
+
+fn sample_key() -> KeyPair {
+    KeyPair::from_seed(&[9; 32])
+}
+
+struct SampleOperator;
+
+impl Operator for SampleOperator {
+    fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
+        Ok(vec![Box::new(sample_key())])
+    }
+
+    fn bundle(&self, _: &[PublicKey], _: FleetId) -> Result<Option<FleetBundle>, Problem> {
+        Ok(None)
+    }
+}
+
+fn explain(_: &Status, rollout: &RolloutStatus) -> String {
+    let (open, members) = (rollout.open.min(rollout.members), rollout.members);
+    format!(
+        "{} {} has opened {open} of {members} nodes.\n\nThe gate waits for more of them to prove healthy.",
+        rollout.component, rollout.version
+    )
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let mut argv = std::env::args().skip(1);
+    let (verb, socket) = (argv.next(), argv.next().map(PathBuf::from));
+    match (verb.as_deref(), socket) {
+        (Some("serve"), Some(socket)) => serve(socket).await,
+        (Some("show"), Some(socket)) => {
+            let no_color = std::env::var_os("NO_COLOR").is_some();
+            let options = ConsoleOptions {
+                client: groundswell_api::Client::new(socket),
+                operator: Box::new(SampleOperator),
+                no_color,
+                explain,
+            };
+            Ok(console::run(options).await?)
+        }
+        _ => Err("usage: `serve SOCKET` or `show SOCKET`".into()),
+    }
+}

@@ -1,0 +1,79 @@
+//! Finds the members whose agent version is too old for a document, as far as the local agent knows.
+
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::status::Status;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_units::formatting::count;
+
+/// Most members listed by name.
+const NAMED_MAX: usize = 8;
+
+/// Members that may not meet a minimum agent version.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OutdatedAgents {
+    pub(crate) older: Vec<NodeId>,
+    /// The queried agent has not been linked to these since it started.
+    pub(crate) unknown: Vec<NodeId>,
+}
+
+impl OutdatedAgents {
+    pub(crate) fn of(status: &Status, needs: AgentVersion) -> Self {
+        let mut agents = Self::default();
+        for member in &status.members {
+            match member.agent {
+                Some(version) if version < needs => agents.older.push(member.enrolment.node),
+                Some(_) => {}
+                None => agents.unknown.push(member.enrolment.node),
+            }
+        }
+        agents
+    }
+}
+
+/// `3 members (1a2b3c4d, …)`.
+pub(crate) fn describe_members(nodes: &[NodeId]) -> String {
+    let names: Vec<String> = nodes.iter().take(NAMED_MAX).map(NodeId::short).collect();
+    let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };
+    format!("{} ({}{more})", count(nodes.len() as u64, "member"), names.join(", "))
+}
+
+/// Parses a version argument. Rejects versions newer than this program, whose features it cannot know.
+pub(crate) fn parse_agent(text: &str) -> Result<AgentVersion, String> {
+    let version: AgentVersion = text.parse().map_err(|error| format!("{error}"))?;
+    if text.contains(['-', '+']) {
+        return Err(format!("pre-release and build suffixes are not supported: write {version}"));
+    }
+    if version > AgentVersion::OWN {
+        return Err(format!(
+            "this program is {}, and cannot tell what agent {version} understands: use that program",
+            AgentVersion::OWN
+        ));
+    }
+    Ok(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn members_are_grouped_by_agent_version() {
+        let mut status = sample::status(Vec::new());
+        status.members[1].agent = Some(AgentVersion::FIRST);
+        status.members[2].agent = None;
+        let agents = OutdatedAgents::of(&status, AgentVersion::EXTENSIBLE);
+        assert_eq!(agents.older, [status.members[1].enrolment.node]);
+        assert_eq!(agents.unknown, [status.members[2].enrolment.node]);
+        assert_eq!(describe_members(&agents.older), "1 member (01010101)");
+        assert!(OutdatedAgents::of(&status, AgentVersion::FIRST).older.is_empty());
+    }
+
+    #[test]
+    fn future_and_malformed_versions_are_rejected() {
+        assert_eq!(parse_agent("v0.2"), Ok(AgentVersion::new(0, 2, 0)));
+        assert!(parse_agent("99.0.0").expect_err("later").contains("use that program"));
+        assert!(parse_agent("two").is_err() && parse_agent("0.2.0-rc1").is_err());
+    }
+}

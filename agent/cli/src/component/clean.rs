@@ -1,0 +1,96 @@
+//! `swell component clean`: removes old versions, and says why the others stay.
+
+use std::fmt::Write;
+
+use clap::Args;
+use groundswell_api::versions::{CleanReport, CleanRequest, CleanedVersion, Reason};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::values::{Size, Time};
+use groundswell_units::formatting::{bytes, count};
+
+use crate::daemon::SocketArgs;
+use crate::failure::CliError;
+use crate::progress::spinner;
+use crate::screen::{CommandOutput, Screen, literal, table};
+
+/// Removes old versions from this machine
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell component clean --dry-run                  # what stays, and why
+  swell component clean web --versions 0           # all that may go
+  swell component clean --age 30d --bytes 2GB
+
+The agent applies each component's `keep` of agent.toml by itself. A limit given here replaces that one, this once. \
+The active version, the one to go back to and those that a rollout needs always stay.")]
+pub struct CleanArgs {
+    /// The component [default: all]
+    #[arg(value_parser = ComponentName::new)]
+    component: Option<ComponentName>,
+    /// Remove nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Keep at most this many old versions of a component
+    #[arg(long, value_name = "N")]
+    versions: Option<u16>,
+    /// Keep only old versions that ran within this time
+    #[arg(long, value_name = "TIME", value_parser = from_text::<Time>)]
+    age: Option<Time>,
+    /// Keep at most this much of a component's old versions
+    #[arg(long, value_name = "SIZE", value_parser = from_text::<Size>)]
+    bytes: Option<Size>,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+pub(super) fn run(args: CleanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let CleanArgs { component, dry_run, versions, age, bytes, socket } = args;
+    let age_ms = age.map(|age| age.0.as_millis().try_into().unwrap_or(u64::MAX));
+    let what = CleanRequest { component, dry_run, versions, age_ms, bytes: bytes.map(|size| size.0) };
+    let _spinner = spinner("cleaning", screen);
+    let report = socket.daemon()?.request(async |client| client.clean(&what).await)?;
+    Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.errors.is_empty()))
+}
+
+/// Reads a value as `component.toml` does.
+fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_value(text.into())
+}
+
+fn render(report: &CleanReport, screen: Screen) -> String {
+    let mut text = String::new();
+    if !report.versions.is_empty() {
+        let rows: Vec<_> = report.versions.iter().map(|one| row(one, report.dry_run)).collect();
+        text = table(screen, ["COMPONENT", "VERSION", "TREE", "SIZE", "", "WHY"], &rows);
+    }
+    for error in &report.errors {
+        let _ = writeln!(text, "error   {}", screen.bad(error));
+    }
+    let removed = report.versions.iter().filter(|one| one.removed).count() as u64;
+    let (versions, freed) = (count(removed, "version"), bytes(report.freed_bytes));
+    let _ = match (removed, report.dry_run) {
+        (0, _) => writeln!(text, "nothing to remove"),
+        (_, true) => writeln!(text, "would remove {versions} and free {freed}"),
+        (_, false) => writeln!(text, "removed {versions} and freed {freed}"),
+    };
+    text
+}
+
+fn row(one: &CleanedVersion, dry_run: bool) -> [String; 6] {
+    let fate = match (one.removed, dry_run) {
+        (false, _) => "stays",
+        (true, true) => "would go",
+        (true, false) => "removed",
+    };
+    let why = match one.reason {
+        Reason::Active => "the active one",
+        Reason::Fallback => "the one to go back to",
+        Reason::Rollout => "a rollout needs it",
+        Reason::WithinRule => "within the limits",
+        Reason::TooMany => "over the limit on versions",
+        Reason::TooOld => "over the limit on age",
+        Reason::TooLarge => "over the limit on bytes",
+        Reason::Unconfirmed => "not confirmed here",
+    };
+    let version = literal(one.version.as_deref().unwrap_or("-"));
+    [one.component.to_string(), version, one.tree.short(), bytes(one.bytes), fate.to_owned(), why.to_owned()]
+}

@@ -1,0 +1,61 @@
+//! `swell component history`: a component's versions on this machine, and what happened to it.
+
+use clap::Args;
+use groundswell_api::components::HistoryEntry;
+use groundswell_api::versions::{Place, VersionView};
+use groundswell_explain::describe::step_name;
+use groundswell_units::formatting::bytes;
+
+use super::Target;
+use crate::clock::local_time;
+use crate::failure::CliError;
+use crate::screen::{CommandOutput, Screen, literal, table};
+
+/// Shows a component's versions, and its switches, hooks, commands and healing
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell component history web
+  swell component history web --json")]
+pub struct HistoryArgs {
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(super) fn run(args: &HistoryArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let Target { component, socket } = &args.target;
+    let history = socket.daemon()?.request(async |client| client.history(component).await)?;
+    let mut text = if history.versions.is_empty() {
+        format!("{component} has had no version here\n")
+    } else {
+        let rows: Vec<_> = history.versions.iter().map(version_row).collect();
+        table(screen, ["VERSION", "TREE", "HERE", "SIZE", "CONFIRMED", "LAST SWITCH", "SNAPSHOT"], &rows)
+    };
+    if !history.entries.is_empty() {
+        let rows: Vec<_> = history.entries.iter().map(entry_row).collect();
+        text.push('\n');
+        text.push_str(&table(screen, ["TIME", "STEP", "WHAT"], &rows));
+    }
+    Ok(CommandOutput::new(text, &history))
+}
+
+fn version_row(one: &VersionView) -> [String; 7] {
+    let place = match one.place {
+        Place::Active => "active",
+        Place::Fallback => "to go back to",
+        Place::OnDisk => "on disk",
+        Place::Gone => "gone",
+    };
+    [
+        literal(one.version.as_deref().unwrap_or("-")),
+        one.tree.short(),
+        place.to_owned(),
+        bytes(one.bytes),
+        if one.confirmed { "yes" } else { "-" }.to_owned(),
+        one.ran_unix_ms.map_or("-".to_owned(), local_time),
+        one.snapshot.map_or("-".to_owned(), |id| id.to_string()),
+    ]
+}
+
+fn entry_row(entry: &HistoryEntry) -> [String; 3] {
+    [local_time(entry.unix_ms), step_name(entry.step).to_owned(), literal(&entry.what)]
+}

@@ -1,0 +1,183 @@
+//! `swell logs`, also `swell component logs`: what a component's programs and hooks print.
+
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, value_parser};
+use groundswell_api::Client;
+use groundswell_api::calls::permit::{Order, Permit};
+use groundswell_api::calls::{Call, Caller, message};
+use groundswell_api::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogRequest};
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::signed::Signed;
+use tokio::io::Interest;
+use tokio::net::unix::pipe;
+
+use super::Target;
+use crate::clock::local_time;
+use crate::daemon::Daemon;
+use crate::failure::{CliError, Code};
+use crate::members::{Named, find, members_of};
+use crate::screen::{Screen, literal};
+use crate::signers::SignerArgs;
+
+/// Shows what a component's programs and hooks print
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell logs web
+  swell logs web -f -n 0                           # only what comes
+  swell logs web --json                            # one object a line
+  swell logs web --on web-7 --agent ssh://web-1    # of another machine")]
+pub struct LogsArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Keep showing new lines, across restarts and switches
+    #[arg(short, long)]
+    follow: bool,
+    /// How many past lines to show
+    #[arg(short = 'n', long, value_name = "N", default_value_t = LINES_DEFAULT)]
+    #[arg(value_parser = value_parser!(u32).range(..=i64::from(LINES_MAX)))]
+    lines: u32,
+    /// Another member, by name or id. Its `log_readers` must allow your key
+    #[arg(long, value_name = "NODE")]
+    on: Option<String>,
+    /// The fleet directory, for names and keys
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    /// The key to sign the request with [default: an operator key in the fleet directory]
+    #[arg(long, value_name = "FILE", requires = "on")]
+    key: Option<PathBuf>,
+    #[command(flatten)]
+    signers: SignerArgs,
+}
+
+pub(crate) fn run(args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError> {
+    let daemon = args.target.socket.daemon()?;
+    let remote = args.on.as_ref().map(|on| args.permit(on, &daemon)).transpose()?;
+    daemon.request(async |client| {
+        let printing = async {
+            match remote {
+                Some((machine, call)) => print_remote(client, &machine, &call, screen).await,
+                None => print(client, args, screen).await,
+            }
+        };
+        tokio::select! {
+            printed = printing => printed,
+            Ok(()) = output_closed() => Ok(()),
+        }
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl LogsArgs {
+    fn permit(&self, on: &str, daemon: &Daemon) -> Result<(Named, Call), CliError> {
+        let directory = FleetDirectory::at(&self.dir);
+        let admitted = Admitted::read(&directory)?;
+        let machine = find(
+            on,
+            members_of(&daemon.status()?.node).into_iter().map(|node| Named::of(node, &admitted)),
+            "member",
+        )?;
+        let key = reader_key(&self.signers, self.key.as_ref(), &directory, daemon)?;
+        let challenge =
+            daemon.call(machine.node, Call::Challenge).map_err(|error| unreadable(&machine, &error))?;
+        let order =
+            Order::Logs { component: self.target.component.clone(), lines: self.lines, follow: self.follow };
+        let permit = Signed::new(&Permit { node: machine.node, challenge, order }, &[&key])?;
+        Ok((machine, Call::Permitted { permit }))
+    }
+}
+
+/// The key that signs a request for another machine's output: the one that was named, else an operator's.
+pub(crate) fn reader_key(
+    signers: &SignerArgs,
+    file: Option<&PathBuf>,
+    directory: &FleetDirectory,
+    daemon: &Daemon,
+) -> Result<AnySigner, CliError> {
+    let (keys, bundle) = (signers.read_or_all(file.cloned().as_slice(), directory)?, daemon.bundle()?);
+    let is_named = file.is_some() || signers.has_program();
+    keys.into_iter()
+        .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))
+        .ok_or_else(|| {
+            let why = format!(
+                "there is no operator key of the agent's fleet in {}",
+                directory.keys_path().display()
+            );
+            CliError::new(Code::NotFound, "cannot sign the request", why, "name your key with --key")
+        })
+}
+
+fn unreadable(machine: &Named, error: &io::Error) -> CliError {
+    CliError::of_call(format!("cannot read the output on {machine}"), error)
+}
+
+async fn print_remote(client: &Client, machine: &Named, call: &Call, screen: Screen) -> Result<(), CliError> {
+    let failed = |error| unreadable(machine, &error);
+    let mut answers = Caller::send(client, machine.node, message::encode(call, &[]).map_err(failed)?)
+        .await
+        .map_err(failed)?;
+    while let (Some(lines), _) =
+        message::read_answer::<Option<Vec<LogLine>>>(&mut answers).await.map_err(failed)?
+    {
+        for line in lines {
+            if !print_line(&line, screen)? {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether anybody still reads.
+fn print_line(line: &LogLine, screen: Screen) -> Result<bool, CliError> {
+    match writeln!(io::stdout(), "{}", render(line, screen)) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::new(
+            Code::Local,
+            "cannot print the output",
+            error.to_string(),
+            "check where the output goes",
+        )),
+        written => Ok(written.is_ok()),
+    }
+}
+
+async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<(), CliError> {
+    let which = LogRequest { lines: args.lines, follow: args.follow };
+    let mut reader = client.logs(&args.target.component, which).await?;
+    while let Some(line) = reader.next().await? {
+        if !print_line(&line, screen)? {
+            return Ok(());
+        }
+    }
+    if args.follow {
+        let todo = "run this again once it is back";
+        return Err(CliError::new(
+            Code::Unreachable,
+            "cannot follow the output",
+            "the agent has stopped",
+            todo,
+        ));
+    }
+    Ok(())
+}
+
+/// Notices that `| head` has gone, even if no more lines come. Fails at once for a plain file.
+async fn output_closed() -> io::Result<()> {
+    // The checked call would make the output non-blocking.
+    let output = pipe::Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?)?;
+    output.ready(Interest::ERROR).await.map(drop)
+}
+
+fn render(line: &LogLine, screen: Screen) -> String {
+    if screen.json {
+        return serde_json::json!(line).to_string();
+    }
+    let time = line.unix_ms.map(|time| local_time(time) + " ").unwrap_or_default();
+    let text = literal(&console::strip_ansi_codes(&line.text));
+    format!("{} {text}", screen.faint(&format!("{time}{} |", literal(&line.source))))
+}

@@ -1,0 +1,100 @@
+//! `swell component`: define components, and steer those on this machine.
+
+mod check;
+mod clean;
+mod diff;
+mod history;
+pub(crate) mod list;
+pub(crate) mod logs;
+mod new;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use groundswell_api::components::Action;
+use groundswell_protocol::trust::names::ComponentName;
+
+use crate::daemon::SocketArgs;
+use crate::failure::CliError;
+use crate::progress::spinner;
+use crate::screen::{CommandOutput, Screen};
+
+/// Defines components, and steers those on this machine
+#[derive(Subcommand, Debug)]
+pub enum ComponentVerb {
+    New(new::NewArgs),
+    Check(check::CheckArgs),
+    List(list::ListArgs),
+    /// Starts a component that was stopped or has failed
+    #[command(after_help = "EXAMPLES:\n  swell component start web
+
+If a done release has failed on this machine, it is also tried again at once.")]
+    Start(Target),
+    /// Stops a component until it is started again
+    #[command(after_help = "EXAMPLES:
+  swell component stop web
+
+It stays stopped across restarts of the agent and the machine. Its releases wait meanwhile.")]
+    Stop(Target),
+    /// Replaces a component's processes with new ones of the same version
+    #[command(after_help = "EXAMPLES:\n  swell component restart web")]
+    Restart(Target),
+    /// Sets how many instances of a component run
+    #[command(after_help = "EXAMPLES:
+  swell component scale web 4
+  swell component scale web auto
+
+A number holds against [scaling], across restarts and releases, until `auto`.")]
+    Scale {
+        #[command(flatten)]
+        target: Target,
+        /// How many, within `instances` of its definition; or `auto`, to follow the load
+        #[arg(value_parser = scale_action)]
+        instances: Action,
+    },
+    Logs(logs::LogsArgs),
+    History(history::HistoryArgs),
+    Diff(diff::DiffArgs),
+    Clean(clean::CleanArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct Target {
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+pub(crate) fn run(verb: ComponentVerb, screen: Screen) -> Result<ExitCode, CliError> {
+    let output = match verb {
+        ComponentVerb::New(args) => new::run(&args, screen),
+        ComponentVerb::Check(args) => return check::run(&args, screen),
+        ComponentVerb::List(args) => list::run(&args, screen),
+        ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", screen),
+        ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", screen),
+        ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", screen),
+        ComponentVerb::Scale { target, instances } => act(&target, &instances, "scaling", screen),
+        ComponentVerb::Logs(args) => return logs::run(&args, screen),
+        ComponentVerb::History(args) => history::run(&args, screen),
+        ComponentVerb::Diff(args) => diff::run(args, screen),
+        ComponentVerb::Clean(args) => clean::run(args, screen),
+    };
+    screen.print(&output?)
+}
+
+fn scale_action(text: &str) -> Result<Action, &'static str> {
+    if text.trim().eq_ignore_ascii_case("auto") {
+        return Ok(Action::ScaleAuto);
+    }
+    let instances = text.trim().parse().map_err(|_| "write a number of instances, or `auto`")?;
+    Ok(Action::Scale { instances })
+}
+
+fn act(target: &Target, action: &Action, label: &str, screen: Screen) -> Result<CommandOutput, CliError> {
+    let _spinner = spinner(label, screen);
+    let outcome =
+        target.socket.daemon()?.request(async |client| client.act(&target.component, action).await)?;
+    Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
+}

@@ -1,0 +1,227 @@
+//! The console's connection to the agent: polls its status, streams its events and reconnects.
+
+use std::time::Duration;
+
+use groundswell_api::Client;
+use groundswell_api::client::{ClientError, EventReader};
+use groundswell_api::messages::{AgentStatus, StreamLine};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Poll interval while idle.
+const STATUS_EVERY: Duration = Duration::from_secs(1);
+/// Poll interval while events arrive.
+const STATUS_AFTER_EVENT: Duration = Duration::from_millis(200);
+/// How long a status may take before the agent counts as gone.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The poll interval is at least this multiple of a poll's duration, to limit the load on the agent.
+const STATUS_SHARE: u32 = 10;
+/// Reconnect interval.
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// Most event lines per update.
+const BURST_MAX: usize = 256;
+/// Capacity of the channel to the screen.
+const MESSAGES_MAX: usize = 64;
+
+#[derive(Debug)]
+pub(super) enum FeedUpdate {
+    Status(Box<AgentStatus>),
+    Lines(Vec<StreamLine>),
+    /// The agent is unreachable.
+    Gone {
+        why: String,
+        todo: String,
+    },
+}
+
+/// The screen has closed.
+struct Closed;
+
+/// Follows the agent until the receiver is dropped.
+pub(super) fn follow(client: Client) -> mpsc::Receiver<FeedUpdate> {
+    let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
+    tokio::spawn(async move {
+        let mut feed = Feed { client, sender, after: 0, started_unix_ms: 0 };
+        while feed.follow_once().await.is_ok() {
+            sleep(RETRY_EVERY).await;
+        }
+    });
+    receiver
+}
+
+struct Feed {
+    client: Client,
+    sender: mpsc::Sender<FeedUpdate>,
+    /// Number of the last event forwarded. Reset when `started_unix_ms` shows that the agent restarted.
+    after: u64,
+    started_unix_ms: u64,
+}
+
+impl Feed {
+    /// Follows the agent until the connection is lost, then reports why.
+    async fn follow_once(&mut self) -> Result<(), Closed> {
+        let lost = match self.poll().await? {
+            Err(lost) => lost,
+            Ok(_) => match self.client.events(self.after).await {
+                Err(error) => error.into(),
+                Ok(events) => self.follow_events(events).await?,
+            },
+        };
+        self.forward(FeedUpdate::Gone { why: lost.why, todo: lost.todo }).await
+    }
+
+    async fn follow_events(&mut self, mut events: EventReader) -> Result<Disconnect, Closed> {
+        let mut status_at = Instant::now() + STATUS_EVERY;
+        let mut status_took = Duration::ZERO;
+        loop {
+            tokio::select! {
+                () = self.sender.closed() => return Err(Closed),
+                line = events.next() => {
+                    let (lines, end) = burst(line, &mut events);
+                    self.forward_lines(lines).await?;
+                    if let Some(lost) = end {
+                        return Ok(lost);
+                    }
+                    let soon = Instant::now() + STATUS_AFTER_EVENT.max(status_took * STATUS_SHARE);
+                    status_at = status_at.min(soon);
+                }
+                () = sleep_until(status_at) => {
+                    match self.poll().await? {
+                        Ok(took) => status_took = took,
+                        Err(lost) => return Ok(lost),
+                    }
+                    status_at = Instant::now() + STATUS_EVERY.max(status_took * STATUS_SHARE);
+                }
+            }
+        }
+    }
+
+    /// Fetches and forwards a status. Returns how long that took.
+    async fn poll(&mut self) -> Result<Result<Duration, Disconnect>, Closed> {
+        let began = Instant::now();
+        let status = match timeout(STATUS_TIMEOUT, self.client.status()).await {
+            Ok(Ok(status)) => status,
+            Ok(Err(error)) => return Ok(Err(error.into())),
+            Err(_) => return Ok(Err(Disconnect::timed_out())),
+        };
+        if status.started_unix_ms != self.started_unix_ms {
+            (self.started_unix_ms, self.after) = (status.started_unix_ms, 0);
+        }
+        self.forward(FeedUpdate::Status(Box::new(status))).await?;
+        Ok(Ok(began.elapsed()))
+    }
+
+    async fn forward_lines(&mut self, lines: Vec<StreamLine>) -> Result<(), Closed> {
+        for line in &lines {
+            match line {
+                StreamLine::Event(line) => self.after = line.number,
+                StreamLine::Missed { missed } => self.after += missed,
+            }
+        }
+        if lines.is_empty() { Ok(()) } else { self.forward(FeedUpdate::Lines(lines)).await }
+    }
+
+    async fn forward(&self, update: FeedUpdate) -> Result<(), Closed> {
+        self.sender.send(update).await.map_err(|_| Closed)
+    }
+}
+
+struct Disconnect {
+    why: String,
+    todo: String,
+}
+
+impl Disconnect {
+    fn timed_out() -> Self {
+        let seconds = STATUS_TIMEOUT.as_secs();
+        Self {
+            why: format!("it accepted the connection but did not answer for {seconds} s"),
+            todo: "look at its log and its disk".to_owned(),
+        }
+    }
+
+    fn ended() -> Self {
+        Self { why: "it has stopped".to_owned(), todo: "start it with `swell agent`".to_owned() }
+    }
+}
+
+impl From<ClientError> for Disconnect {
+    fn from(error: ClientError) -> Self {
+        Self { why: error.why, todo: error.todo }
+    }
+}
+
+/// Collects `first` and the lines already buffered, plus the reason if the stream ended.
+fn burst(
+    first: Result<Option<StreamLine>, ClientError>,
+    events: &mut EventReader,
+) -> (Vec<StreamLine>, Option<Disconnect>) {
+    let mut lines = Vec::new();
+    match first {
+        Ok(Some(line)) => lines.push(line),
+        Ok(None) => return (lines, Some(Disconnect::ended())),
+        Err(error) => return (lines, Some(error.into())),
+    }
+    while lines.len() < BURST_MAX {
+        match events.next_if_ready() {
+            Some(Ok(line)) => lines.push(line),
+            Some(Err(error)) => return (lines, Some(error.into())),
+            None => break,
+        }
+    }
+    (lines, None)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_daemon::control::testing::{TEST_TIMEOUT, TestServer};
+    use groundswell_protocol::node::Event;
+
+    use super::*;
+
+    async fn next(news: &mut mpsc::Receiver<FeedUpdate>) -> FeedUpdate {
+        timeout(TEST_TIMEOUT, news.recv()).await.unwrap().unwrap()
+    }
+
+    /// Waits for the event with this number and returns all numbers up to it.
+    async fn numbers_up_to(news: &mut mpsc::Receiver<FeedUpdate>, last: u64) -> Vec<u64> {
+        let mut numbers = Vec::new();
+        while numbers.last() != Some(&last) {
+            if let FeedUpdate::Lines(lines) = next(news).await {
+                numbers.extend(lines.iter().filter_map(|line| match line {
+                    StreamLine::Event(line) => Some(line.number),
+                    StreamLine::Missed { .. } => None,
+                }));
+            }
+        }
+        numbers
+    }
+
+    #[tokio::test]
+    async fn reconnects_to_a_restarted_agent_and_reads_its_events_from_the_start() {
+        let agent = TestServer::new().await;
+        for version in 1..=3 {
+            agent.fake.log.push(Event::Policy { version });
+        }
+        let mut news = follow(agent.client.clone());
+        assert!(matches!(next(&mut news).await, FeedUpdate::Status(_)));
+        assert_eq!(numbers_up_to(&mut news, 3).await, [1, 2, 3]);
+        agent.fake.log.push(Event::PersistFailed);
+        assert_eq!(numbers_up_to(&mut news, 4).await, [4]);
+
+        let directory = agent.stop().await;
+        while !matches!(next(&mut news).await, FeedUpdate::Gone { .. }) {}
+
+        let agent = TestServer::in_directory(directory).await;
+        for version in 1..=6 {
+            agent.fake.log.push(Event::Policy { version });
+        }
+        while !matches!(next(&mut news).await, FeedUpdate::Status(_)) {}
+        assert_eq!(
+            numbers_up_to(&mut news, 6).await,
+            [1, 2, 3, 4, 5, 6],
+            "no event after the restart is skipped"
+        );
+        agent.stop().await;
+    }
+}

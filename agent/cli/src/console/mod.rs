@@ -1,0 +1,137 @@
+//! The console: a live terminal UI for the agent's control API.
+//!
+//! [`run`] feeds statuses, events and key presses into a [`model::Model`], which [`screen::draw`] renders. The console
+//! reaches the agent only through the control API. The caller supplies signing keys and rollout explanations.
+
+pub mod command;
+mod commands;
+mod feed;
+pub mod model;
+#[cfg(test)]
+pub(crate) mod sample;
+pub mod screen;
+mod terminal;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+
+use groundswell_api::Client;
+use groundswell_api::command::Operator;
+use groundswell_protocol::facts::RolloutId;
+use tokio::signal::unix::{SignalKind, signal};
+
+use commands::{CommandQueue, CommandStep};
+use feed::FeedUpdate;
+use model::{Action, Explain, Model, OperatorCommand};
+use terminal::{TerminalGuard, TerminalInput};
+
+pub struct ConsoleOptions {
+    pub client: Client,
+    /// Signs commands.
+    pub operator: Box<dyn Operator>,
+    /// Use only bold, dim and symbols.
+    pub no_color: bool,
+    pub explain: Explain,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConsoleError {
+    /// There is no terminal to draw on, or it is gone.
+    #[error("the console cannot use this terminal: {0}; use `swell status` and `swell rollout` in scripts")]
+    Terminal(#[from] io::Error),
+}
+
+/// Runs until the operator quits or a signal arrives. An unreachable agent is shown on screen and retried. The terminal
+/// is restored on every exit.
+pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
+    let mut signals = Signals::new()?;
+    let client = options.client.clone();
+    let mut screen = TerminalGuard::acquire()?;
+    let mut updates = feed::follow(client.clone());
+    let mut queue = CommandQueue::new(client, options.operator);
+    let mut model = Model::new(!options.no_color, options.explain);
+    loop {
+        screen.terminal.draw(|frame| screen::draw(frame, &model))?;
+        tokio::select! {
+            () = signals.any() => return Ok(()),
+            Some(item) = updates.recv() => {
+                handle_update(&mut model, item);
+                // A burst is drawn once.
+                while let Ok(item) = updates.try_recv() {
+                    handle_update(&mut model, item);
+                }
+            }
+            Some(step) = queue.next() => handle_step(&mut model, &mut queue, step),
+            input = screen.inputs.recv() => match input {
+                Some(TerminalInput::Key(key)) => match model.handle_key(key) {
+                    Action::None => {}
+                    Action::Quit => return Ok(()),
+                    Action::Command { rollout, order } => {
+                        begin_command(&mut model, &mut queue, rollout, order);
+                    }
+                },
+                Some(TerminalInput::Resized) => {}
+                Some(TerminalInput::Gone) | None => return Ok(()),
+            },
+        }
+    }
+}
+
+fn handle_update(model: &mut Model, update: FeedUpdate) {
+    match update {
+        FeedUpdate::Status(status) => model.set_status(*status),
+        FeedUpdate::Lines(lines) => model.push_lines(lines),
+        FeedUpdate::Gone { why, todo } => model.set_disconnected(why, todo),
+    }
+}
+
+fn begin_command(model: &mut Model, queue: &mut CommandQueue, rollout: RolloutId, order: OperatorCommand) {
+    let known = model.status.as_ref().and_then(|status| {
+        let rollout = status.node.rollouts.iter().find(|it| it.rollout == rollout)?;
+        Some((&status.node, rollout))
+    });
+    let Some((status, rollout)) = known else {
+        return model.notify("That rollout is no longer known here.", true);
+    };
+    if let Err(problem) = queue.begin(order, rollout, status) {
+        model.notify(&format!("{}: {}", problem.what, problem.why), true);
+    }
+}
+
+fn handle_step(model: &mut Model, queue: &mut CommandQueue, step: CommandStep) {
+    match step {
+        CommandStep::Sign(unsigned) => {
+            if let Err(problem) = queue.sign(&unsigned) {
+                model.notify(&format!("{}: {}", problem.what, problem.why), true);
+            }
+        }
+        CommandStep::Finished(Ok(message)) => model.notify(&message, false),
+        CommandStep::Finished(Err(message)) => model.notify(&message, true),
+    }
+}
+
+/// The signals that end the console.
+struct Signals {
+    terminate: tokio::signal::unix::Signal,
+    hang_up: tokio::signal::unix::Signal,
+    interrupt: tokio::signal::unix::Signal,
+}
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            hang_up: signal(SignalKind::hangup())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    async fn any(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.hang_up.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}

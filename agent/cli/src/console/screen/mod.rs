@@ -1,0 +1,179 @@
+//! Renders a [`Model`]. It does no I/O, so tests need no terminal.
+//!
+//! From top to bottom: a title line, an alarm if there is one, fleet beside rollouts, health if it is measured, the
+//! chosen rollout with its waves, votes beside other events, and a line of keys. Colours only repeat what symbols and
+//! words say.
+
+mod fleet;
+mod gates;
+mod health;
+mod overlay;
+mod palette;
+mod rollout;
+mod tails;
+mod text;
+mod waves;
+
+use groundswell_api::rollouts::next_unapproved;
+use groundswell_protocol::node::status::Signing;
+use ratatui::Frame;
+use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::text::{Line, Span};
+use ratatui::widgets::{Block, BorderType, Padding, Paragraph, Wrap};
+
+use super::model::{AgentLink, Model};
+use palette::Palette;
+use text::{clock, cut, wrap};
+
+/// Minimum terminal size, as columns and rows.
+pub const TERMINAL_SIZE_MIN: (u16, u16) = (72, 20);
+/// From this height on, the top panels are taller.
+const TALL_ROWS: u16 = 32;
+/// Rows that an alarm may take.
+const ALARM_ROWS: usize = 2;
+const HEALTH_ROWS_MAX: usize = 10;
+
+pub fn draw(frame: &mut Frame<'_>, model: &Model) {
+    let palette = Palette::new(model.colour);
+    let area = frame.area();
+    if area.width < TERMINAL_SIZE_MIN.0 || area.height < TERMINAL_SIZE_MIN.1 {
+        let (width, height) = TERMINAL_SIZE_MIN;
+        let message = format!(
+            "The console needs {width} columns and {height} rows; this terminal has {} and {}. q quits.",
+            area.width, area.height
+        );
+        frame.render_widget(Paragraph::new(message).wrap(Wrap { trim: true }), area);
+        return;
+    }
+    let alarm =
+        alarm(model).map_or(Vec::new(), |message| wrap(&message, usize::from(area.width) - 4, ALARM_ROWS));
+    let alarm_rows = u16::try_from(alarm.len()).unwrap_or(0);
+    let top = if area.height >= TALL_ROWS { 9 } else { 6 };
+    let waves =
+        model.selected().map_or(1, |one| one.targets.len() + usize::from(rollout::finding(one).is_some()));
+    let selected = model.status.as_ref().zip(model.selected());
+    let gates = selected.map_or(0, |(status, one)| gates::lines(status, one, 0, palette).len());
+    let detail = u16::try_from(waves + gates + 5).unwrap_or(u16::MAX);
+    let fixed = 2 + alarm_rows + top;
+    // A third of what the other panels and its own border can spare.
+    let health_rows = usize::from(area.height.saturating_sub(fixed + 11));
+    let health_rows = (health_rows / 3).clamp(health_rows.min(1), HEALTH_ROWS_MAX);
+    let health = health::lines(model, usize::from(area.width) - 4, health_rows, palette);
+    let health_rows = if health.is_empty() { 0 } else { u16::try_from(health.len() + 2).unwrap_or(0) };
+    let fixed = fixed + health_rows;
+    // Rings, pins and windows matter more than the last events.
+    let tails = 6 - u16::try_from(gates.min(3)).unwrap_or(0);
+    let detail = detail.clamp(6, area.height.saturating_sub(fixed + tails).max(6));
+    let [title_row, alarm_row, top_rows, health_area, detail_rows, tail_rows, key_row] = Layout::vertical([
+        Constraint::Length(1),
+        Constraint::Length(alarm_rows),
+        Constraint::Length(top),
+        Constraint::Length(health_rows),
+        Constraint::Length(detail),
+        Constraint::Min(3),
+        Constraint::Length(1),
+    ])
+    .areas(area);
+    let [fleet_area, rollouts_area] =
+        Layout::horizontal([Constraint::Percentage(42), Constraint::Fill(1)]).areas(top_rows);
+    let [votes_area, gossip_area] =
+        Layout::horizontal([Constraint::Percentage(50), Constraint::Fill(1)]).areas(tail_rows);
+
+    draw_title(frame, title_row, model, palette);
+    let alarm = alarm.iter().enumerate().map(|(row, message)| {
+        let mark = if row == 0 { "!" } else { " " };
+        Line::from(format!(" {mark} {message}"))
+    });
+    frame.render_widget(Paragraph::new(Vec::from_iter(alarm)).style(palette.alarm()), alarm_row);
+    fleet::draw(frame, fleet_area, model, palette);
+    rollout::draw_list(frame, rollouts_area, model, palette);
+    health::draw(frame, health_area, health, model, palette);
+    rollout::draw_details(frame, detail_rows, model, palette);
+    tails::draw_votes(frame, votes_area, model, palette);
+    tails::draw_events(frame, gossip_area, model, palette);
+    draw_keys(frame, key_row, model, palette);
+    overlay::draw(frame, area, model, palette);
+}
+
+/// Draws a panel's border and returns the inner area.
+fn panel(frame: &mut Frame<'_>, area: Rect, title: Line<'_>, palette: Palette) -> Rect {
+    let block = Block::bordered().border_type(BorderType::Rounded).border_style(palette.dim());
+    let block = block.padding(Padding::horizontal(1)).title(title);
+    let inside = block.inner(area);
+    frame.render_widget(block, area);
+    inside
+}
+
+fn heading(text: &str, palette: Palette) -> Line<'static> {
+    Line::from(Span::styled(format!(" {text} "), palette.heading()))
+}
+
+fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
+    let time = model.status.as_ref().map_or(String::new(), |status| clock(status.now_unix_ms));
+    let (text, style) = match model.link {
+        AgentLink::Connecting => ("○ connecting ".to_owned(), palette.dim()),
+        AgentLink::Live => (format!("● live {time} UTC "), palette.good()),
+        AgentLink::Gone { .. } if time.is_empty() => ("✗ no agent ".to_owned(), palette.bad()),
+        AgentLink::Gone { .. } => (format!("✗ agent gone, as of {time} UTC "), palette.bad()),
+    };
+    let right = Line::from(Span::styled(text, style));
+    let right_columns = u16::try_from(right.width()).unwrap_or(u16::MAX);
+    let [left_area, right_area] =
+        Layout::horizontal([Constraint::Fill(1), Constraint::Length(right_columns)]).areas(area);
+    let mut left = vec![Span::styled(" groundswell ", palette.heading())];
+    if let Some(status) = &model.status {
+        let node = &status.node;
+        left.push(Span::styled(node.fleet_name.clone(), palette.accent()));
+        let about = format!("  node {}  policy {}  census {}", node.node.short(), node.policy, node.census);
+        let available = usize::from(left_area.width).saturating_sub(Line::from(left.clone()).width() + 1);
+        left.push(Span::styled(cut(&about, available), palette.dim()));
+    }
+    frame.render_widget(Line::from(left), left_area);
+    frame.render_widget(right, right_area);
+}
+
+/// The most urgent warning, if any.
+fn alarm(model: &Model) -> Option<String> {
+    if let AgentLink::Gone { why, todo } = &model.link {
+        return Some(format!("No agent: {why}; {todo}. It is looked for each second."));
+    }
+    let node = &model.status.as_ref()?.node;
+    if node.conflict {
+        return Some(
+            "Two policies or censuses of one version are signed: ask whoever holds the keys.".into(),
+        );
+    }
+    match node.signing {
+        Signing::Cloned => Some("Another machine uses this node's key: give one of them a new one.".into()),
+        Signing::NotEnrolled => {
+            Some("This node is in no census: `swell fleet enrol NODE --socket SOCKET` adds it.".into())
+        }
+        Signing::Recovering { heard, needed } => {
+            Some(format!("This node may not sign yet: it has heard from {heard} of {needed} electors."))
+        }
+        Signing::Yes => gates::alarm(model.status.as_ref()?),
+    }
+}
+
+fn draw_keys(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
+    if let Some(notice) = &model.notice {
+        let (mark, style) = if notice.is_error { ("✗", palette.bad()) } else { ("›", palette.accent()) };
+        frame.render_widget(Line::from(Span::styled(format!(" {mark} {}", notice.text), style)), area);
+        return;
+    }
+    let keys = [
+        ("↑↓", "rollout"),
+        ("p", "pause"),
+        ("r", "resume"),
+        ("a", "abort"),
+        ("g", "approve"),
+        ("e", "explain"),
+        ("?", "help"),
+        ("q", "quit"),
+    ];
+    let can_approve = model.selected().and_then(next_unapproved).is_some();
+    let spans = keys.into_iter().filter(|(key, _)| *key != "g" || can_approve).flat_map(|(key, what)| {
+        [Span::styled(format!(" {key}"), palette.heading()), Span::styled(format!(" {what} "), palette.dim())]
+    });
+    frame.render_widget(Line::from_iter(spans), area);
+}

@@ -1,0 +1,345 @@
+//! Tests the console's rendering and key handling. Screens are compared with `snapshots/`. Rewrite those with
+//! `UPDATE_SNAPSHOTS=1 cargo test console`, and review the diff.
+
+use std::path::Path;
+
+use groundswell_api::messages::{AgentStatus, Counters, EventLine, ServiceView, StreamLine, SwarmView};
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::event::Event;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::names::ComponentName;
+use ratatui::Terminal;
+use ratatui::backend::TestBackend;
+
+use super::model::{Action, Key, Model, OperatorCommand, Overlay, TAIL_MAX};
+use super::sample::SampleFleet;
+use super::screen;
+
+const START_UNIX_MS: u64 = 1_800_000_000_000;
+
+fn explain(_: &Status, rollout: &RolloutStatus) -> String {
+    format!(
+        "{} {} is done: all of its {} members were opened.",
+        rollout.component, rollout.version, rollout.members
+    )
+}
+
+/// A model fed by a sample fleet.
+struct TestConsole {
+    fleet: SampleFleet,
+    model: Model,
+    number: u64,
+}
+
+impl TestConsole {
+    fn new(nodes: u32) -> Self {
+        let mut console =
+            Self { fleet: SampleFleet::idle(nodes), model: Model::new(false, explain), number: 0 };
+        console.deliver(vec![Event::Recovered { boot: 2 }, Event::Census { version: 3, members: nodes }]);
+        console
+    }
+
+    fn deliver(&mut self, events: Vec<Event>) {
+        let lines = events.into_iter().map(|event| {
+            self.number += 1;
+            let unix_ms = START_UNIX_MS + self.number * 700;
+            StreamLine::Event(Box::new(EventLine {
+                number: self.number,
+                unix_ms,
+                event,
+                signed_by: Vec::new(),
+            }))
+        });
+        let lines = lines.collect();
+        self.model.push_lines(lines);
+        self.model.set_status(agent_status(&self.fleet.status, START_UNIX_MS + self.number * 700));
+    }
+
+    fn publish(&mut self, version: &str, sequence: u64, bad: bool) {
+        let events = self.fleet.publish(version, sequence, bad);
+        self.deliver(events);
+    }
+
+    fn step(&mut self, steps: usize) {
+        for _ in 0..steps {
+            let events = self.fleet.step();
+            self.deliver(events);
+        }
+    }
+
+    /// Compares the screen with its snapshots at two terminal sizes.
+    fn assert_looks_like(&self, name: &str) {
+        for (width, height) in [(80, 24), (120, 40)] {
+            assert_snapshot(&format!("{name}-{width}x{height}"), &render(&self.model, width, height));
+        }
+    }
+}
+
+fn agent_status(node: &Status, now_unix_ms: u64) -> AgentStatus {
+    AgentStatus {
+        maintenance: Default::default(),
+        history: Default::default(),
+        receivers: Vec::new(),
+        membership: Default::default(),
+        version: "0.1.0".into(),
+        pid: 4_242,
+        started_unix_ms: START_UNIX_MS,
+        now_unix_ms,
+        node: node.clone(),
+        written: Vec::new(),
+        services: vec![ServiceView {
+            component: ComponentName::new("web").unwrap(),
+            pid: Some(5_151),
+            running: true,
+            restarts: 0,
+            waits: None,
+        }],
+        components: Vec::new(),
+        transfers: vec![],
+        swarm: SwarmView::default(),
+        counters: Counters {
+            uploaded_bytes: 3_100_000,
+            downloaded_bytes: 1_250_000,
+            resident_bytes: 28_400_000,
+            ..Counters::default()
+        },
+    }
+}
+
+fn render(model: &Model, width: u16, height: u16) -> String {
+    let mut terminal = Terminal::new(TestBackend::new(width, height)).unwrap();
+    terminal.draw(|frame| screen::draw(frame, model)).unwrap();
+    let buffer = terminal.backend().buffer();
+    let rows = (0..height).map(|y| {
+        let row: String = (0..width).map(|x| buffer[(x, y)].symbol()).collect();
+        row.trim_end().to_owned() + "\n"
+    });
+    rows.collect()
+}
+
+fn assert_snapshot(name: &str, picture: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/console/snapshots/{name}.txt"));
+    if std::env::var_os("UPDATE_SNAPSHOTS").is_some() {
+        std::fs::write(&path, picture).unwrap();
+    }
+    let expected = std::fs::read_to_string(&path).unwrap_or_default();
+    assert!(picture == expected, "{name} looks different now:\n{picture}\nbefore:\n{expected}");
+}
+
+#[test]
+fn renders_an_idle_fleet() {
+    TestConsole::new(12).assert_looks_like("idle");
+}
+
+#[test]
+fn renders_a_finished_rollout() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.2.0", 3, false);
+    for _ in 0..100 {
+        console.step(1);
+    }
+    assert!(console.fleet.is_idle());
+    console.assert_looks_like("done");
+}
+
+#[test]
+fn renders_a_rollout_in_progress() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.2.0", 3, false);
+    while console.fleet.status.rollouts[1].open < 12 {
+        console.step(1);
+    }
+    console.step(2);
+    console.assert_looks_like("middle");
+}
+
+#[test]
+fn renders_a_bad_release_being_voted_down() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.3.0", 4, true);
+    while !console.fleet.status.rollouts[1].ballots.iter().any(|ballot| ballot.stop.is_some()) {
+        console.step(1);
+    }
+    console.assert_looks_like("voted-down");
+}
+
+#[test]
+fn abort_asks_for_confirmation() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.2.0", 3, false);
+    console.step(5);
+    assert_eq!(console.model.handle_key(Key::Letter('a')), Action::None);
+    console.assert_looks_like("confirm");
+}
+
+#[test]
+fn unreachable_agent_raises_an_alarm() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.2.0", 3, false);
+    console.step(4);
+    console.model.set_disconnected(
+        "nothing listens on /run/swell/agent.sock".into(),
+        "start it with `swell agent`".into(),
+    );
+    console.assert_looks_like("gone");
+}
+
+#[test]
+fn renders_the_help_and_explanation_overlays() {
+    let mut console = TestConsole::new(12);
+    console.model.handle_key(Key::Letter('?'));
+    assert_snapshot("help-80x24", &render(&console.model, 80, 24));
+    console.model.handle_key(Key::Escape);
+    console.model.handle_key(Key::Letter('e'));
+    assert_snapshot("explain-80x24", &render(&console.model, 80, 24));
+}
+
+#[test]
+fn renders_a_large_fleet_with_many_waves() {
+    let mut console = TestConsole::new(500);
+    console.publish("1.2.0", 3, false);
+    console.fleet.status.rollouts[1].targets = vec![1, 4, 16, 25, 125, 250, 500];
+    console.step(16);
+    console.assert_looks_like("large");
+}
+
+#[test]
+fn drawing_stays_in_bounds_at_any_terminal_size() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.2.0", 3, true);
+    console.step(4);
+    for (width, height) in [(1, 1), (10, 3), (72, 20), (73, 21), (300, 100)] {
+        for key in
+            [Key::Escape, Key::Letter('?'), Key::Escape, Key::Letter('e'), Key::Escape, Key::Letter('a')]
+        {
+            console.model.handle_key(key);
+            render(&console.model, width, height);
+        }
+        console.model.overlay = Overlay::None;
+    }
+    render(&Model::new(true, explain), 80, 24);
+}
+
+#[test]
+fn an_abort_needs_a_y_and_nothing_else() {
+    let mut console = TestConsole::new(4);
+    console.publish("1.2.0", 3, false);
+    let rollout = console.model.selected().unwrap().rollout;
+    for key in [Key::Letter('n'), Key::Letter('a'), Key::Escape, Key::Letter('\n'), Key::Down] {
+        assert_eq!(console.model.handle_key(Key::Letter('a')), Action::None);
+        assert_eq!(console.model.handle_key(key), Action::None, "{key:?}");
+        assert_eq!(console.model.overlay, Overlay::None);
+    }
+    console.model.handle_key(Key::Letter('a'));
+    assert_eq!(
+        console.model.handle_key(Key::Letter('y')),
+        Action::Command { rollout, order: OperatorCommand::Abort }
+    );
+}
+
+#[test]
+fn an_abort_is_for_the_rollout_that_was_asked_about() {
+    let mut console = TestConsole::new(4);
+    console.publish("1.2.0", 3, false);
+    let asked = console.model.selected().unwrap().rollout;
+    console.model.handle_key(Key::Letter('a'));
+    console.publish("1.3.0", 4, false);
+    assert_ne!(console.model.selected().unwrap().rollout, asked, "the newest is followed meanwhile");
+    let action = console.model.handle_key(Key::Letter('y'));
+    assert_eq!(action, Action::Command { rollout: asked, order: OperatorCommand::Abort });
+}
+
+#[test]
+fn inapplicable_commands_are_rejected() {
+    let mut console = TestConsole::new(4);
+    for letter in ['p', 'r', 'a'] {
+        assert_eq!(console.model.handle_key(Key::Letter(letter)), Action::None, "the rollout has ended");
+        assert!(console.model.notice.as_ref().unwrap().is_error);
+    }
+    console.publish("1.2.0", 3, false);
+    let rollout = console.model.selected().unwrap().rollout;
+    assert_eq!(console.model.handle_key(Key::Letter('r')), Action::None, "it is not paused");
+    let pause = Action::Command { rollout, order: OperatorCommand::Pause };
+    assert_eq!(console.model.handle_key(Key::Letter('p')), pause);
+    console.model.set_disconnected("gone".into(), "start it".into());
+    assert_eq!(console.model.handle_key(Key::Letter('p')), Action::None, "there is no agent");
+}
+
+#[test]
+fn selection_persists_until_escape() {
+    let mut console = TestConsole::new(4);
+    console.publish("1.2.0", 3, false);
+    let first = console.model.selected().unwrap().version.clone();
+    console.model.handle_key(Key::Down);
+    let chosen = console.model.selected().unwrap().version.clone();
+    assert_eq!((first.as_str(), chosen.as_str()), ("1.2.0", "1.1.0"));
+    console.model.handle_key(Key::Down);
+    assert_eq!(console.model.selected().unwrap().version, "1.1.0", "the list has an end");
+    console.publish("1.3.0", 4, false);
+    assert_eq!(console.model.selected().unwrap().version, "1.1.0");
+    console.model.handle_key(Key::Escape);
+    assert_eq!(console.model.selected().unwrap().version, "1.3.0");
+}
+
+#[test]
+fn tails_are_bounded() {
+    let mut console = TestConsole::new(4);
+    for _ in 0..TAIL_MAX {
+        console.deliver(vec![Event::PersistFailed, Event::Cloned]);
+    }
+    console.model.push_lines(vec![StreamLine::Missed { missed: 7 }]);
+    assert_eq!(console.model.events.len(), TAIL_MAX);
+    assert!(render(&console.model, 80, 24).contains("7 events were missed"));
+}
+
+#[test]
+fn a_status_survives_json() {
+    let mut fleet = SampleFleet::idle(5);
+    fleet.publish("1.2.0", 3, true);
+    for _ in 0..6 {
+        fleet.step();
+    }
+    let text = serde_json::to_string(&fleet.status).unwrap();
+    assert_eq!(serde_json::from_str::<Status>(&text).unwrap(), fleet.status);
+}
+
+#[test]
+fn measured_health_has_a_panel() {
+    let mut console = TestConsole::new(12);
+    console.publish("1.2.0", 3, false);
+    console.step(6);
+    let status = &mut console.fleet.status;
+    status.components[0].condition = Some(groundswell_release::sample::condition());
+    status.rollouts[1].measured = Some(groundswell_release::sample::summary(3, 9));
+    console.deliver(Vec::new());
+    console.assert_looks_like("measured");
+
+    console.fleet.status.components = vec![console.fleet.status.components[0].clone(); 40];
+    console.deliver(Vec::new());
+    let smallest = render(&console.model, 72, 20);
+    assert!(smallest.contains("the worst 1 of 40") && smallest.contains("q quit"), "{smallest}");
+}
+
+#[test]
+fn a_ring_is_approved_after_its_evidence_was_shown() {
+    use groundswell_protocol::node::event::Hold;
+    use groundswell_protocol::trust::lane::Lane;
+    use groundswell_protocol::trust::pin::Machines;
+    use groundswell_release::sample::{pin, ringed};
+
+    let mut web = RolloutStatus { hold: Hold::Approval, ..ringed() };
+    (web.gates.lane, web.gates.pins, web.gates.rings[0].soak_left_ms) = (Lane::Critical, vec![1], None);
+    let rollout = web.rollout;
+    let mut status = groundswell_release::sample::status(vec![web]);
+    status.pins = vec![pin(1, Machines::One(status.node))];
+    let mut model = Model::new(false, explain);
+    model.set_status(agent_status(&status, START_UNIX_MS));
+    assert_snapshot("rings-80x24", &render(&model, 80, 24));
+    for (key, action) in
+        [('n', Action::None), ('y', Action::Command { rollout, order: OperatorCommand::Approve(1) })]
+    {
+        assert_eq!(model.handle_key(Key::Letter('g')), Action::None);
+        assert!(render(&model, 80, 24).contains("3 of 3 machines healthy"));
+        assert_eq!(model.handle_key(Key::Letter(key)), action);
+    }
+}

@@ -1,0 +1,125 @@
+//! The error type of all commands: a message, a hint and an exit code.
+
+use std::fmt;
+use std::io::Write;
+
+use groundswell_api::client::{ClientError, ClientErrorKind};
+use groundswell_release::problem::{Problem, ProblemKind};
+use serde::Serialize;
+
+use crate::screen::sanitise;
+
+/// The exit codes, as `swell --help` documents them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Code {
+    /// The command ran, but its result is negative.
+    Bad = 1,
+    /// Invalid command line.
+    Usage = 2,
+    /// Invalid file or signature.
+    BadInput = 3,
+    NotFound = 4,
+    /// No agent answers.
+    Unreachable = 5,
+    /// Forbidden by the fleet's rules.
+    Refused = 6,
+    /// Disk or other local error.
+    Local = 7,
+}
+
+/// Why a command failed. It has left nothing half-done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CliError {
+    /// What was attempted.
+    pub what: String,
+    pub why: String,
+    /// Hint for the user.
+    pub todo: String,
+    pub code: Code,
+}
+
+#[derive(Serialize)]
+struct FailureJson<'a> {
+    error: FailureView<'a>,
+}
+
+#[derive(Serialize)]
+struct FailureView<'a> {
+    what: &'a str,
+    why: &'a str,
+    todo: &'a str,
+    code: u8,
+}
+
+impl CliError {
+    pub fn new(code: Code, what: impl Into<String>, why: impl Into<String>, todo: impl Into<String>) -> Self {
+        Self { what: what.into(), why: why.into(), todo: todo.into(), code }
+    }
+
+    /// A call to a member has failed.
+    pub fn of_call(what: impl Into<String>, error: &std::io::Error) -> Self {
+        use std::io::ErrorKind as Kind;
+        let (code, todo) = match error.kind() {
+            Kind::PermissionDenied => (
+                Code::Refused,
+                "use a key that may, or change that machine's agent.toml and run `swell reload` there",
+            ),
+            Kind::NotFound => (Code::NotFound, "check the name, and that machine's agent.toml"),
+            Kind::Unsupported => (Code::Unreachable, "update the agent"),
+            Kind::NotConnected | Kind::TimedOut | Kind::ConnectionAborted => {
+                (Code::Unreachable, "`swell status --links` shows who reaches whom")
+            }
+            _ => (Code::Local, "remove the cause, and run the command again"),
+        };
+        Self::new(code, what, error.to_string(), todo)
+    }
+
+    /// Prints to standard error, as text or one line of JSON. Write errors are ignored.
+    pub fn print(&self, json: bool) {
+        let mut out = std::io::stderr().lock();
+        let Self { what, why, todo, code } = self;
+        let _ = if json {
+            let error = FailureView { what, why, todo, code: *code as u8 };
+            serde_json::to_writer(&mut out, &FailureJson { error })
+                .map_err(Into::into)
+                .and_then(|()| writeln!(out))
+        } else {
+            writeln!(out, "{}", sanitise(&self.to_string()))
+        };
+    }
+}
+
+impl fmt::Display for CliError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "error: {}: {}\n  hint: {}", self.what, self.why, self.todo)
+    }
+}
+
+impl From<Problem> for CliError {
+    fn from(problem: Problem) -> Self {
+        let code = match problem.kind {
+            ProblemKind::Usage => Code::Usage,
+            ProblemKind::BadInput => Code::BadInput,
+            ProblemKind::NotFound => Code::NotFound,
+            ProblemKind::Refused => Code::Refused,
+            ProblemKind::Local => Code::Local,
+        };
+        Self { what: problem.what, why: problem.why, todo: problem.todo, code }
+    }
+}
+
+impl From<ClientError> for CliError {
+    fn from(error: ClientError) -> Self {
+        let code = match error.kind {
+            ClientErrorKind::NotRunning | ClientErrorKind::NotPermitted | ClientErrorKind::AgentFailure => {
+                Code::Unreachable
+            }
+            ClientErrorKind::Refused => Code::Refused,
+            ClientErrorKind::BadInput => Code::BadInput,
+            ClientErrorKind::NotFound => Code::NotFound,
+            ClientErrorKind::ActionFailed => Code::Bad,
+            ClientErrorKind::Disk => Code::Local,
+        };
+        Self { what: error.what, why: error.why, todo: error.todo, code }
+    }
+}

@@ -1,0 +1,144 @@
+//! `swell fleet init`: creates the keys of all roles and the first policy.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use clap::Args;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::policy::{FleetId, RoleName};
+use groundswell_release::fleet::{FleetDirectory, NewRole};
+use groundswell_release::joining::Token;
+use groundswell_release::keys::{Passphrases, open};
+use groundswell_release::roles::KeyRole;
+use serde::Serialize;
+
+use super::arguments::{parse_role_key, parse_role_number};
+use super::questions::{NewKeyArgs, prompt_for_missing};
+use super::token::{Terms, describe};
+use crate::clock;
+use crate::failure::CliError;
+use crate::screen::{CommandOutput, Screen};
+use crate::signers::PassphraseArgs;
+
+/// Makes the fleet's keys and its first policy
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Roles: root signs policies, release signs releases, operator signs pause, resume, promote and \
+abort, enrol signs who belongs to the fleet. The optional emergency role also signs critical releases. Take root.key off this machine once the fleet is set up.
+
+EXAMPLES:
+  swell fleet init --name shop
+  swell fleet init --name shop --peer web-1 --machines 50
+  swell fleet init --name shop --threshold release=2
+  swell fleet init --name shop --emergency
+  swell fleet init --name shop --trust operator=3b1f... --threshold operator=1
+  swell fleet init --name shop --root-keys /media/usb --passphrase-file secret
+
+On a terminal it asks how many keys must sign, and where root keys go, unless options say so."
+)]
+pub struct InitArgs {
+    /// The fleet's display name
+    #[arg(long)]
+    name: String,
+    /// Where to make the fleet directory
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    /// How many keys of a role must sign [default: 1]
+    #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
+    threshold: Vec<(KeyRole, u8)>,
+    /// How many keys of a role to make here [default: as many as must sign, less those that are trusted]
+    #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
+    keys: Vec<(KeyRole, u8)>,
+    /// A public key that somebody else holds
+    #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
+    trust: Vec<(KeyRole, PublicKey)>,
+    /// Also make the emergency role, for `release build --lane critical`; all agents must be 0.2.0 or later
+    #[arg(long)]
+    emergency: bool,
+    /// Days until the policy is due for rotation
+    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    expires_days: u32,
+    #[command(flatten)]
+    places: NewKeyArgs,
+    #[command(flatten)]
+    terms: Terms,
+    #[command(flatten)]
+    passphrases: PassphraseArgs,
+}
+
+#[derive(Serialize)]
+struct InitReport {
+    fleet: FleetId,
+    name: String,
+    directory: PathBuf,
+    bundle: PathBuf,
+    keys: Vec<PathBuf>,
+    recovery_key: PathBuf,
+    /// `None` if too few enrol keys are here.
+    token: Option<Token>,
+}
+
+pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let directory = FleetDirectory::at(&args.dir);
+    let may_ask = !screen.json && args.keys.is_empty() && args.trust.is_empty();
+    let choices = prompt_for_missing(&args.threshold, &args.places, &args.passphrases, &directory, may_ask)?;
+    let role = |role| args.role(role, &choices.thresholds);
+    let roles: Vec<_> = KeyRole::all().filter(|role| args.wants(*role)).map(role).collect();
+    let expires = clock::in_days(args.expires_days);
+    let (bundle, keys) = directory.create(&args.name, &roles, expires, &choices.storage)?;
+    let passphrases = Rc::new(Passphrases::new(choices.storage.passphrase.into_iter().collect(), None));
+    let signers: Result<Vec<_>, _> = keys.iter().map(|path| open(path, &passphrases)).collect();
+    let token =
+        signers.and_then(|signers| args.terms.sign(&directory, &bundle, &signers, clock::in_days(1), false));
+    let report = InitReport {
+        fleet: bundle.fleet(),
+        name: args.name.clone(),
+        directory: args.dir.clone(),
+        bundle: directory.bundle_path(),
+        keys,
+        recovery_key: directory.recovery_key_path(),
+        token: token.clone().ok(),
+    };
+    let mut text = String::new();
+    let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
+    let _ = writeln!(text, "bundle  {} (public)", report.bundle.display());
+    for key in report.keys.iter().chain([&report.recovery_key]) {
+        let _ = writeln!(text, "key     {}", key.display());
+    }
+    text += &match token {
+        Ok(token) => format!(
+            "\n{}\n\nswell join {token}\n\n{}\n",
+            describe(&token),
+            screen.faint(
+                "next: swell fleet admit --agent ssh://HOST; back up the keys, and keep root.key offline"
+            )
+        ),
+        Err(problem) => {
+            format!("no token was made: {}\nnext: swell fleet token; keep root.key offline\n", problem.why)
+        }
+    };
+    Ok(CommandOutput::new(text, &report))
+}
+
+impl InitArgs {
+    fn wants(&self, role: KeyRole) -> bool {
+        role != KeyRole::Emergency
+            || self.emergency
+            || self.threshold.iter().chain(&self.keys).any(|(of, _)| *of == role)
+            || self.trust.iter().any(|(of, _)| *of == role)
+    }
+
+    fn role(&self, role: KeyRole, thresholds: &[(KeyRole, u8)]) -> NewRole<KeyRole> {
+        let given =
+            |list: &[(KeyRole, u8)]| list.iter().rev().find(|(of, _)| *of == role).map(|(_, number)| *number);
+        let trusted: Vec<PublicKey> =
+            self.trust.iter().filter(|(of, _)| *of == role).map(|(_, key)| *key).collect();
+        let threshold = given(thresholds).unwrap_or(1);
+        // The first policy is signed right now, so a full threshold of root keys must be local.
+        let elsewhere =
+            if role == RoleName::Root { 0 } else { u8::try_from(trusted.len()).unwrap_or(u8::MAX) };
+        let keys = given(&self.keys).unwrap_or_else(|| threshold.saturating_sub(elsewhere));
+        NewRole { role, keys, trusted, threshold }
+    }
+}

@@ -1,0 +1,57 @@
+//! `swell fleet key`: creates a standalone key or prints a public key.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_release::keys::{self, ProgramSigner, Signer};
+use serde::Serialize;
+
+use super::questions::{NewKeyArgs, new_key_storage};
+use crate::failure::CliError;
+use crate::screen::{CommandOutput, Screen};
+use crate::signers::PassphraseArgs;
+
+/// Makes a key file, or prints a public key
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The public key goes to whoever holds the root key: for `fleet init --trust`, `fleet rotate \
+--add` and `--remove`, or an approval.
+
+EXAMPLES:
+  swell fleet key --new alice.key
+  swell fleet key fleet/keys/release.key
+  swell fleet key --signer ./token-signer"
+)]
+pub struct KeyArgs {
+    /// The key file
+    #[arg(value_name = "FILE", required_unless_present = "signer")]
+    file: Option<PathBuf>,
+    /// Create the key; an existing file is never replaced
+    #[arg(long)]
+    new: bool,
+    /// Get the public key from an external signing program
+    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["file", "new"])]
+    signer: Option<String>,
+    #[command(flatten)]
+    passphrases: PassphraseArgs,
+}
+
+#[derive(Serialize)]
+struct KeyReport {
+    key: PublicKey,
+}
+
+pub(super) fn run(args: &KeyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let key = match &args.file {
+        Some(file) if args.new => {
+            let storage = new_key_storage(&NewKeyArgs::default(), &args.passphrases, !screen.json)?;
+            let key = keys::generate()?;
+            keys::write_locked(file, &key, storage.passphrase.as_deref())?;
+            key.public()
+        }
+        Some(file) => keys::read_file(file)?.public(),
+        None => ProgramSigner::new(args.signer.as_deref().unwrap_or_default(), true)?.public(),
+    };
+    Ok(CommandOutput::new(format!("{key}\n"), &KeyReport { key }))
+}

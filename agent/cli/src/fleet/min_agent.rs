@@ -1,0 +1,78 @@
+//! `--needs-agent`: raises the minimum agent version of a policy or census.
+
+use clap::Args;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::version::AgentVersion;
+
+use super::handover::Handover;
+use crate::agents::{OutdatedAgents, describe_members, parse_agent};
+use crate::failure::{CliError, Code};
+
+/// The minimum agent version for the fleet's documents.
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct MinAgentArgs {
+    /// Require at least this agent version; cannot be lowered later [default: as before]
+    #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
+    needs_agent: Option<AgentVersion>,
+    /// Exclude members with older agents: they get no releases or fleet changes until they are updated
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
+impl MinAgentArgs {
+    /// Raises the requested version to what the document's content needs.
+    pub(super) fn at_least(self, needs: Option<AgentVersion>) -> Self {
+        Self { needs_agent: self.needs_agent.max(needs), ..self }
+    }
+
+    /// The minimum version for the next document, never lower than `before`. Members in `leaving` are ignored.
+    ///
+    /// Fails if the receiving agent is too old, or if members might be excluded without `--force`.
+    pub(super) fn resolve(
+        &self,
+        before: AgentVersion,
+        handover: &Handover,
+        leaving: &[NodeId],
+    ) -> Result<AgentVersion, CliError> {
+        let needs = self.needs_agent.unwrap_or(before);
+        let refused = |why: String, todo: &str| {
+            CliError::new(Code::Refused, format!("cannot ask for agent {needs}"), why, todo)
+        };
+        if needs < before {
+            let why =
+                format!("the fleet's documents need agent {before} already, and that cannot be lowered");
+            return Err(refused(why, "omit --needs-agent"));
+        }
+        let status = handover.status()?;
+        let asked = status.as_ref().map(|status| status.version.parse::<AgentVersion>().unwrap_or_default());
+        if let Some(asked) = asked.filter(|asked| *asked < needs) {
+            let why = format!("the receiving agent is {asked}, and could not read the document");
+            return Err(refused(why, "name the socket of a newer agent"));
+        }
+        if needs == before || self.force {
+            return Ok(needs);
+        }
+        let Some(status) = status else {
+            return Err(refused(
+                "older agents could not follow the fleet any more, and the members' versions are unknown"
+                    .to_owned(),
+                "name an agent with --socket, or exclude older agents with --force",
+            ));
+        };
+        let mut agents = OutdatedAgents::of(&status.node, needs);
+        agents.older.retain(|node| !leaving.contains(node));
+        agents.unknown.retain(|node| !leaving.contains(node));
+        let older = (!agents.older.is_empty())
+            .then(|| format!("older agents run on {}", describe_members(&agents.older)));
+        let unknown = (!agents.unknown.is_empty())
+            .then(|| format!("it is not known what runs on {}", describe_members(&agents.unknown)));
+        let left_out: Vec<String> = older.into_iter().chain(unknown).collect();
+        if left_out.is_empty() {
+            return Ok(needs);
+        }
+        Err(refused(
+            format!("{}; an older agent could not follow the fleet any more", left_out.join(", and ")),
+            "update those agents first, or leave them out with --force",
+        ))
+    }
+}

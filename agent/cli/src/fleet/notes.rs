@@ -1,0 +1,143 @@
+//! Warnings for the operator after a policy or census change.
+
+use groundswell_protocol::node::status::gates::PinStatus;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::policy::{Policy, Role};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_units::formatting::{count, truncated_list};
+
+/// Members named in one note.
+const NAMED_MAX: usize = 32;
+
+/// Lists members enrolled or retired outside the `own` fleet directory, which may indicate a stolen enrol key.
+pub(super) fn of_census(own: &FleetBundle, newest: &FleetBundle) -> Vec<String> {
+    let (Some(own), Some(newest)) = (own.census(), newest.census()) else { return Vec::new() };
+    let note = |has: &Census, lacks: &Census, done: &str, undo: &str| {
+        let mut nodes = has.members.iter().map(|one| one.node).filter(|node| lacks.member(node).is_none());
+        let named: Vec<String> = nodes.by_ref().take(NAMED_MAX).map(|node| node.to_string()).collect();
+        let more = match nodes.count() {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        (!named.is_empty()).then(|| {
+            format!(
+                "{done} from elsewhere: {}{more}. If none of you did that, `swell fleet {undo}` undoes it",
+                named.join(" ")
+            )
+        })
+    };
+    note(newest, own, "enrolled", "retire").into_iter().chain(note(own, newest, "retired", "enrol")).collect()
+}
+
+/// Says what it means that the emergency role has come or gone.
+pub(super) fn of_emergency(was_there: bool, policy: &Policy) -> Option<String> {
+    let note = match (was_there, policy.emergency().is_some()) {
+        (false, true) => {
+            "`swell release build --lane critical` now works. With a release key, an emergency key skips the policy's \
+             waves and times: keep the two apart, and back it up"
+        }
+        (true, false) => "the emergency role has no key left, so there are no critical releases any more",
+        _ => return None,
+    };
+    Some(note.to_owned())
+}
+
+/// Counts the pins that end early, because too few of their signatures count under the new policy.
+pub(super) fn of_pins(status: &Status, policy: &Policy) -> Option<String> {
+    let role = &policy.roles.operator;
+    let is_lost = |pin: &&PinStatus| {
+        let signers = pin.signed_by.iter().filter(|signer| role.keys.contains(&signer.key));
+        pin.in_force && signers.count() < usize::from(role.threshold)
+    };
+    let reasons: Vec<String> =
+        status.pins.iter().filter(is_lost).map(|one| format!("{:?}", one.pin.reason)).collect();
+    (!reasons.is_empty()).then(|| {
+        format!(
+            "too few operator signatures count now for {} ({}), so releases may reach those machines: sign again with \
+             `swell pin`",
+            count(reasons.len() as u64, "pin"),
+            truncated_list(&reasons, NAMED_MAX)
+        )
+    })
+}
+
+/// Names the flags whose kills end, as their pins would.
+pub(super) fn of_kills(status: &Status, policy: &Policy) -> Option<String> {
+    let role = &policy.roles.operator;
+    let counted = |keys: &[_]| keys.iter().filter(|key| role.keys.contains(key)).count();
+    let lost = status
+        .kills
+        .iter()
+        .filter(|one| !one.kill.is_lifted && counted(&one.keys) < usize::from(role.threshold));
+    let flags: Vec<String> = lost.map(|one| one.kill.flag.clone()).collect();
+    (!flags.is_empty()).then(|| {
+        format!(
+            "too few operator signatures count now for the kill of {}, so those flags are live again: repeat `swell flag kill`",
+            truncated_list(&flags, NAMED_MAX)
+        )
+    })
+}
+
+/// Lists running rollouts that the new policy stops or holds.
+pub(super) fn of_rollouts(status: &Status, policy: &Policy) -> Vec<String> {
+    let note = |rollout: &RolloutStatus| {
+        let is_signed = |role: &Role| {
+            rollout.signed_by.iter().filter(|signer| role.keys.contains(&signer.key)).count()
+                >= usize::from(role.threshold)
+        };
+        let name = format!("{} {}", rollout.component, rollout.version);
+        if !is_signed(&policy.roles.release) {
+            return Some(format!(
+                "{name} goes no further: too few of its signatures count. If it is good, release it again"
+            ));
+        }
+        let lane = rollout.gates.lane;
+        if !policy.allows_lane(lane, is_signed) {
+            return Some(format!(
+                "{name} is held: it is critical, and too few of its emergency signatures count. If it is good, release it again"
+            ));
+        }
+        let limits = policy.limits.as_ref()?;
+        let ladder = rollout.targets.iter().copied().map(Rung::Nodes).collect();
+        let plan = Plan {
+            ladder,
+            trial_s: rollout.plan.trial_s,
+            bake_s: rollout.plan.bake_s,
+            lane,
+            ..Plan::default()
+        };
+        let why = limits
+            .check(rollout.kind, &plan, rollout.members)
+            .and_then(|()| limits.check_approvals(is_signed))
+            .err()?;
+        Some(format!("{name} is held: {why}. Machines that run it go back with `swell rollout abort`"))
+    };
+    // Agents before 0.2.0 do not report signers.
+    status
+        .rollouts
+        .iter()
+        .filter(|one| one.ending.is_none() && !one.signed_by.is_empty())
+        .filter_map(note)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::node::SignedBy;
+    use groundswell_release::sample;
+    use groundswell_release::testing::small_fleet;
+
+    use super::*;
+
+    #[test]
+    fn warns_of_a_release_that_misses_the_new_threshold() {
+        let mut policy = Policy::clone(small_fleet().1.newest_policy());
+        let signed_by = vec![SignedBy { key: policy.roles.release.keys[0], role: "release".to_owned() }];
+        let status = sample::status(vec![RolloutStatus { signed_by, ..sample::rollout("web", 1) }]);
+        assert!(of_rollouts(&status, &policy).is_empty());
+        policy.roles.release.threshold = 2;
+        assert!(of_rollouts(&status, &policy)[0].starts_with("web 1.1.0 goes no further"));
+    }
+}

@@ -1,0 +1,87 @@
+//! `swell fleet passphrase`: sets, changes or removes the passphrase of key files.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_protocol::identity::KeyPair;
+use groundswell_release::keys;
+use serde::Serialize;
+
+use crate::failure::{CliError, Code};
+use crate::prompt;
+use crate::screen::CommandOutput;
+use crate::signers::{PassphraseArgs, read_passphrase};
+
+/// File name of an agent's own key.
+const IDENTITY: &str = "identity.key";
+
+/// Sets, changes or removes the passphrase of key files
+#[derive(Args, Debug)]
+#[command(after_help = "Copies and backups of a file keep their old passphrase.
+
+EXAMPLES:
+  swell fleet passphrase fleet/keys/release.key    # asks for both
+  swell fleet passphrase fleet/keys/*.key --new-passphrase-file new.txt
+  swell fleet passphrase fleet/keys/release.key --remove")]
+pub struct LockArgs {
+    /// The key files
+    #[arg(required = true, value_name = "FILE")]
+    key: Vec<PathBuf>,
+    /// A file with the new passphrase [default: prompt]
+    #[arg(long, value_name = "FILE")]
+    new_passphrase_file: Option<PathBuf>,
+    /// Remove the passphrase
+    #[arg(long, conflicts_with = "new_passphrase_file")]
+    remove: bool,
+    #[command(flatten)]
+    given: PassphraseArgs,
+}
+
+#[derive(Serialize)]
+struct PassphraseReport {
+    keys: Vec<PathBuf>,
+    locked: bool,
+}
+
+pub(super) fn run(args: &LockArgs) -> Result<CommandOutput, CliError> {
+    let is_identity = |path: &&PathBuf| path.file_name().is_some_and(|name| name == IDENTITY);
+    if let Some(path) = args.key.iter().find(is_identity).filter(|_| !args.remove) {
+        return Err(usage_error(
+            format!("cannot lock {}", path.display()),
+            "an agent starts unattended and cannot ask for a passphrase",
+            "keep the machine's disk encrypted instead",
+        ));
+    }
+    let passphrases = args.given.all()?;
+    let unlock = |path: &PathBuf| keys::unlock(path, &passphrases);
+    let opened: Vec<KeyPair> = args.key.iter().map(unlock).collect::<Result<_, _>>()?;
+    let new = args.new_passphrase()?;
+    for (path, key) in args.key.iter().zip(&opened) {
+        keys::replace(path, key, new.as_deref())?;
+    }
+    let changed = PassphraseReport { keys: args.key.clone(), locked: new.is_some() };
+    let what = if changed.locked { "locked with the new passphrase" } else { "no passphrase any more" };
+    let line = |path: &Path| format!("{}: {what}\n", path.display());
+    Ok(CommandOutput::new(changed.keys.iter().map(|path| line(path)).collect(), &changed))
+}
+
+impl LockArgs {
+    fn new_passphrase(&self) -> Result<Option<String>, CliError> {
+        if self.remove {
+            return Ok(None);
+        }
+        if let Some(path) = &self.new_passphrase_file {
+            return Ok(Some(read_passphrase(path)?));
+        }
+        let (what, todo) = ("nothing was changed", "name a file with --new-passphrase-file, or use --remove");
+        if !prompt::is_interactive() {
+            return Err(usage_error(what, "there is no terminal to ask for the new passphrase", todo));
+        }
+        let new = prompt::new_passphrase("New passphrase: ")?;
+        new.map(Some).ok_or_else(|| usage_error(what, "the new passphrase is empty", todo))
+    }
+}
+
+fn usage_error(what: impl Into<String>, why: &str, todo: &str) -> CliError {
+    CliError::new(Code::Usage, what, why, todo)
+}

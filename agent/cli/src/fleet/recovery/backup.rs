@@ -1,0 +1,351 @@
+//! `swell fleet backup`: collects documents, releases, history and state from the members.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_api::calls::message::batch_items;
+use groundswell_api::calls::{BATCH_ITEMS, Call, Caller, CopyView};
+use groundswell_history::rollouts::file::ROLLOUTS_MAX;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::{Fact, SignedFact, Statement};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::wire::codec;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::problem::Problem;
+use groundswell_storage::copies::transfer::pull;
+use groundswell_units::formatting::{bytes, count};
+use serde::Serialize;
+
+use super::folder::{BackupFolder, Contents, SavedRelease};
+use crate::agents::describe_members;
+use crate::clock;
+use crate::copies::{Survey, newest, owner_of};
+use crate::daemon::{Daemon, SocketArgs};
+use crate::failure::{CliError, Code};
+use crate::members::{Named, members_of};
+use crate::progress::{ProgressDisplay, spinner};
+use crate::screen::{CommandOutput, Screen};
+
+/// Saves all that the fleet needs to come back, except keys
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Needs no key. A later run into the same folder fetches only what is new. Exits with 1 if something \
+could not be saved.
+
+EXAMPLES:
+  swell fleet backup /backup/shop --agent ssh://web-1"
+)]
+pub struct BackupArgs {
+    /// A new folder, or an earlier backup
+    folder: PathBuf,
+    /// The fleet directory, for the names of machines; it need not exist
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct BackupReport {
+    releases: Vec<String>,
+    release_bytes: u64,
+    copies: u64,
+    state_bytes: u64,
+    fetched_bytes: u64,
+    rollouts: u64,
+    gaps: Vec<String>,
+    notes: Vec<String>,
+}
+
+struct Run<'a> {
+    daemon: &'a Daemon,
+    status: Status,
+    folder: BackupFolder,
+    progress: ProgressDisplay,
+    fetched: Cell<u64>,
+}
+
+pub(crate) fn run(args: &BackupArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let report = make(&args.socket.daemon()?, &FleetDirectory::at(&args.dir), &args.folder, screen)?;
+    let releases = if report.releases.is_empty() { "none".to_owned() } else { report.releases.join(", ") };
+    let mut text = format!(
+        "releases {releases} ({})\nstate    {} ({}, encrypted)\nhistory  {}\nsaved in {}, with {} fetched; it holds no keys\n",
+        bytes(report.release_bytes),
+        count(report.copies, "snapshot"),
+        bytes(report.state_bytes),
+        count(report.rollouts, "rollout"),
+        args.folder.display(),
+        bytes(report.fetched_bytes)
+    );
+    text.extend(
+        report
+            .notes
+            .iter()
+            .map(|note| format!("note: {note}\n"))
+            .chain(report.gaps.iter().map(|gap| screen.bad(&format!("missing: {gap}\n")))),
+    );
+    Ok(CommandOutput::new(text, &report).with_success(report.gaps.is_empty()))
+}
+
+pub(super) fn make(
+    daemon: &Daemon,
+    directory: &FleetDirectory,
+    path: &Path,
+    screen: Screen,
+) -> Result<BackupReport, CliError> {
+    let (bundle, status, mut report) = (daemon.bundle()?, daemon.status()?.node, BackupReport::default());
+    let run = Run {
+        daemon,
+        status,
+        folder: BackupFolder::for_writing(path)?,
+        progress: ProgressDisplay::new(screen),
+        fetched: Cell::new(0),
+    };
+    let mut contents = run.begin(bundle, directory)?;
+    let survey = {
+        let _spinner = spinner("asking the members", screen);
+        Survey::of(daemon, &members_of(&run.status))
+    };
+    run.save_releases(&mut contents, &survey.silent, &mut report)?;
+    run.save_state(survey, &mut contents, &mut report);
+    report.release_bytes = run.folder.finish(&contents)?;
+    report.releases = contents
+        .releases
+        .iter()
+        .filter(|one| one.tree.is_some())
+        .map(|one| format!("{} {}", one.component, one.version))
+        .collect();
+    Ok(BackupReport {
+        fetched_bytes: run.fetched.get(),
+        rollouts: contents.history.len() as u64,
+        gaps: contents.gaps,
+        ..report
+    })
+}
+
+impl Run<'_> {
+    /// Builds on the backup of before, so that an agent that has lost its data cannot empty it.
+    fn begin(&self, mut bundle: FleetBundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
+        let (mut machines, mut releases) = (Admitted::read(directory)?, Vec::new());
+        let mut history = self.daemon.request(async |client| client.rollouts().await)?;
+        if let Some(before) = self.folder.contents()? {
+            if let Ok(saved) = self.folder.bundle(&before) {
+                bundle = bundle.newer_of(&saved).map_err(|why| {
+                    Problem::refused("the agent and the backup disagree", why, "name a new folder")
+                })?;
+            }
+            machines.merge(&before.machines);
+            let known: BTreeSet<_> = history.iter().map(|record| record.rollout).collect();
+            history.extend(before.history.into_iter().filter(|record| !known.contains(&record.rollout)));
+            history.truncate(ROLLOUTS_MAX);
+            releases = before.releases;
+        }
+        Ok(Contents {
+            unix_ms: clock::now() * 1_000,
+            bundle: self.folder.add([&bundle.encode()[..]])?[0],
+            releases,
+            history,
+            machines,
+            gaps: Vec::new(),
+            uncopied: Vec::new(),
+        })
+    }
+
+    fn save_releases(
+        &self,
+        contents: &mut Contents,
+        silent: &[NodeId],
+        report: &mut BackupReport,
+    ) -> Result<(), CliError> {
+        for rollout in &self.status.rollouts {
+            let name = format!("{} {}", rollout.component, rollout.version);
+            if !matches!(rollout.ending, Some(Ending::Done | Ending::Stopped)) {
+                report.notes.extend(
+                    rollout.ending.is_none().then(|| format!("{name} is saved once its rollout has ended")),
+                );
+            } else if let Some(saved) = self.save_release(rollout, silent)? {
+                let is_replaced = |old: &SavedRelease| {
+                    // The fleet keeps an earlier release while it is the newest for some audience.
+                    let is_kept = self
+                        .status
+                        .rollouts
+                        .iter()
+                        .any(|one| one.rollout == old.rollout && !rollout.select.covers(&one.select));
+                    old.rollout == saved.rollout
+                        || saved.tree.is_some()
+                            && old.component == saved.component
+                            && old.order < saved.order
+                            && !is_kept
+                };
+                contents.releases.retain(|old| !is_replaced(old));
+                contents.releases.push(saved);
+            } else {
+                contents.gaps.push(format!("the files of {name}: no member that answers has them"));
+            }
+        }
+        for one in self.status.components.iter().filter(|one| one.installed.anchor.is_some()) {
+            if !contents.releases.iter().any(|saved| saved.component == one.component && saved.tree.is_some())
+            {
+                contents.gaps.push(format!("a completed release of {}: release it again", one.component));
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if its files cannot be had.
+    fn save_release(
+        &self,
+        rollout: &RolloutStatus,
+        silent: &[NodeId],
+    ) -> Result<Option<SavedRelease>, CliError> {
+        let what = format!("cannot back up {} {}", rollout.component, rollout.version);
+        let asked = self.daemon.run(async |client| {
+            client.call_with::<()>(self.status.node, Call::Outcome { rollout: rollout.rollout }, &[]).await
+        });
+        let ((), encoded) = asked.map_err(|error| CliError::of_call(&what, &error))?;
+        let facts: Vec<SignedFact> = codec::decode(&encoded).unwrap_or_default();
+        let mut statements = facts.iter().filter_map(|fact| Fact::read_body(&fact.body, None).ok());
+        let (Some((_, Statement::Census(census))), Some((_, Statement::Manifest(manifest)))) =
+            (statements.next(), statements.next())
+        else {
+            return Err(CliError::new(
+                Code::Unreachable,
+                what,
+                "a newer release replaced it meanwhile, or it needs a newer swell",
+                "run the command again",
+            ));
+        };
+        let tree = (rollout.ending == Some(Ending::Done)).then_some(manifest.tree);
+        if let Some(tree) = tree
+            && !self.save_files(tree, &self.sources(rollout, silent))?
+        {
+            return Ok(None);
+        }
+        let RolloutStatus { rollout, component, version, order, .. } = rollout.clone();
+        Ok(Some(SavedRelease {
+            rollout,
+            component,
+            version,
+            order,
+            census: census.version,
+            facts: self.folder.add([&encoded[..]])?[0],
+            tree,
+        }))
+    }
+
+    /// The members, the likeliest first.
+    fn sources(&self, rollout: &RolloutStatus, silent: &[NodeId]) -> Vec<NodeId> {
+        let mut members: Vec<_> = self
+            .status
+            .members
+            .iter()
+            .filter(|member| silent.binary_search(&member.enrolment.node).is_err())
+            .collect();
+        members.sort_by_key(|member| {
+            (
+                member.enrolment.node != self.status.node,
+                member.installed.iter().all(|one| one.rollout != rollout.rollout),
+                !member.linked,
+            )
+        });
+        members.iter().map(|member| member.enrolment.node).collect()
+    }
+
+    fn save_files(&self, tree: Digest, sources: &[NodeId]) -> Result<bool, Problem> {
+        if self.folder.read(&tree).is_err() && !self.fetch(&[tree], sources)? {
+            return Ok(false);
+        }
+        let missing = self
+            .folder
+            .chunks(&tree)?
+            .into_iter()
+            .filter(|(digest, bytes)| self.folder.size(digest) != Some(*bytes));
+        self.fetch(&missing.map(|(digest, _)| digest).collect::<Vec<_>>(), sources)
+    }
+
+    fn fetch(&self, mut rest: &[Digest], sources: &[NodeId]) -> Result<bool, Problem> {
+        for source in sources {
+            while !rest.is_empty() {
+                let call = Call::Blobs { digests: rest[..rest.len().min(BATCH_ITEMS)].to_vec() };
+                let Ok(((), batch)) =
+                    self.daemon.run(async |client| client.call_with(*source, call, &[]).await)
+                else {
+                    break;
+                };
+                let saved = self.folder.add(batch_items(&batch).map(|(_, bytes)| bytes))?;
+                let Some(left) = rest.strip_prefix(&saved[..]).filter(|_| !saved.is_empty()) else { break };
+                rest = left;
+                self.count(batch.len());
+            }
+        }
+        Ok(rest.is_empty())
+    }
+
+    fn save_state(
+        &self,
+        Survey { copies, silent }: Survey,
+        contents: &mut Contents,
+        report: &mut BackupReport,
+    ) {
+        let members = members_of(&self.status);
+        let is_member = |node: &NodeId| members.binary_search(node).is_ok();
+        for found in newest(copies).iter().filter(|found| is_member(&found.copy.head.owner)) {
+            let pull = |holder: &NodeId| {
+                self.daemon.run(async |client| {
+                    pull(client, *holder, &found.copy, &self.folder.copies, |bytes| self.count(bytes)).await
+                })
+            };
+            if let Some(errors) =
+                found.holders.iter().map(|holder| pull(holder).err()).collect::<Option<Vec<_>>>()
+            {
+                let head = &found.copy.head;
+                contents.gaps.extend(errors.last().map(|error| {
+                    format!("the newest state of {} on {}: {error}", head.component, owner_of(head))
+                }));
+            }
+        }
+        report.notes.extend(
+            self.folder
+                .copies
+                .remove_retired(is_member)
+                .err()
+                .map(|error| format!("old state was not removed: {error}")),
+        );
+        let heads: Vec<_> = newest(self.folder.state())
+            .into_iter()
+            .map(|found| found.copy.head)
+            .filter(|head| is_member(&head.owner))
+            .collect();
+        (report.copies, report.state_bytes) = (heads.len() as u64, heads.iter().map(|head| head.bytes).sum());
+        let saved: BTreeSet<_> = heads.iter().map(|head| (head.owner, &head.component)).collect();
+        let answering: Vec<NodeId> =
+            members.iter().copied().filter(|node| silent.binary_search(node).is_err()).collect();
+        for (node, views) in self.daemon.call_each::<Vec<CopyView>>(&answering, &Call::State) {
+            for view in views.into_iter().flatten() {
+                let line = |why: &str| {
+                    format!("copies of {} on {}: {why}", view.component, Named::of(node, &contents.machines))
+                };
+                if saved.contains(&(node, &view.component)) {
+                    report.notes.extend(view.problem.as_deref().map(line));
+                } else {
+                    contents.gaps.push(line(view.problem.as_deref().unwrap_or("none is made yet")));
+                    contents.uncopied.push((node, view.component));
+                }
+            }
+        }
+        report
+            .notes
+            .extend((!silent.is_empty()).then(|| format!("{} did not answer", describe_members(&silent))));
+    }
+
+    fn count(&self, bytes: usize) {
+        self.fetched.update(|fetched| fetched + bytes as u64);
+        self.progress.set_bytes("fetching", self.fetched.get(), None);
+    }
+}

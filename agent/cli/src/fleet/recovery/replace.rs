@@ -1,0 +1,146 @@
+//! `swell fleet replace`: a waiting machine takes the labels and the state of a dead one.
+
+use clap::Args;
+use groundswell_release::problem::Problem;
+use groundswell_storage::copies::{RESTORING_RING, holders_for};
+
+use super::folder::BackupFolder;
+use super::plan::{Lost, Means, Newcomer, Plan};
+use crate::agents::describe_members;
+use crate::copies::{RecoveryArgs, Survey, newest};
+use crate::failure::CliError;
+use crate::fleet::editor::{Editor, EditorArgs};
+use crate::members::{find, list};
+use crate::progress::spinner;
+use crate::prompt;
+use crate::screen::{CommandOutput, Screen};
+
+/// Members that are asked for copies. A machine offers them to the first few, but the census may have grown since.
+const HOLDERS_ASKED: usize = 256;
+
+/// Puts a machine that waits in the place of a dead one, with its labels and its state
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Run `swell join` on the new machine first, with the same components, and do not admit it.
+
+EXAMPLES:
+  swell fleet replace db-1 --agent ssh://web-1
+  swell fleet replace 3b1f09c2 db-4 --yes"
+)]
+pub struct ReplaceArgs {
+    /// The dead member, by name or id
+    dead: String,
+    /// The new machine, by name or fingerprint [default: the one of the same name, else the only one]
+    new: Option<String>,
+    /// Take state from this backup, if no member has newer
+    #[arg(long, value_name = "FOLDER")]
+    backup: Option<std::path::PathBuf>,
+    /// Let its services start with empty state
+    #[arg(long, conflicts_with = "backup")]
+    without_state: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    recovery: RecoveryArgs,
+    #[command(flatten)]
+    fleet: EditorArgs,
+}
+
+pub(crate) fn run(args: &ReplaceArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let (mut editor, keys) = (args.fleet.open()?, args.fleet.keys()?);
+    let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?.map(|(folder, _)| folder);
+    let plan = {
+        let _spinner = spinner("asking the members", screen);
+        let lost = args.find_lost(&editor, backup.as_ref())?;
+        let new = args.find_new(&lost, Newcomer::all(&editor)?)?;
+        Plan { replaced: vec![(lost, new)], ..Plan::default() }
+    };
+    if !args.yes {
+        prompt::print_note(plan.describe().trim_end());
+        prompt::confirm("Go on?", "nothing was replaced")?;
+    }
+    let recovery = args.recovery.key(&args.fleet.directory(), args.fleet.signers.passphrases());
+    plan.carry_out(
+        &mut editor,
+        &Means {
+            keys: &keys,
+            recovery: &recovery,
+            backup: backup.as_ref().map(|folder| &folder.copies),
+            screen,
+        },
+    )?;
+    let shown = if args.yes { plan.describe() } else { String::new() };
+    Ok(CommandOutput::new(shown + "done: it now installs the completed releases\n", &plan.to_json()))
+}
+
+impl ReplaceArgs {
+    fn find_lost(&self, editor: &Editor, backup: Option<&BackupFolder>) -> Result<Lost, Problem> {
+        let mut members = editor.members();
+        members.retain(|member| member.ring != RESTORING_RING);
+        let dead = find(&self.dead, members.iter().map(|member| editor.named(member.node)), "member")?;
+        let refuse = |why: String, todo| Err(Problem::refused(format!("cannot replace {dead}"), why, todo));
+        if editor.status.node.policy == 0 {
+            return refuse(
+                "this agent is not a member".to_owned(),
+                "name a member with --agent, or if none is left use `swell fleet restore`",
+            );
+        }
+        let holders: Vec<_> = editor
+            .bundle
+            .census()
+            .iter()
+            .flat_map(|census| holders_for(dead.node, census))
+            .take(HOLDERS_ASKED)
+            .collect();
+        let Survey { copies, mut silent } =
+            Survey::of(&editor.daemon, &[&[dead.node], &holders[..]].concat());
+        if !silent.contains(&dead.node) {
+            return refuse(
+                "it still answers".to_owned(),
+                "stop its services, run `swell snapshot create` there, wait for the copy, and shut it down",
+            );
+        }
+        let copies =
+            backup.into_iter().flat_map(BackupFolder::state).chain(copies).filter(|_| !self.without_state);
+        let enrolment = members
+            .into_iter()
+            .find(|member| member.node == dead.node)
+            .expect("BUG: it was found among them");
+        let lost = Lost::new(enrolment, &newest(copies.collect()), editor);
+        silent.retain(|node| holders.iter().take(2).any(|holder| holder == node));
+        if lost.state.is_empty() && !self.without_state && !silent.is_empty() {
+            return refuse(
+                format!("{} may keep its state, and did not answer", describe_members(&silent)),
+                "wait for them, or use --backup or --without-state",
+            );
+        }
+        Ok(lost)
+    }
+
+    fn find_new(&self, lost: &Lost, mut all: Vec<Newcomer>) -> Result<Newcomer, Problem> {
+        if let Some(text) = &self.new {
+            let named = find(text, all.iter().map(|one| one.named.clone()), "waiting machine")?;
+            all.retain(|one| one.named == named);
+        } else if all.iter().any(|one| one.named.name == lost.named.name) {
+            all.retain(|one| one.named.name == lost.named.name);
+        }
+        let what = format!("cannot replace {}", lost.named);
+        match all.len() {
+            1 => Ok(all.remove(0)),
+            0 => Err(Problem::not_found(
+                what,
+                "no machine waits with a good token",
+                "run `swell join` on the new one; if it is admitted already, use `swell snapshot fetch --of`",
+            )),
+            _ => Err(Problem::usage(
+                what,
+                format!(
+                    "several machines wait: {}",
+                    list(&all.into_iter().map(|one| one.named).collect::<Vec<_>>())
+                ),
+                "name the new one after the dead one",
+            )),
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! `swell fleet rotate`: creates and signs the next policy.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::fleet::{FleetDirectory, NewKeys};
+use groundswell_release::keys::AnySigner;
+use groundswell_release::policy::{Rotation, rotate};
+use groundswell_release::roles::KeyRole;
+use groundswell_release::{census, limits};
+use serde::Serialize;
+
+use super::arguments::{parse_role, parse_role_key, parse_role_number};
+use super::ended_rollouts::PolicyEndings;
+use super::handover::Handover;
+use super::min_agent::MinAgentArgs;
+use super::notes;
+use super::questions::{NewKeyArgs, new_key_storage};
+use crate::clock;
+use crate::failure::CliError;
+use crate::screen::{CommandOutput, Screen};
+use crate::signers::SignerArgs;
+
+/// Makes the next policy, with new keys, thresholds or expiry
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The new policy is signed by as many root keys as the policies before and after it ask for. Without \
+a change it is the same one with a later expiry. Releases name the policy that they were built under: \
+build and sign those again that are not published yet.
+
+If a key was stolen, remove it and name an agent with --socket: the policy then records how rollouts had ended, and \
+all other signatures of that key are void. Add --force if some members are offline, or have older agents.
+
+LIMITS:
+  A release's plan, and so its pace, is signed with the release key alone. Limits are signed with the root key: \
+no machine starts a release outside them, even one signed earlier, unless an operator promotes it.
+
+  ladder = [{ nodes = 1 }, { permille = 100 }]   # the largest waves
+  trial_s = 300                                  # the shortest trial
+  bake_s = 600                                   # the shortest bake
+  kinds = [\"service\", \"application\"]          # the kinds that may be released
+  users = [\"www-data\"]                         # whom released programs may run as
+
+  [[approvals]]                                  # who else must `release sign`
+  name = \"scan\"
+  keys = [\"3b1f...\"]
+
+  [emergency]                                    # for critical releases
+  trial_s = 30                                   # instead of the above
+  bake_s = 0
+  outside_windows = false                        # they keep to their windows
+
+EXAMPLES:
+  swell fleet rotate                               # another year, same keys
+  swell fleet rotate --limits limits.toml --socket data/agent.sock
+  swell fleet rotate --new release --remove release=3b1f... \\
+      --socket data/agent.sock
+  swell fleet rotate --new emergency --socket data/agent.sock
+  swell fleet rotate --needs-agent 0.2.0 --socket data/agent.sock
+  swell fleet rotate --new root --remove root=9c04... \\
+      --root-keys /media/usb --socket data/agent.sock"
+)]
+pub struct RotateArgs {
+    /// The fleet directory
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    /// Make a new key for a role: root, release, operator, enrol or emergency
+    #[arg(long, value_name = "ROLE", value_parser = parse_role)]
+    new: Vec<KeyRole>,
+    /// Add a public key that somebody else holds
+    #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
+    add: Vec<(KeyRole, PublicKey)>,
+    /// Remove a key
+    #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
+    remove: Vec<(KeyRole, PublicKey)>,
+    /// How many keys of a role must sign from now on
+    #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
+    threshold: Vec<(KeyRole, u8)>,
+    /// Begin a new epoch, to get past a sequence that a stolen release key drove up
+    #[arg(long)]
+    raise_epoch: bool,
+    /// Days until the policy is due for rotation
+    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    expires_days: u32,
+    /// Limits that every release must meet, whoever signs it
+    #[arg(long, value_name = "FILE")]
+    limits: Option<PathBuf>,
+    /// Remove the release limits; the emergency role keeps its keys
+    #[arg(long, conflicts_with = "limits")]
+    no_limits: bool,
+    /// Root key files, in addition to those in the fleet directory
+    #[arg(long, value_name = "FILE")]
+    key: Vec<PathBuf>,
+    /// Submit the new policy to the agent at this socket
+    #[arg(long, value_name = "PATH")]
+    socket: Option<PathBuf>,
+    #[command(flatten)]
+    signers: SignerArgs,
+    #[command(flatten)]
+    places: NewKeyArgs,
+    #[command(flatten)]
+    least_agent: MinAgentArgs,
+}
+
+#[derive(Serialize)]
+struct RotateReport {
+    policy: u32,
+    epoch: u32,
+    bundle: PathBuf,
+    new_keys: Vec<PathBuf>,
+    handed_over: bool,
+    /// Whether the census was signed again because one of its signers was removed.
+    census_renewed: bool,
+    /// Follow-up steps for the operator.
+    advice: Vec<String>,
+}
+
+pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let directory = FleetDirectory::at(&args.dir);
+    let handover = Handover::to(args.socket.as_deref())?;
+    let _lock = directory.lock()?;
+    let own = directory.read_bundle()?;
+    let mut bundle = handover.newest(own.clone())?;
+    let limits = args.limits.as_deref().map(limits::read).transpose()?;
+    let folders = [directory.keys_path()].into_iter().chain(args.places.root_keys.clone());
+    let mut signers = args.signers.read(&args.key, &folders.collect::<Vec<_>>())?;
+    let before = bundle.newest_policy();
+    // Agents that cannot read limits could not enforce the policy.
+    let mut with_new_keys = args.new.iter().chain(args.add.iter().map(|(role, _)| role));
+    let has_limits = limits.is_some() || with_new_keys.any(|role| *role == KeyRole::Emergency);
+    let needs_of_limits = has_limits.then_some(AgentVersion::EXTENSIBLE);
+    let had_emergency = before.emergency().is_some();
+    let needs_agent =
+        args.least_agent.at_least(needs_of_limits).resolve(before.needs_agent, &handover, &[])?;
+    let without_old_agents = needs_agent >= AgentVersion::EXTENSIBLE || args.least_agent.force;
+    let status = handover.status()?.map(|status| status.node);
+    let endings = PolicyEndings::for_rotation(&args.remove, &bundle, status.as_ref(), without_old_agents);
+    let mut rotation = Rotation {
+        add: args.add.clone(),
+        remove: args.remove.clone(),
+        thresholds: args.threshold.clone(),
+        raise_epoch: args.raise_epoch,
+        needs_agent,
+        ended: endings.ended,
+        limits: if args.no_limits { Some(None) } else { limits.map(Some) },
+    };
+    let mut new_keys = NewKeys::default();
+    let storage =
+        new_key_storage(&args.places, args.signers.passphrases(), !args.new.is_empty() && !screen.json)?;
+    for role in &args.new {
+        let key = directory.add_key(*role, &storage, &mut new_keys)?;
+        rotation.add.push((*role, key.public()));
+        signers.push(Box::new(key));
+    }
+    let references: Vec<&AnySigner> = signers.iter().collect();
+    rotate(&mut bundle, &rotation, clock::in_days(args.expires_days), &references)?;
+    let mut advice = endings.advice;
+    advice.extend(notes::of_emergency(had_emergency, bundle.newest_policy()));
+    // A census under the new policy outranks anything that a removed enrol key signs.
+    let census_renewed = census::renew(&mut bundle, &signers).unwrap_or_else(|_| {
+        advice.push(
+            "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE --socket SOCKET`"
+                .to_owned(),
+        );
+        false
+    });
+    advice.extend(notes::of_census(&own, &bundle));
+    advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
+    advice.extend(status.iter().filter_map(|status| notes::of_kills(status, bundle.newest_policy())));
+    advice.extend(status.iter().filter_map(|status| notes::of_pins(status, bundle.newest_policy())));
+    if args.new.contains(&RoleName::Root.into()) && args.places.root_keys.is_none() {
+        advice.push(
+            "the new root key is stored with the others: move it to a medium that you lock away".to_owned(),
+        );
+    }
+    bundle.write(&directory.bundle_path())?;
+    let new_keys = new_keys.keep();
+    let handed_over = handover.submit(&bundle)?;
+    let policy = bundle.newest_policy();
+    let rotated = RotateReport {
+        policy: policy.version,
+        epoch: policy.epoch,
+        bundle: directory.bundle_path(),
+        new_keys,
+        handed_over,
+        census_renewed,
+        advice,
+    };
+    Ok(CommandOutput::new(render(&rotated), &rotated))
+}
+
+fn render(rotated: &RotateReport) -> String {
+    let mut text = format!("policy {} holds, epoch {}\n", rotated.policy, rotated.epoch);
+    for path in &rotated.new_keys {
+        text.push_str(&format!("new key {}\n", path.display()));
+    }
+    if rotated.handed_over {
+        text.push_str("the agent has it and spreads it\n");
+    } else {
+        text.push_str(&format!(
+            "{} is for every node; this command's --socket updates running agents\n",
+            rotated.bundle.display()
+        ));
+    }
+    if rotated.census_renewed {
+        text.push_str("the census was signed again\n");
+    }
+    for line in &rotated.advice {
+        text.push_str(&format!("note: {line}\n"));
+    }
+    text
+}

@@ -1,0 +1,128 @@
+//! `swell fleet token`: signs a token with which machines ask to join.
+
+use std::path::PathBuf;
+
+use clap::{Args, value_parser};
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::values::Time;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::peer::parse_peer;
+use groundswell_release::joining::{Invitation, PEERS_MAX, Token};
+use groundswell_release::keys::{self, AnySigner};
+use groundswell_release::problem::Problem;
+use groundswell_release::signers::choose_signers;
+use groundswell_units::formatting::{count, when};
+use serde_json::json;
+
+use crate::clock;
+use crate::failure::CliError;
+use crate::prompt::print_note;
+use crate::screen::{CommandOutput, Screen};
+use crate::signers::SignerArgs;
+
+/// Prints a line to paste on machines that are to join
+#[derive(Args, Debug)]
+#[command(
+    after_help = "A token only lets a machine ask: `swell fleet admit` decides. A guest token lets it read all \
+releases at once, so keep that secret. Replacing the enrol key ends all tokens.
+
+EXAMPLES:
+  swell fleet token --peer web-1
+  swell fleet token --machines 1 --expires 15m
+  swell fleet token --guest --machines 30 --expires 90d --peer fleet.example"
+)]
+pub struct TokenArgs {
+    /// The fleet directory
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    #[command(flatten)]
+    terms: Terms,
+    /// How long it is valid
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = |text: &str| Time::try_from(toml::Value::from(text)))]
+    expires: Time,
+    /// For short-lived machines: they take completed releases without being admitted, and have no vote
+    #[arg(long)]
+    guest: bool,
+    /// Key files of the enrol role [default: those in the fleet directory]
+    #[arg(long, value_name = "FILE")]
+    key: Vec<PathBuf>,
+    #[command(flatten)]
+    signers: SignerArgs,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Terms {
+    /// How many machines the token is good for; guests: at one time
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = value_parser!(u32).range(1..))]
+    pub(super) machines: u32,
+    /// A machine that the others can reach. Without one, they look only in their local network
+    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',', value_parser = parse_peer)]
+    pub(super) peer: Vec<String>,
+}
+
+impl Terms {
+    pub(super) fn sign(
+        &self,
+        directory: &FleetDirectory,
+        bundle: &FleetBundle,
+        keys: &[AnySigner],
+        expires: u64,
+        guest: bool,
+    ) -> Result<Token, Problem> {
+        let what = "cannot make a token";
+        if self.peer.len() > PEERS_MAX {
+            return Err(Problem::usage(
+                what,
+                format!("it can name at most {PEERS_MAX} peers"),
+                "name fewer, or one DNS name for many",
+            ));
+        }
+        let (secret, recovery) = (keys::generate()?, directory.recovery_key_path());
+        let recovery_key = (recovery.exists() && !guest)
+            .then(|| keys::read_file(&recovery))
+            .transpose()?
+            .map(|key| key.public());
+        let invitation = Invitation {
+            fleet: bundle.fleet(),
+            key: secret.public(),
+            expires,
+            machines: self.machines,
+            guest,
+            peers: self.peer.clone(),
+            recovery_key,
+        };
+        Token::new(&invitation, secret, &choose_signers(bundle.newest_policy(), RoleName::Enrol, keys, what)?)
+    }
+}
+
+pub(super) fn run(args: &TokenArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let directory = FleetDirectory::at(&args.dir);
+    let (bundle, keys) = (directory.read_bundle()?, args.signers.read_or_all(&args.key, &directory)?);
+    let expires = clock::now().saturating_add(args.expires.0.as_secs());
+    let token = args.terms.sign(&directory, &bundle, &keys, expires, args.guest)?;
+    if !screen.json {
+        print_note(&describe(&token));
+    }
+    if !screen.json && args.terms.peer.is_empty() {
+        print_note("note: without --peer, machines look for the fleet only in their local network");
+    }
+    if !args.guest && token.invitation.recovery_key.is_none() {
+        print_note(&format!(
+            "note: without {}, these machines make no copies of their state",
+            directory.recovery_key_path().display()
+        ));
+    }
+    Ok(CommandOutput::new(
+        format!("swell join {token}\n"),
+        &json!({ "token": token, "expires": expires, "machines": args.terms.machines, "guest": args.guest }),
+    ))
+}
+
+pub(super) fn describe(Token { invitation, .. }: &Token) -> String {
+    let machines = count(invitation.machines, if invitation.guest { "guest" } else { "machine" });
+    format!(
+        "Paste this as root, adding --component NAME. It is good for {machines}, and expires {}.",
+        when(invitation.expires, clock::now())
+    )
+}

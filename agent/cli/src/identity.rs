@@ -1,0 +1,85 @@
+//! `swell identity`: prints a node's id and peer id, creating its key if needed.
+
+use std::fmt::Write;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_config::addresses::{PeerId, node_of, peer_of};
+use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_release::keys;
+use groundswell_release::problem::Problem;
+use serde::Serialize;
+
+use crate::failure::CliError;
+use crate::screen::{CommandOutput, Screen};
+
+const KEY_FILE: &str = "identity.key";
+
+/// Prints a node's id and libp2p peer id; makes its key if it is missing.
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell identity --data /var/lib/groundswell
+  swell fleet enrol $(swell identity --data data --json | jq -r .node)")]
+pub struct IdentityArgs {
+    /// The agent's data directory, as in its agent.toml
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+}
+
+#[derive(Serialize)]
+struct Identity {
+    node: NodeId,
+    peer: String,
+    key_file: PathBuf,
+    made: bool,
+}
+
+pub(crate) fn run(args: &IdentityArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    // Parent folders keep the default mode, because services of other users must traverse them.
+    args.data
+        .parent()
+        .map_or(Ok(()), std::fs::create_dir_all)
+        .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&args.data))
+        .map_err(|error| Problem::writing(&args.data, &error))?;
+    let key_file = args.data.join(KEY_FILE);
+    let (key, is_new) = keys::read_or_make(&key_file)?;
+    let identity = Identity { node: key.public(), peer: peer_id(&key), key_file, made: is_new };
+    let mut text = String::new();
+    let _ = writeln!(text, "node  {}", screen.strong(&identity.node.to_string()));
+    let _ = writeln!(text, "peer  {}", identity.peer);
+    if is_new {
+        let _ = writeln!(text, "made  {}", identity.key_file.display());
+    }
+    Ok(CommandOutput::new(text, &identity))
+}
+
+fn peer_id(key: &KeyPair) -> String {
+    peer_of(key.public()).to_string()
+}
+
+/// Parses a node id given as 64 hexadecimal digits or as a libp2p peer id.
+pub(crate) fn parse_node(text: &str) -> Result<NodeId, String> {
+    let expected = "a node is 64 hexadecimal digits or a peer id, as `swell identity` prints them";
+    if let Ok(node) = text.parse() {
+        return Ok(node);
+    }
+    let peer: PeerId = text.parse().map_err(|_| expected.to_owned())?;
+    node_of(&peer).ok_or_else(|| expected.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_id_and_peer_id_parse_to_the_same_node() {
+        let key = KeyPair::from_seed(&[3; 32]);
+        assert_eq!(parse_node(&key.public().to_string()), Ok(key.public()));
+        assert_eq!(parse_node(&peer_id(&key)), Ok(key.public()));
+        for text in ["", "12D3", "xyz", &key.public().to_string()[1..]] {
+            assert!(parse_node(text).is_err(), "{text:?}");
+        }
+    }
+}

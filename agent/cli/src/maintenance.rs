@@ -1,0 +1,142 @@
+//! `swell maintenance`: the routine jobs of one machine, and what runs out there.
+
+use std::fmt::Write;
+
+use clap::{Args, Subcommand};
+use groundswell_api::maintenance::{JobView, MaintenanceView, Outcome, Run, RunRequest};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_units::formatting::{bytes, span, when};
+
+use crate::daemon::SocketArgs;
+use crate::failure::CliError;
+use crate::progress::spinner;
+use crate::screen::{CommandOutput, Screen, literal, table};
+
+/// Shows and runs the routine jobs of a machine: backups, clean-ups, log rotation, checks of disks
+#[derive(Subcommand, Debug)]
+pub enum MaintenanceVerb {
+    List(ListArgs),
+    Run(RunArgs),
+}
+
+/// Lists the jobs with their last results and next runs, and the disks
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell maintenance list
+  swell maintenance list --agent ssh://web-1 --json
+
+Jobs are the [[maintenance]] sections of agent.toml. The JSON has the last ten runs of each.")]
+pub struct ListArgs {
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+/// Runs a job now, whatever its window, and waits for the result
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell maintenance run backup
+  swell maintenance run vacuum --agent ssh://db-1
+
+Components on trial are left alone. The job's next regular run stays as it is. Exits with 1 if the run fails.")]
+pub struct RunArgs {
+    /// The job's name
+    #[arg(value_parser = |name: &str| ComponentName::new(&name.trim().to_lowercase()).map_err(|_| "no job can have this name"))]
+    name: ComponentName,
+    /// Only if it is due on this machine now; the job's systemd timer uses this
+    #[arg(long)]
+    if_due: bool,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+pub(crate) fn run(verb: MaintenanceVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+    match verb {
+        MaintenanceVerb::List(args) => {
+            let status = args.socket.daemon()?.status()?;
+            let text = render(&status.maintenance, status.now_unix_ms / 1_000, screen);
+            Ok(CommandOutput::new(text, &status.maintenance))
+        }
+        MaintenanceVerb::Run(RunArgs { name, if_due, socket }) => {
+            let _spinner = spinner("running", screen);
+            let answer = socket
+                .daemon()?
+                .request(async |client| client.run_job(name.as_str(), RunRequest { if_due }).await)?;
+            let text = match &answer.run {
+                Some(run) => format!(
+                    "{name}: {} after {}: {}\n",
+                    run.outcome.as_str(),
+                    span(run.took_ms),
+                    literal(&run.what)
+                ),
+                None => format!("{name}: {}\n", literal(&answer.what)),
+            };
+            let is_good = answer.run.as_ref().is_none_or(|run| run.outcome == Outcome::Ok);
+            Ok(CommandOutput::new(text, &answer).with_success(is_good))
+        }
+    }
+}
+
+fn render(view: &MaintenanceView, now: u64, screen: Screen) -> String {
+    let rows: Vec<_> = view.jobs.iter().map(|job| row(job, now)).collect();
+    let mut text = match rows.is_empty() {
+        true => "no jobs: add a [[maintenance]] section to agent.toml, as with job = \"backup\", then `swell reload`\n".to_owned(),
+        false => table(screen, ["NAME", "JOB", "SCHEDULE", "LAST", "NEXT"], &rows),
+    };
+    text.push('\n');
+    for job in &view.jobs {
+        if let Some(run) = job.runs.first().filter(|run| run.outcome == Outcome::Ok) {
+            let _ = writeln!(text, "ok      {}: {}", job.name, literal(&run.what));
+        }
+    }
+    for disk in &view.disks {
+        let _ = writeln!(
+            text,
+            "disk    {}: {} of {} free",
+            literal(&disk.path),
+            bytes(disk.free_bytes),
+            bytes(disk.bytes)
+        );
+    }
+    text + &problems(view, now, screen)
+}
+
+fn row(job: &JobView, now: u64) -> [String; 5] {
+    let last = |run: &Run| format!("{} {}", run.outcome.as_str(), when(run.began, now));
+    let next = match (job.running_since, &job.waits, job.next) {
+        (Some(since), ..) => format!("runs, begun {}", when(since, now)),
+        (_, Some(why), _) => format!("waits: {}", literal(why)),
+        (.., Some(slot)) if slot.at <= now => "now".to_owned(),
+        (.., Some(slot)) => when(slot.at, now) + if job.timer.is_some() { ", by timer" } else { "" },
+        (.., None) => "-".to_owned(),
+    };
+    [
+        job.name.clone(),
+        job.job.clone(),
+        literal(&job.schedule),
+        job.runs.first().map_or_else(|| "-".to_owned(), last),
+        next,
+    ]
+}
+
+/// A line for each job whose last run did not succeed, and for each thing that runs out.
+pub(crate) fn problems(view: &MaintenanceView, now: u64, screen: Screen) -> String {
+    let mut text = String::new();
+    for job in &view.jobs {
+        if let Some(run) = job.runs.first().filter(|run| run.outcome != Outcome::Ok) {
+            let (name, what) = (&job.name, literal(&run.what));
+            let line = format!(
+                "job {name}, {}: {what}; `swell maintenance run {name}` repeats it",
+                when(run.began, now)
+            );
+            let _ = writeln!(text, "{:7} {}", run.outcome.as_str(), screen.bad(&line));
+        }
+    }
+    for warning in &view.warnings {
+        let _ = writeln!(
+            text,
+            "warning {}",
+            screen.warn(&literal(&format!("{}: {}", warning.what, warning.todo)))
+        );
+    }
+    text
+}

@@ -1,0 +1,98 @@
+//! Names machines, and finds the one that a person means.
+
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::status::Status;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::problem::Problem;
+use groundswell_units::formatting::truncated_list;
+
+use crate::identity::parse_node;
+
+/// Shorter starts of ids could be names, like `db1`.
+const PREFIX_MIN: usize = 6;
+
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub(crate) struct Named {
+    pub(crate) node: NodeId,
+    pub(crate) name: Option<String>,
+}
+
+impl Named {
+    pub(crate) fn of(node: NodeId, admitted: &Admitted) -> Self {
+        Self { node, name: admitted.name(&node).map(str::to_owned) }
+    }
+}
+
+impl std::fmt::Display for Named {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.name {
+            Some(name) => write!(f, "{name} ({})", self.node.short()),
+            None => f.write_str(&self.node.short()),
+        }
+    }
+}
+
+/// Long enough that nobody can make a key to match it, which the eight digits on other screens are not.
+pub fn fingerprint(node: &NodeId) -> String {
+    node.to_string()[..20].to_owned()
+}
+
+pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {
+    status.members.iter().map(|member| member.enrolment.node).collect()
+}
+
+/// `text` is a name, an id or the start of one. `kind` says what `all` are, such as "member".
+pub(crate) fn find(text: &str, all: impl IntoIterator<Item = Named>, kind: &str) -> Result<Named, Problem> {
+    let (all, whole, wanted): (Vec<Named>, _, _) =
+        (all.into_iter().collect(), parse_node(text.trim()).ok(), text.trim().to_lowercase());
+    let is_meant = |one: &&Named| match whole {
+        Some(node) => node == one.node,
+        None => {
+            one.name.as_ref().is_some_and(|name| name.to_lowercase() == wanted)
+                || wanted.len() >= PREFIX_MIN && one.node.to_string().starts_with(&wanted)
+        }
+    };
+    match &all.iter().filter(is_meant).cloned().collect::<Vec<_>>()[..] {
+        [one] => Ok(one.clone()),
+        [] => {
+            let why =
+                if all.is_empty() { "there is none".to_owned() } else { format!("there are {}", list(&all)) };
+            Err(Problem::not_found(
+                format!("no {kind} is {text:?}"),
+                why,
+                "write its name, or at least six digits of its id",
+            ))
+        }
+        several => Err(Problem::usage(
+            format!("more than one {kind} is {text:?}"),
+            list(several),
+            "write more digits of its id",
+        )),
+    }
+}
+
+pub(crate) fn list(machines: &[Named]) -> String {
+    truncated_list(&machines.iter().map(ToString::to_string).collect::<Vec<_>>(), 8)
+}
+
+/// A whole id stands for itself, and anything else for a member.
+pub(crate) fn find_nodes(
+    texts: &[String],
+    bundle: &FleetBundle,
+    directory: &FleetDirectory,
+) -> Result<Vec<NodeId>, Problem> {
+    let member = |text: &str, expected: String| {
+        let admitted = Admitted::read(directory)?;
+        let members = bundle
+            .census()
+            .into_iter()
+            .flat_map(|census| &census.members)
+            .map(|member| Named::of(member.node, &admitted));
+        find(text, members, "member")
+            .map(|found| found.node)
+            .map_err(|problem| Problem::usage(problem.what, problem.why, expected))
+    };
+    texts.iter().map(|text| parse_node(text).or_else(|expected| member(text, expected))).collect()
+}

@@ -1,0 +1,106 @@
+//! Finds the operator's own fleet bundle, against which an agent's claims are verified before signing.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::policy::{FleetId, RoleName};
+
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::problem::Problem;
+
+const DEFAULT_DIRECTORY: &str = "fleet";
+
+/// Selects how the agent's claims are verified.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LocalBundleArgs {
+    /// Your own fleet bundle, used to verify the release before signing [default: the one in the key's fleet directory,
+    /// else fleet/fleet.bundle]
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
+    /// Sign without verifying the agent's claims. Agents before 0.2.0 cannot supply the signed documents
+    #[arg(long, conflicts_with = "bundle")]
+    trust_agent: bool,
+}
+
+pub(crate) struct LocalBundle {
+    pub(crate) path: PathBuf,
+    pub(crate) bundle: FleetBundle,
+}
+
+impl LocalBundle {
+    fn read(path: PathBuf) -> Result<Self, Problem> {
+        Ok(Self { bundle: FleetBundle::read(&path)?, path })
+    }
+}
+
+impl LocalBundleArgs {
+    /// Reads `--bundle`, else the bundle next to `key_files`, else the default one. `None` if there is none, or with
+    /// `--trust-agent`.
+    pub(crate) fn read(
+        &self,
+        key_files: &[PathBuf],
+        keys: &[PublicKey],
+        agent_fleet: FleetId,
+    ) -> Result<Option<LocalBundle>, Problem> {
+        if self.trust_agent {
+            return Ok(None);
+        }
+        if let Some(path) = &self.bundle {
+            let path = if path.is_dir() { FleetDirectory::at(path).bundle_path() } else { path.clone() };
+            return LocalBundle::read(path).map(Some);
+        }
+        if let Some(path) = key_files.iter().flat_map(|key| bundle_paths_near(key)).find(|path| path.exists())
+        {
+            return LocalBundle::read(path).map(Some);
+        }
+        let path = FleetDirectory::at(Path::new(DEFAULT_DIRECTORY)).bundle_path();
+        if !path.exists() {
+            return Ok(None);
+        }
+        let own = LocalBundle::read(path)?;
+        // A key given by path may belong to a different fleet than the default bundle.
+        let operators = &own.bundle.newest_policy().role(RoleName::Operator).keys;
+        let is_other = agent_fleet != own.bundle.fleet() && !keys.iter().any(|key| operators.contains(key));
+        Ok((key_files.is_empty() || !is_other).then_some(own))
+    }
+
+    /// Warns that nothing was verified, unless `--trust-agent` was given.
+    pub(crate) fn warn_unverified(&self, has_bundle: bool) {
+        let why = match has_bundle {
+            true => "since it is too old to show it: update it",
+            false => "since no fleet bundle is here: name yours with --bundle FILE",
+        };
+        if !self.trust_agent {
+            let _ = writeln!(io::stderr(), "note: the agent's word was taken for what was signed, {why}");
+        }
+    }
+}
+
+/// Possible bundle paths for a key: one folder up, or the same folder.
+fn bundle_paths_near(key: &Path) -> [PathBuf; 2] {
+    let folder = match key.parent() {
+        Some(folder) if !folder.as_os_str().is_empty() => folder,
+        _ => Path::new("."),
+    };
+    let above = match folder.file_name() {
+        Some(_) => folder.parent().unwrap_or(folder).to_owned(),
+        None => folder.join(".."),
+    };
+    [above, folder.to_owned()].map(|folder| FleetDirectory::at(&folder).bundle_path())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bundle_of_a_fleet_directory_is_found_from_its_keys() {
+        let of = |key: &str| bundle_paths_near(Path::new(key)).map(|path| path.display().to_string());
+        assert_eq!(of("fleet/keys/operator.key"), ["fleet/fleet.bundle", "fleet/keys/fleet.bundle"]);
+        assert_eq!(of("keys/operator.key")[0], "fleet.bundle");
+        assert_eq!(of("operator.key"), ["./../fleet.bundle", "./fleet.bundle"]);
+    }
+}

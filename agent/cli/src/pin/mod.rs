@@ -1,0 +1,271 @@
+//! `swell pin` and `swell unpin`: keep releases from machines until a date.
+
+pub(crate) mod list;
+mod scope;
+mod submit;
+#[cfg(test)]
+mod tests;
+mod until;
+mod warnings;
+
+use clap::Args;
+use groundswell_explain::describe::gates::{describe_machines, describe_pin, pins_in_force};
+use groundswell_explain::{Wording, unpin_command};
+use groundswell_protocol::node::status::{MemberStatus, Status};
+use groundswell_protocol::trust::names::{ComponentName, is_note};
+use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
+use groundswell_protocol::version::AgentVersion;
+use groundswell_protocol::wire::codec;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::problem::Problem;
+use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
+use groundswell_units::formatting::truncated_list;
+use serde::Serialize;
+
+use crate::daemon::{Daemon, SocketArgs};
+use crate::failure::{CliError, Code};
+use crate::names::NamesArgs;
+use crate::operator::OperatorArgs;
+use crate::screen::{CommandOutput, Screen};
+use scope::ScopeArgs;
+use submit::{PinSigner, of_same_scope};
+
+const PINS_SHOWN: usize = 4;
+
+/// Keeps releases from a machine, a ring or the whole fleet until a date
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Without --at or --skip, what runs stays. A pin never takes a machine back, and it also stops \
+critical releases. When it ends, machines catch up by themselves.
+
+EXAMPLES:
+  swell pin --machine db-1 --until 3d --reason 'the audit'
+  swell pin web --ring production --at 1.2.0 --until 2w --reason 'the sale'
+  swell pin web --machine web-3 --skip 1.3.0 --until 30d --reason 'old driver'
+  swell pin --until '2027-01-04 09:00' --reason 'holidays'"
+)]
+pub struct PinArgs {
+    #[command(flatten)]
+    scope: ScopeArgs,
+    /// Take releases up to this version, and none after it
+    #[arg(long, value_name = "VERSION", requires = "component", conflicts_with = "skip")]
+    at: Option<String>,
+    /// Take every release but this one
+    #[arg(long, value_name = "VERSION", requires = "component")]
+    skip: Option<String>,
+    /// A duration (12h, 2w), a day (2027-01-15, which is included), or a day and time, local unless a zone follows
+    #[arg(long, value_name = "WHEN")]
+    until: String,
+    /// Why, for those who find the pin
+    #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
+    reason: String,
+    /// Replace a different pin for the same machines and component
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// Lifts a pin before its end
+#[derive(Args, Debug)]
+#[command(after_help = "Name the component and the machines as the pin does: `swell pins` lists them.
+
+EXAMPLES:
+  swell unpin --machine db-1
+  swell unpin web --ring production")]
+pub struct UnpinArgs {
+    #[command(flatten)]
+    scope: ScopeArgs,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Args, Debug)]
+struct CommonArgs {
+    #[command(flatten)]
+    socket: SocketArgs,
+    #[command(flatten)]
+    names: NamesArgs,
+    #[command(flatten)]
+    operator: OperatorArgs,
+}
+
+fn parse_reason(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    match !text.is_empty() && is_note(text) {
+        true => Ok(text.to_owned()),
+        false => Err("a reason is 1 to 256 bytes on one line".to_owned()),
+    }
+}
+
+#[derive(Serialize)]
+struct PinReport {
+    pin: Pin,
+    replaced: Option<Pin>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct UnpinReport {
+    lifted: Vec<Pin>,
+    /// Other pins for some of the same machines and components.
+    remaining: Vec<Pin>,
+}
+
+fn status_with_pins(daemon: &Daemon) -> Result<Status, CliError> {
+    let status = daemon.status()?;
+    if status.version.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::EXTENSIBLE) {
+        let why = format!("it has version {}, and pins need 0.2.0", status.version);
+        return Err(CliError::new(
+            Code::Refused,
+            "this agent knows no pins",
+            why,
+            "name a newer one with --agent",
+        ));
+    }
+    Ok(status.node)
+}
+
+fn draft(machines: Machines, component: Option<ComponentName>, signer: &PinSigner) -> Pin {
+    let policy = signer.bundle.newest_policy().version;
+    Pin {
+        register: 0,
+        policy,
+        counter: 0,
+        machines,
+        component,
+        keeps: Keeps::Running,
+        reason: String::new(),
+        until: 0,
+    }
+}
+
+pub(crate) fn pin(args: &PinArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let daemon = args.common.socket.daemon()?;
+    let status = status_with_pins(&daemon)?;
+    let wording = args.common.names.wording(&status);
+    let until = until::read(&args.until, &wording)?;
+    let (machines, component) = args.scope.find(&status, &wording)?;
+    let signer = PinSigner::new(&args.common.operator, &daemon, &status)?;
+    let mut wanted = Pin { reason: args.reason.clone(), until, ..draft(machines, component, &signer) };
+    let mut releases = Vec::new();
+    if let (Some(component), Some(version)) = (&wanted.component, args.at.as_ref().or(args.skip.as_ref())) {
+        releases = releases_of(component, &daemon, &status, &signer.bundle)?;
+        let manifest = &scope::find_release(version, component, &releases)?.manifest;
+        let (order, version) = (manifest.order, manifest.version.clone());
+        wanted.keeps =
+            if args.at.is_some() { Keeps::AtMost { order, version } } else { Keeps::Skip { order, version } };
+    }
+    // `--replace` is for the pin that the operator could see, not for one that arrives meanwhile.
+    let seen: Vec<Pin> = of_same_scope(&status, &wanted).cloned().collect();
+    let pin = signer.submit(&daemon, |status| {
+        let replaces = args.replace && of_same_scope(status, &wanted).all(|pin| seen.contains(pin));
+        submit::place(&wanted, replaces, status, &wording).map(Some)
+    })?;
+    let pin = pin.expect("BUG: a pin was placed");
+    let status = daemon.status()?;
+    let mut warnings = warnings::of(&pin, &status.node, &releases, &wording);
+    if status.node.pins.iter().any(|one| one.pin == pin && !one.in_force) {
+        warnings.push(format!(
+            "it has ended already: the agent's clock says {}",
+            wording.date(status.now_unix_ms / 1000)
+        ));
+    }
+    let replaced = seen.into_iter().find(|old| old.register == pin.register);
+    let mut text = format!("pinned: {}\n", wording.pin(&pin));
+    text.extend(replaced.iter().map(|old| format!("before: {}\n", wording.pin(old))));
+    text.extend(warnings.iter().map(|warning| screen.warn(&format!("warning: {warning}")) + "\n"));
+    Ok(CommandOutput::new(text, &PinReport { pin, replaced, warnings }))
+}
+
+/// The component's releases whose signatures hold, the newest first.
+fn releases_of(
+    component: &ComponentName,
+    daemon: &Daemon,
+    status: &Status,
+    bundle: &FleetBundle,
+) -> Result<Vec<PastRelease>, CliError> {
+    let mut archived = match daemon.request(async |client| client.releases(component).await) {
+        Err(error) if error.code == Code::NotFound => Vec::new(),
+        archived => archived?,
+    };
+    // The archive is written in the background, and may lack what was just published.
+    for rollout in status.rollouts.iter().filter(|one| one.component == *component && one.ending.is_none()) {
+        let documents = daemon.request(async |client| client.release(rollout.rollout).await)?;
+        let signed = documents.first().map(codec::encode);
+        archived.extend(signed.map(|signed| ArchivedRelease { signed, completed: false, has_files: false }));
+    }
+    Ok(Past::verify(component, &archived, bundle).releases)
+}
+
+pub(crate) fn unpin(args: &UnpinArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let daemon = args.common.socket.daemon()?;
+    let status = status_with_pins(&daemon)?;
+    let wording = args.common.names.wording(&status);
+    let (machines, component) = args.scope.find(&status, &wording)?;
+    let signer = PinSigner::new(&args.common.operator, &daemon, &status)?;
+    let scope = draft(machines, component, &signer);
+    let lifted: Vec<Pin> = of_same_scope(&status, &scope).cloned().collect();
+    if lifted.is_empty() {
+        return Err(no_such_pin(&scope, &status, &wording).into());
+    }
+    for old in &lifted {
+        signer.submit(&daemon, |status| lift(old, scope.policy, status, &wording))?;
+    }
+    let remaining: Vec<Pin> = overlapping(&scope, &daemon.status()?.node).cloned().collect();
+    let mut text: String = lifted
+        .iter()
+        .map(|pin| format!("lifted: {}\n", describe_pin(pin, |node| wording.machine(node))))
+        .collect();
+    let still = |pin: &Pin| screen.warn(&format!("still pinned: {}", wording.pin(pin))) + "\n";
+    text.extend(remaining.iter().take(PINS_SHOWN).map(still));
+    if remaining.len() > PINS_SHOWN {
+        text.push_str(&format!("and {} more: `swell pins` shows them\n", remaining.len() - PINS_SHOWN));
+    }
+    Ok(CommandOutput::new(text, &UnpinReport { lifted, remaining }))
+}
+
+/// What lifts `old`; `None` if it has ended meanwhile.
+fn lift(old: &Pin, policy: u32, status: &Status, wording: &Wording) -> Result<Option<Pin>, Problem> {
+    match of_same_scope(status, old).find(|pin| pin.register == old.register) {
+        None => Ok(None),
+        Some(pin) if pin == old => {
+            let counter = if old.policy < policy { 1 } else { old.counter.saturating_add(1) };
+            Ok(Some(Pin { policy, counter, until: 0, ..old.clone() }))
+        }
+        Some(new) => Err(Problem::refused(
+            "the pin was not lifted",
+            format!("another operator has just changed it: {}", wording.pin(new)),
+            "run the command again to lift that one",
+        )),
+    }
+}
+
+/// The pins in force that share a machine and a component with `scope`.
+fn overlapping<'a>(scope: &Pin, status: &'a Status) -> impl Iterator<Item = &'a Pin> {
+    let is_among = |member: &MemberStatus, machines: &Machines| {
+        machines.include(&member.enrolment.node, &member.enrolment.ring)
+    };
+    let pins = pins_in_force(status).into_iter().map(|one| &one.pin);
+    pins.filter(move |pin| {
+        (pin.component.is_none() || scope.component.is_none() || pin.component == scope.component)
+            && status
+                .members
+                .iter()
+                .any(|member| is_among(member, &scope.machines) && is_among(member, &pin.machines))
+    })
+}
+
+fn no_such_pin(scope: &Pin, status: &Status, wording: &Wording) -> Problem {
+    let component = scope.component.as_ref().map_or("all components", ComponentName::as_str);
+    let why = format!(
+        "no pin is for {component} {}",
+        describe_machines(&scope.machines, |node| wording.machine(node))
+    );
+    let near: Vec<String> = overlapping(scope, status).map(|pin| unpin_command(pin, wording)).collect();
+    let todo = match near.is_empty() {
+        true => "see the pins with `swell pins`".to_owned(),
+        false => format!("other pins apply there, which these lift: {}", truncated_list(&near, PINS_SHOWN)),
+    };
+    Problem::not_found("cannot lift the pin", why, todo)
+}

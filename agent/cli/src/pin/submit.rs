@@ -1,0 +1,125 @@
+//! Signs a pin, hands it to the agent, and makes sure that it was not lost to another operator's.
+
+use std::time::{Duration, Instant};
+
+use groundswell_explain::Wording;
+use groundswell_protocol::bounds::PINS_MAX;
+use groundswell_protocol::facts::Statement;
+use groundswell_protocol::node::status::Status;
+use groundswell_protocol::trust::pin::Pin;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::{self, AnySigner};
+use groundswell_release::problem::Problem;
+use groundswell_release::signers::choose_signers;
+
+use crate::daemon::Daemon;
+use crate::failure::CliError;
+use crate::operator::OperatorArgs;
+
+/// Time for a pin that another operator gave to another agent at the same moment to arrive here.
+const WATCH: Duration = Duration::from_secs(2);
+const WATCH_EVERY: Duration = Duration::from_millis(250);
+const TRIES_MAX: u32 = 4;
+/// A pin signed with the highest counter could not be lifted, so an agent must not be able to suggest it.
+const COUNTER_MAX: u32 = 1_000_000;
+
+pub(super) struct PinSigner {
+    keys: Vec<AnySigner>,
+    pub(super) bundle: FleetBundle,
+}
+
+impl PinSigner {
+    pub(super) fn new(operator: &OperatorArgs, daemon: &Daemon, status: &Status) -> Result<Self, CliError> {
+        let (keys, bundle) = operator.with_documents(daemon, status.fleet)?;
+        Ok(Self { keys, bundle })
+    }
+
+    /// Submits the pin that `decide` makes of the agent's present status, and decides again if another pin takes its
+    /// register meanwhile. Returns the last one, or `None` if `decide` never had any.
+    pub(super) fn submit(
+        &self,
+        daemon: &Daemon,
+        mut decide: impl FnMut(&Status) -> Result<Option<Pin>, Problem>,
+    ) -> Result<Option<Pin>, CliError> {
+        let policy = self.bundle.newest_policy();
+        let what = "cannot sign the pin";
+        let signers = choose_signers(policy, RoleName::Operator, &self.keys, what)?;
+        for _ in 0..TRIES_MAX {
+            let before = daemon.status()?.node;
+            let Some(pin) = decide(&before)? else { return Ok(None) };
+            if pin.counter > COUNTER_MAX {
+                let why = format!("the agent reports {} changes of it, which is implausible", pin.counter);
+                return Err(Problem::bad_input(what, why, "name another agent").into());
+            }
+            let fact =
+                keys::sign_statement(self.bundle.fleet(), Statement::Pin(pin.clone().into()), &signers)?;
+            // A passphrase or a hardware token may have taken minutes.
+            if held(&daemon.status()?.node, pin.register) != held(&before, pin.register) {
+                continue;
+            }
+            if before.policy < policy.version {
+                daemon.submit_bundle(&self.bundle)?;
+            }
+            daemon.submit_fact(&fact.signed)?;
+            if stays(daemon, &pin)? {
+                return Ok(Some(pin));
+            }
+        }
+        let why = "other operators keep changing pins at the same time";
+        Err(Problem::refused("the pin was not changed", why, "see `swell pins`, and try again").into())
+    }
+}
+
+fn held(status: &Status, register: u16) -> Option<&Pin> {
+    status.pins.iter().map(|one| &one.pin).find(|pin| pin.register == register)
+}
+
+fn stays(daemon: &Daemon, pin: &Pin) -> Result<bool, CliError> {
+    let began = Instant::now();
+    loop {
+        let status = daemon.status()?.node;
+        if held(&status, pin.register) != Some(pin) {
+            return Ok(false);
+        }
+        if began.elapsed() >= WATCH || status.members.len() <= 1 {
+            return Ok(true);
+        }
+        std::thread::sleep(WATCH_EVERY);
+    }
+}
+
+/// The pins in force for exactly the machines and component of `like`. Operators who race may leave several.
+pub(super) fn of_same_scope<'a>(status: &'a Status, like: &Pin) -> impl Iterator<Item = &'a Pin> {
+    let pins = status.pins.iter().filter(|one| one.in_force).map(|one| &one.pin);
+    pins.filter(|pin| pin.machines == like.machines && pin.component == like.component)
+}
+
+/// Finds a register for `wanted`. Without `replaces` it may renew a pin, but not undo any of it.
+pub(super) fn place(
+    wanted: &Pin,
+    replaces: bool,
+    status: &Status,
+    wording: &Wording,
+) -> Result<Pin, Problem> {
+    let is_renewed =
+        |old: &Pin| old.keeps == wanted.keeps && old.reason == wanted.reason && old.until <= wanted.until;
+    if let Some(old) = of_same_scope(status, wanted).find(|old| !replaces && !is_renewed(old)) {
+        return Err(Problem::refused(
+            "there is a pin for these machines and this component already",
+            wording.pin(old),
+            "ask who set it (`swell pins`); --replace puts yours in its place",
+        ));
+    }
+    // The agent's clock counts too: this machine's may be ahead.
+    let live_until = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until.saturating_sub(1));
+    let known: Vec<Pin> = status.pins.iter().map(|one| one.pin.clone()).collect();
+    wanted.clone().place(&known, live_until.fold(wording.now, u64::min)).ok_or_else(|| {
+        let why = format!("{PINS_MAX} pins are in force, and a fleet holds no more");
+        Problem::refused(
+            "cannot add a pin",
+            why,
+            "lift some with `swell unpin`, or pin a ring instead of its machines",
+        )
+    })
+}

@@ -1,0 +1,138 @@
+//! A bar on standard error for work that takes longer than a second.
+
+use std::cell::RefCell;
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+
+use indicatif::{
+    HumanDuration, ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressState, ProgressStyle,
+};
+
+use crate::screen::Screen;
+
+/// Work shorter than this shows nothing.
+const SHOW_AFTER: Duration = Duration::from_secs(1);
+
+const BYTES_OF: &str = "{msg} [{bar:24}] {bytes}/{total_bytes} {left}";
+const BYTES: &str = "{msg} {spinner} {bytes}";
+const STEPS: &str = "[{bar:24}] {pos}/{len} {msg} {elapsed}";
+
+/// A progress bar that is cleared on drop.
+pub struct ProgressDisplay {
+    enabled: bool,
+    state: RefCell<BarState>,
+}
+
+struct BarState {
+    bar: ProgressBar,
+    label: String,
+    began: Instant,
+    visible: bool,
+    deadline: Option<Instant>,
+}
+
+impl ProgressDisplay {
+    pub fn new(screen: Screen) -> Self {
+        let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::hidden());
+        let state =
+            BarState { bar, label: String::new(), began: Instant::now(), visible: false, deadline: None };
+        Self { enabled: screen.shows_progress(), state: RefCell::new(state) }
+    }
+
+    /// Like [`Self::new`], but hidden if `quiet` is set.
+    pub fn unless(quiet: bool, screen: Screen) -> Self {
+        let mut progress = Self::new(screen);
+        progress.enabled &= !quiet;
+        progress
+    }
+
+    pub fn set_bytes(&self, label: &str, done: u64, total: Option<u64>) {
+        self.show(label, done, total, if total.is_some() { BYTES_OF } else { BYTES });
+    }
+
+    /// Caps the time estimate of the next task at its timeout, `left`.
+    pub(crate) fn set_deadline(&self, left: Duration) {
+        self.state.borrow_mut().deadline = Instant::now().checked_add(left);
+    }
+
+    /// Shows progress in steps rather than bytes.
+    pub fn step(&self, label: &str, done: u64, total: u64) {
+        self.show(label, done, Some(total), STEPS);
+    }
+
+    /// Prints a permanent line above the bar, ignoring write errors.
+    pub fn print_line(&self, line: &str) {
+        self.state.borrow().bar.suspend(|| drop(writeln!(io::stderr(), "{line}")));
+    }
+
+    fn show(&self, label: &str, done: u64, total: Option<u64>, template: &str) {
+        if !self.enabled {
+            return;
+        }
+        let state = &mut *self.state.borrow_mut();
+        let deadline = state.deadline.take();
+        if !state.visible && state.began.elapsed() < SHOW_AFTER {
+            return;
+        }
+        if !state.visible || state.label != label {
+            state.visible = true;
+            label.clone_into(&mut state.label);
+            state.bar.finish_and_clear();
+            state.bar = ProgressBar::with_draw_target(total, ProgressDrawTarget::stderr());
+            state.bar.set_style(style(template, deadline));
+            state.bar.set_message(label.to_owned());
+        }
+        state.bar.set_position(done);
+    }
+}
+
+impl Drop for ProgressDisplay {
+    fn drop(&mut self) {
+        self.state.borrow().bar.finish_and_clear();
+    }
+}
+
+/// Shows that the agent is at work, until this is dropped.
+pub fn spinner(label: &str, screen: Screen) -> Option<ProgressBar> {
+    screen.shows_progress().then(|| {
+        let bar = ProgressBar::new_spinner().with_style(style("{msg} {spinner} {elapsed}", None));
+        let bar = bar.with_message(label.to_owned()).with_finish(ProgressFinish::AndClear);
+        bar.enable_steady_tick(Duration::from_millis(100));
+        bar
+    })
+}
+
+fn style(template: &str, deadline: Option<Instant>) -> ProgressStyle {
+    ProgressStyle::with_template(template)
+        .expect("BUG: the template is a constant that parses")
+        .progress_chars("##.")
+        .with_key("left", move |state: &ProgressState, out: &mut dyn std::fmt::Write| {
+            let bound = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            let _ = out.write_str(&time_left(state.eta(), bound));
+        })
+}
+
+/// An estimate of zero means that there is none yet.
+fn time_left(estimate: Duration, bound: Option<Duration>) -> String {
+    match bound {
+        Some(bound) if estimate.is_zero() || estimate > bound => format!("at most {}s", bound.as_secs()),
+        _ => format!("{:#}", HumanDuration(estimate)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn estimate_never_exceeds_the_deadline() {
+        for (estimate, bound, expected) in [
+            (1680, Some(40), "at most 40s"),
+            (0, Some(40), "at most 40s"),
+            (9, Some(40), "9s"),
+            (1680, None, "28m"),
+        ] {
+            assert_eq!(time_left(Duration::from_secs(estimate), bound.map(Duration::from_secs)), expected);
+        }
+    }
+}

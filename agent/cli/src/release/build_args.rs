@@ -1,0 +1,211 @@
+//! The options of `swell release build`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_explain::describe::KINDS;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::{ComponentKind, Requirement};
+use groundswell_protocol::trust::names::{ComponentName, is_label, is_note};
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::definition::Need;
+use groundswell_release::nearest::nearest;
+
+use crate::agents::parse_agent;
+use crate::identity::parse_node;
+use crate::secrets_key::SecretsKeyArgs;
+use crate::signers::PassphraseArgs;
+
+/// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell release build --component web --release-version 1.0.0 --tree ./build
+  swell release build --component web --release-version 1.1.0 --tree ./build \\
+      --from web-1.0.0.release
+  swell release plan > plan.toml
+  swell release build --component web --release-version 1.1.1 --tree ./build \\
+      --from web-1.1.0.release --plan plan.toml --note 'fixes the login page'
+  swell release build --component web --release-version 2.0.0 --tree ./build \\
+      --needs-agent 0.2.0 --requires 'schema >= 12' --socket data/agent.sock
+  swell release build --component web --release-version 2.0.1 --tree ./build \\
+      --lane critical --kind security-patch --plan plan.toml
+  swell release build --component db --release-version 1.0.0 --tree ./build \\
+      --class database --encrypt")]
+pub struct BuildArgs {
+    /// The component to update
+    #[arg(long, value_parser = parse_component)]
+    pub(crate) component: ComponentName,
+    /// The release's version label
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    pub(crate) release_version: String,
+    /// The directory with the new version's files, without what its .swellignore names
+    #[arg(long, value_name = "DIR")]
+    pub(crate) tree: PathBuf,
+    /// How the component runs [default: component.toml in the tree, if it is there]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) definition: Option<PathBuf>,
+    /// Treat the tree's component.toml as a file like any other
+    #[arg(long, conflicts_with = "definition")]
+    pub(crate) no_definition: bool,
+    /// Let it end the service: it runs no program, though the release before does
+    #[arg(long)]
+    pub(crate) end_service: bool,
+    /// The fleet directory; it needs no keys. Without one, the agent's documents are used
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    pub(crate) dir: PathBuf,
+    /// An earlier version to make a delta from: a release, a bundle, or a directory of its files
+    #[arg(long, value_name = "DIR")]
+    pub(crate) from: Vec<PathBuf>,
+    /// The rollout plan [default: one that fits the fleet's size and the policy's limits]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) plan: Option<PathBuf>,
+    /// service, application, ai-model, config, kernel, system or security-patch [default: the definition's, else service]
+    #[arg(long, value_parser = parse_kind)]
+    pub(crate) kind: Option<ComponentKind>,
+    /// The release's sequence number [default: one more than the highest known from --from and --socket]
+    #[arg(long, value_name = "N")]
+    pub(crate) sequence: Option<u64>,
+    /// A short description of the release
+    #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
+    pub(crate) note: String,
+    /// Only for nodes in this zone; may be repeated
+    #[arg(long, value_name = "ZONE")]
+    pub(crate) zone: Vec<String>,
+    /// Only for nodes in this ring; may be repeated
+    #[arg(long, value_name = "RING")]
+    pub(crate) ring: Vec<String>,
+    /// Only for nodes of this class; may be repeated
+    #[arg(long, value_name = "CLASS")]
+    pub(crate) class: Vec<String>,
+    /// Another component that must be done on the fleet first: 'schema >= 12' for a version, schema=7 for a sequence
+    #[arg(long, value_name = "RELEASE", value_parser = parse_requirement)]
+    pub(crate) requires: Vec<Required>,
+    /// critical, high, normal or low. Critical takes the emergency preset's pace, and needs the emergency role's
+    /// signature [default: the plan's]
+    #[arg(long, value_parser = parse_lane)]
+    pub(crate) lane: Option<Lane>,
+    /// Days until jurors stop opening the release [default: 30, or more if its plan needs them]
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    pub(crate) expires_days: Option<u32>,
+    /// Where to put it [default: COMPONENT-VERSION.release]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) out: Option<PathBuf>,
+    /// Only for agents of at least this version: members with older ones take no part, and keep what they run
+    #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
+    pub(crate) needs_agent: Option<AgentVersion>,
+    /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    pub(crate) delta_seconds: u32,
+    /// With --needs-agent: exclude this member, in addition to the outdated ones found with --socket
+    #[arg(long, value_name = "NODE", value_parser = parse_node, requires = "needs_agent")]
+    pub(crate) leave_out: Vec<NodeId>,
+    /// An agent to ask for the newest census, the highest sequence and the members' agents [default: $SWELL_SOCKET, else
+    /// none is asked]
+    #[arg(long, value_name = "PATH")]
+    pub(crate) socket: Option<PathBuf>,
+    /// Build even if a name looks like a typo, settings look unintended, a program seems unable to start, or only
+    /// the release before is encrypted
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Let only the machines that it is for read its files; any member still carries them
+    #[arg(long)]
+    pub(crate) encrypt: bool,
+    #[command(flatten)]
+    pub(crate) secrets_key: SecretsKeyArgs,
+    #[command(flatten)]
+    pub(crate) passphrases: PassphraseArgs,
+}
+
+pub(crate) fn parse_component(text: &str) -> Result<ComponentName, String> {
+    ComponentName::new(text).map_err(|error| error.to_string())
+}
+
+pub(crate) fn parse_version(text: &str) -> Result<String, String> {
+    if is_label(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("a version is 1 to 64 bytes without spaces and control characters".to_owned())
+    }
+}
+
+pub(crate) fn parse_note(text: &str) -> Result<String, String> {
+    if is_note(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("a note is at most 256 bytes on one line".to_owned())
+    }
+}
+
+fn parse_kind(text: &str) -> Result<ComponentKind, String> {
+    let names = KINDS.map(|(name, _)| name);
+    KINDS.into_iter().find(|(name, _)| *name == text).map(|(_, kind)| kind).ok_or_else(|| {
+        let hint = nearest(text, &names).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
+        format!("the kinds are {}{hint}", names.join(", "))
+    })
+}
+
+pub(crate) fn parse_lane(text: &str) -> Result<Lane, String> {
+    let names = Lane::ALL.map(Lane::as_str);
+    Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
+        let near =
+            if text.eq_ignore_ascii_case("emergency") { Some("critical") } else { nearest(text, &names) };
+        let hint = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
+        format!("the lanes are {}{hint}", names.join(", "))
+    })
+}
+
+/// What `--requires` names.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Required {
+    Sequence(Requirement),
+    Version(Need),
+}
+
+impl Required {
+    pub(crate) fn component(&self) -> &ComponentName {
+        match self {
+            Self::Sequence(required) => &required.component,
+            Self::Version(need) => &need.component,
+        }
+    }
+}
+
+fn parse_requirement(text: &str) -> Result<Required, String> {
+    const FORMS: &str = "write 'database >= 1.4' for a version, in quotes, or database=7 for a sequence";
+    match text.split_once('=').filter(|_| !text.contains(['>', '<', '≥'])) {
+        Some((component, sequence)) => Ok(Required::Sequence(Requirement {
+            component: parse_component(component.trim())?,
+            min_sequence: sequence
+                .trim()
+                .parse()
+                .map_err(|_| format!("{sequence:?} is not a sequence number: {FORMS}"))?,
+        })),
+        None => text
+            .parse()
+            .ok()
+            .filter(|need: &Need| need.min_version.is_some())
+            .map(Required::Version)
+            .ok_or_else(|| FORMS.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_requirement_names_a_version_or_a_sequence() {
+        let component = ComponentName::new("schema").unwrap();
+        for text in ["schema >= 12", "schema>=12", " schema ≥ 12 "] {
+            assert_eq!(parse_requirement(text), Ok(Required::Version(Need::at_least(&component, "12"))));
+        }
+        assert_eq!(
+            parse_requirement("schema = 7"),
+            Ok(Required::Sequence(Requirement { component, min_sequence: 7 }))
+        );
+        for text in ["schema", "schema=1.4", "schema < 12", "schema <= 12", ">= 12"] {
+            assert!(parse_requirement(text).expect_err(text).contains("in quotes"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! `swell release bundle`: makes one release of the releases of several components.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::release_set::{Combined, ReleaseSet, combine};
+use groundswell_release::review::policy_of;
+use serde::Serialize;
+
+use super::audience::is_overtaken;
+use super::build::{check_jury, check_members, describe_min_agent};
+use super::surroundings::Surroundings;
+use super::{known_releases, render_warnings};
+use crate::agents::OutdatedAgents;
+use crate::daemon::{Daemon, named_agent};
+use crate::failure::{CliError, Code};
+use crate::identity::parse_node;
+use crate::screen::{CommandOutput, Screen};
+
+const WHAT: &str = "cannot make the bundle";
+/// A default name lists the parts if it stays this short.
+const NAME_BYTES_MAX: usize = 80;
+
+/// Makes one release of several components, which go live in order and go back together
+#[derive(Args, Debug)]
+#[command(
+    after_help = "A part goes after those that it needs or requires, and otherwise as given. The parts must \
+have the same census, rings and lane. Show, sign and publish the bundle like a release, instead of its parts.
+
+EXAMPLES:
+  swell release bundle schema-12.release web-2.0.release --out shop.release
+  swell release sign shop.release --key fleet/keys/release.key
+  swell release publish shop.release"
+)]
+pub struct BundleArgs {
+    /// Release directories, one of each component
+    #[arg(value_name = "DIR", required = true)]
+    releases: Vec<PathBuf>,
+    /// Where to put it [default: the parts' components and versions, joined by +]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// The fleet directory; it needs no keys
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    /// Exclude this member, in addition to those with agents before 0.2.0 that are found with --socket
+    #[arg(long, value_name = "NODE", value_parser = parse_node)]
+    leave_out: Vec<NodeId>,
+    /// An agent to ask for the fleet's releases and the members' agents [default: $SWELL_SOCKET, else none is asked]
+    #[arg(long, value_name = "PATH")]
+    socket: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct BundleReport {
+    directory: PathBuf,
+    bundle: Option<Digest>,
+    parts: Vec<PartReport>,
+    needs_agent: AgentVersion,
+    left_out: usize,
+    notes: Vec<String>,
+    warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct PartReport {
+    component: ComponentName,
+    version: String,
+    sequence: u64,
+    rollout: RolloutId,
+}
+
+impl PartReport {
+    pub(crate) fn of(release: &ReleaseDirectory) -> Self {
+        let manifest = release.manifest();
+        let (component, version) = (manifest.component.clone(), manifest.version.clone());
+        Self { component, version, sequence: manifest.order.sequence, rollout: release.rollout() }
+    }
+}
+
+pub(crate) fn run(args: &BundleArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let mut given = Vec::new();
+    for path in &args.releases {
+        given.extend_from_slice(ReleaseSet::open(path)?.releases());
+    }
+    let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
+    let fleet = super::documents(&args.dir, daemon.as_ref())?;
+    let node = daemon.as_ref().map(Daemon::settled_status).transpose()?.map(|status| status.node);
+    for release in &given {
+        policy_of(release, &fleet)?;
+        node.iter().try_for_each(|node| check_unpublished(release, node))?;
+    }
+    check_members(&fleet, &args.leave_out)?;
+    let needs_agent =
+        given.iter().map(|one| one.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
+    let agents = node.as_ref().map(|node| OutdatedAgents::of(node, needs_agent));
+    let mut left_out = args.leave_out.clone();
+    if let (Some(agents), Some(census)) = (&agents, fleet.census()) {
+        let indexes = given.iter().flat_map(|one| one.manifest().left_out.indexes());
+        let of_parts = indexes.filter_map(|index| Some(census.members.get(index)?.node));
+        let absent: Vec<NodeId> = of_parts.chain(left_out.iter().copied()).collect();
+        check_jury(&fleet, agents, &absent, needs_agent)
+            .map_err(|error| CliError { what: WHAT.to_owned(), ..error })?;
+        left_out.extend(&agents.older);
+    }
+    let out = args.out.clone().unwrap_or_else(|| default_name(&given));
+    let Combined { bundle, notes } = combine(&given, &left_out, &out)?;
+    let surroundings = Surroundings::new(&fleet, daemon.as_ref().zip(node.as_ref())).beside(&out);
+    let report = BundleReport {
+        bundle: bundle.bundle().map(|bundle| bundle.id),
+        parts: bundle.releases().iter().map(PartReport::of).collect(),
+        needs_agent,
+        left_out: bundle.releases()[0].manifest().left_out.indexes().count(),
+        notes,
+        warnings: surroundings.check(bundle.manifests()).iter().map(ToString::to_string).collect(),
+        directory: out,
+    };
+    let path = report.directory.display();
+    let mut text = format!("bundled {} in {path}\n", screen.strong(&bundle.name()));
+    for note in &report.notes {
+        let _ = writeln!(text, "note    {note}");
+    }
+    text += &render_warnings(&report.warnings, screen);
+    text += &describe_min_agent(needs_agent, report.left_out, agents.as_ref(), screen);
+    let _ = writeln!(text, "{}", screen.faint(&format!("next: swell release sign {path} --key FILE")));
+    Ok(CommandOutput::new(text, &report))
+}
+
+/// A part gets a new manifest, and two of one sequence stop each other.
+fn check_unpublished(release: &ReleaseDirectory, node: &Status) -> Result<(), CliError> {
+    let manifest = release.manifest();
+    if !is_overtaken(node, release.rollout(), manifest) {
+        return Ok(());
+    }
+    let order =
+        known_releases(node, &manifest.component).map(|(order, _)| order).max().unwrap_or(manifest.order);
+    Err(CliError::new(
+        Code::Refused,
+        WHAT,
+        format!(
+            "{} has sequence {}, and the fleet already knows a release of {} with sequence {}",
+            release.path().display(),
+            manifest.order.sequence,
+            manifest.component,
+            order.sequence
+        ),
+        "leave that part out, or build it again with --socket",
+    ))
+}
+
+fn default_name(given: &[ReleaseDirectory]) -> PathBuf {
+    let name = |one: &ReleaseDirectory| {
+        format!("{}-{}", one.manifest().component, one.manifest().version.replace('/', "_"))
+    };
+    let names: Vec<String> = given.iter().map(name).collect();
+    match names.join("+") {
+        all if all.len() <= NAME_BYTES_MAX && names.len() > 1 => format!("{all}.release").into(),
+        _ => format!("{}+{}-more.release", names[0], names.len() - 1).into(),
+    }
+}

@@ -1,0 +1,123 @@
+//! `swell release plan`: prints a plan to start from, or checks one against the fleet.
+
+mod fleet;
+mod rehearsal;
+mod report;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_protocol::bounds::MEMBERS_MAX;
+use groundswell_protocol::measure::Metric;
+use groundswell_protocol::trust::plan::preset::Preset;
+use groundswell_release::plan_file::{
+    Fleet, PlanFile, default_plan, estimate, fitting_expiry, measured_plan, rules, template,
+};
+use groundswell_release::problem::Problem;
+use groundswell_scrape::check_selector;
+use groundswell_units::formatting::count;
+
+use self::fleet::KnownFleet;
+use self::report::PlanReport;
+use crate::clock;
+use crate::failure::{CliError, Code};
+use crate::screen::{CommandOutput, Screen};
+
+/// Prints a plan with every field explained, or checks one: its waves, its end, and what can hold it
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell release plan > plan.toml
+  swell release plan --preset canary > plan.toml
+  swell release plan --check plan.toml
+  swell release plan --check plan.toml --members 40
+  swell release plan --check plan.toml --try")]
+pub struct PlanArgs {
+    /// immediate, rolling, canary, blue-green, slow or emergency [default: none; the plan that fits the fleet's size]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["check", "rehearse"])]
+    preset: Option<Preset>,
+    /// Check this plan instead
+    #[arg(long, value_name = "FILE")]
+    check: Option<PathBuf>,
+    /// Check the plan, and play a good release under it in the simulator [default: the file of --check]
+    #[arg(long = "try", value_name = "FILE", num_args = 0..=1)]
+    rehearse: Option<Option<PathBuf>>,
+    /// With --try: how many times to play it [default: 20, or as many as take about a minute]
+    #[arg(long, value_name = "N", requires = "rehearse", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    runs: Option<u64>,
+    /// The fleet directory; its bundle is enough [default: fleet, if it is there]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Instead of the fleet: this many machines, without rings and zones
+    #[arg(long, value_name = "N", conflicts_with = "dir", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
+    members: Option<u32>,
+    /// Check it for a release that expires after so many days [default: 30, or as many as the plan needs]
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    expires_days: Option<u32>,
+}
+
+pub(super) fn run(args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let usage = |why| CliError::new(Code::Usage, "cannot try the plan", why, "write --try plan.toml");
+    match (&args.check, &args.rehearse) {
+        (Some(one), Some(Some(other))) if one != other => {
+            Err(usage("--check and --try name different files"))
+        }
+        (Some(path), _) | (None, Some(Some(path))) => check(path, args, screen),
+        (None, Some(None)) => Err(usage("no plan file is named")),
+        (None, None) => print_template(args),
+    }
+}
+
+fn print_template(args: &PlanArgs) -> Result<CommandOutput, CliError> {
+    let (plan, text) = match args.preset {
+        Some(preset) => (preset.plan(), template::of_preset(preset)),
+        None => {
+            let (plan, fleet) = match KnownFleet::find(args)? {
+                Some(KnownFleet { fleet, .. }) => {
+                    (default_plan(&fleet, true), count(fleet.machines(), "machine"))
+                }
+                None => (measured_plan(), "a large fleet".to_owned()),
+            };
+            let text =
+                template::of_default(&plan, &format!("Its waves and times are the default for {fleet}."));
+            (plan, text)
+        }
+    };
+    Ok(CommandOutput::new(text, &PlanReport { plan, ..PlanReport::default() }))
+}
+
+fn check(path: &Path, args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let (file, known, now) = (read_file(path)?, KnownFleet::find(args)?, clock::now());
+    let open = "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
+    let (plan, fleet) = (&file.plan, known.as_ref().map(|known| &known.fleet));
+    let fitting = || fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now);
+    let expires = args.expires_days.map_or_else(fitting, clock::in_days);
+    let mut warnings = match &known {
+        Some(known) => known.check(&file, now, expires)?,
+        None => file.check_calendar(now, expires)?,
+    };
+    warnings.extend(rules::warnings(plan));
+    let mut report = PlanReport::of(plan, fleet, fleet.and_then(|fleet| estimate(plan, fleet, now)), now);
+    report.warnings = warnings;
+    if args.rehearse.is_some() {
+        report.tried = Some(rehearsal::run(plan, known.as_ref(), args.runs, now..expires, screen)?);
+    }
+    let text =
+        report.describe(path, known.as_ref(), now, screen) + if file.leaves_rules_open() { open } else { "" };
+    let has_failed = report.tried.is_some_and(|tried| tried.breached > 0 || tried.completed == 0);
+    Ok(CommandOutput::new(text, &report).with_success(!has_failed))
+}
+
+/// Also checks selectors, whose syntax only the agent knows.
+pub(super) fn read_file(path: &Path) -> Result<PlanFile, Problem> {
+    let file = PlanFile::read(path)?;
+    for (rule, number) in file.plan.rules.iter().zip(1..) {
+        if let Metric::Exposed { selector, .. } = &rule.metric {
+            check_selector(selector).map_err(|why| {
+                let what = format!("cannot use the plan {}", path.display());
+                let todo = "write a name with or without labels, like 'jobs{state=\"waiting\"}'";
+                Problem::bad_input(what, format!("rule {number}: {why}"), todo)
+            })?;
+        }
+    }
+    Ok(file)
+}

@@ -1,0 +1,75 @@
+//! `swell release plan --try`: plays a good release in the simulator.
+
+use std::num::NonZero;
+use std::ops::Range;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_simulator::whatif::{Durations, Rehearsal, Unplayable, durations};
+
+use super::fleet::KnownFleet;
+use crate::failure::{CliError, Code};
+use crate::progress::ProgressDisplay;
+use crate::screen::Screen;
+
+pub(super) const RELEASE_BYTES: u64 = 20_000_000;
+const RUNS: u64 = 20;
+/// Without `--runs`, there are no more runs than take about this long.
+const TIME_FOR_RUNS: Duration = Duration::from_secs(60);
+
+/// `valid` is from publishing to expiry.
+pub(super) fn run(
+    plan: &Plan,
+    known: Option<&KnownFleet>,
+    runs: Option<u64>,
+    valid: Range<u64>,
+    screen: Screen,
+) -> Result<Durations, CliError> {
+    let what = "cannot try the plan";
+    let known = known.ok_or_else(|| {
+        let todo = "name a fleet directory with --dir, or a number of machines with --members";
+        CliError::new(Code::NotFound, what, "there is no fleet with enrolled machines here", todo)
+    })?;
+    // The simulated fleet has a policy of its own, so what ours says of the lane is applied here.
+    let mut plan = Plan { schedule: known.fleet.schedule(plan), lane: Lane::Normal, ..plan.clone() };
+    if known.bundle.is_none() {
+        plan.rings.clear();
+        plan.unavailable.zone = None;
+    }
+    let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let (members, start, expires) = (known.members(), valid.start, valid.end);
+    let seeds = runs.unwrap_or(RUNS.min(threads as u64));
+    let rehearsal = Rehearsal { plan, members, start, expires, bytes: RELEASE_BYTES, seeds, threads };
+    let began = Instant::now();
+    let played = play(&rehearsal, screen).and_then(|first| {
+        // One run on each core has shown how many there is time for.
+        let rounds = TIME_FOR_RUNS.as_millis() / began.elapsed().as_millis().max(1);
+        let fitting = u64::try_from(rounds).unwrap_or(RUNS).saturating_mul(seeds).min(RUNS);
+        match runs {
+            None if fitting > seeds => play(&Rehearsal { seeds: fitting, ..rehearsal }, screen),
+            _ => Ok(first),
+        }
+    });
+    played
+        .map_err(|why| CliError::new(Code::Refused, what, why.to_string(), "leave out --try for an estimate"))
+}
+
+fn play(rehearsal: &Rehearsal, screen: Screen) -> Result<Durations, Unplayable> {
+    let (finished, reports) = channel();
+    std::thread::scope(|scope| {
+        let playing =
+            scope.spawn(move || durations(rehearsal, &mut || finished.send(()).unwrap_or_default()));
+        // One run of a large fleet takes minutes, so the bar is also drawn between them.
+        let (progress, mut done) = (ProgressDisplay::new(screen), 0);
+        loop {
+            match reports.recv_timeout(Duration::from_millis(250)) {
+                Err(RecvTimeoutError::Disconnected) => break,
+                report => done += u64::from(report.is_ok()),
+            }
+            progress.step("simulated rollouts", done, rehearsal.seeds);
+        }
+        playing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

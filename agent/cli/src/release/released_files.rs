@@ -1,0 +1,162 @@
+//! Reads the files of an earlier release: from a release directory here, or else from members that have them.
+//!
+//! Everything is verified by its digest, from the manifest down.
+
+use std::collections::BTreeMap;
+
+use groundswell_api::calls::message::batch_items;
+use groundswell_api::calls::{BATCH_ITEMS, Call, Caller};
+use groundswell_delta::{CHUNK_BYTES_MIN, ChunkRef, EntryKind, TREE_ENCODING_BYTES_MAX, Tree};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::status::MemberStatus;
+use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::disk::read_bounded;
+use groundswell_release::encryption::release::KEYS_FILE;
+use groundswell_release::rollback::PastRelease;
+
+use crate::daemon::Daemon;
+
+/// Besides the agent itself.
+const MEMBERS_ASKED_MAX: usize = 4;
+/// A member that was not heard for so long is not waited for.
+const SILENT_MS_MAX: u64 = 120_000;
+/// More than an index needs for the names in an encrypted tree, and for each of its chunks.
+const ENCRYPTED_NAMES_BYTES: u64 = 2_048;
+const CHUNK_ENTRY_BYTES: u64 = 48;
+
+/// Where to look.
+#[derive(Clone, Copy)]
+pub(crate) struct Holders<'a> {
+    pub(crate) local: &'a [ReleaseDirectory],
+    pub(crate) agent: Option<(&'a Daemon, &'a Status)>,
+}
+
+pub(crate) struct ReleasedFiles<'a> {
+    pub(crate) tree: Tree,
+    blobs: Blobs<'a>,
+}
+
+struct Blobs<'a> {
+    local: Option<&'a ReleaseDirectory>,
+    daemon: Option<&'a Daemon>,
+    members: Vec<NodeId>,
+}
+
+impl<'a> Holders<'a> {
+    /// `None` if nobody who answers has its index.
+    pub(crate) fn open(self, release: &PastRelease) -> Option<ReleasedFiles<'a>> {
+        let tree = release.manifest.tree;
+        let blobs = Blobs {
+            local: self.local.iter().find(|one| one.manifest().tree == tree && !one.is_rollback()),
+            daemon: self.agent.map(|(daemon, _)| daemon),
+            members: self.agent.map(|(_, node)| likely_holders(node, release)).unwrap_or_default(),
+        };
+        Some(ReleasedFiles { tree: Tree::decode(&blobs.join(&[tree])?).ok()?, blobs })
+    }
+
+    /// `None` if that cannot be found out. A manifest does not say it.
+    pub(crate) fn is_encrypted(self, release: &PastRelease) -> Option<bool> {
+        if !may_be_encrypted(&release.manifest) {
+            return Some(false);
+        }
+        Some(self.open(release)?.is_encrypted())
+    }
+}
+
+/// An encrypted tree has at most three files, so a large index need not be fetched.
+fn may_be_encrypted(manifest: &Manifest) -> bool {
+    let of_chunks = manifest.bytes / CHUNK_BYTES_MIN as u64 * CHUNK_ENTRY_BYTES;
+    !manifest.needs_agent.is_first() && manifest.index_bytes <= ENCRYPTED_NAMES_BYTES + of_chunks
+}
+
+/// The agent itself, then those that run it, then others that it was for.
+fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
+    let may_have = |member: &&MemberStatus| {
+        let Enrolment { node: id, zone, ring, class, .. } = member.enrolment.clone();
+        id != node.node
+            && (member.linked || member.silent_ms.is_some_and(|silent| silent <= SILENT_MS_MAX))
+            && release.manifest.select.matches(&Labels { zone, ring, class })
+    };
+    let mut members: Vec<_> = node.members.iter().filter(may_have).collect();
+    members.sort_by_key(|one| {
+        (
+            one.installed.iter().all(|slot| slot.rollout != release.rollout),
+            !one.linked,
+            one.installed.is_empty(),
+        )
+    });
+    let others = members.iter().take(MEMBERS_ASKED_MAX).map(|member| member.enrolment.node);
+    std::iter::once(node.node).chain(others).collect()
+}
+
+impl Blobs<'_> {
+    /// These blobs, one after the other.
+    fn join(&self, digests: &[Digest]) -> Option<Vec<u8>> {
+        let here = |digest| read_bounded(&self.local?.blob_path(digest), TREE_ENCODING_BYTES_MAX).ok();
+        let named = |bytes: Vec<u8>| (Digest::of(&bytes), bytes);
+        let mut found: BTreeMap<Digest, Vec<u8>> = digests.iter().filter_map(here).map(named).collect();
+        for member in &self.members {
+            loop {
+                let missing = digests.iter().filter(|digest| !found.contains_key(digest));
+                let asked: Vec<Digest> = missing.take(BATCH_ITEMS).copied().collect();
+                let Some(first) = asked.first().copied() else { break };
+                let call = Call::Blobs { digests: asked };
+                let answer = self.daemon?.run(async |client| client.call_with(*member, call, &[]).await);
+                let Ok(((), batch)) = answer else { break };
+                found.extend(batch_items(&batch).map(|(_, bytes)| named(bytes.to_vec())));
+                if !found.contains_key(&first) {
+                    break;
+                }
+            }
+        }
+        Some(digests.iter().map(|digest| Some(&found.get(digest)?[..])).collect::<Option<Vec<_>>>()?.concat())
+    }
+}
+
+pub(crate) fn digest_of(chunk: &ChunkRef) -> Digest {
+    Digest(*chunk.digest.as_bytes())
+}
+
+impl ReleasedFiles<'_> {
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.chunks(KEYS_FILE).is_some()
+    }
+
+    fn chunks(&self, path: &str) -> Option<&[ChunkRef]> {
+        let entry = self.tree.entries().iter().find(|entry| entry.path.as_str() == path)?;
+        if let EntryKind::File { chunks, .. } = &entry.kind { Some(chunks) } else { None }
+    }
+
+    pub(crate) fn read(&self, path: &str) -> Option<Vec<u8>> {
+        self.read_chunks(self.chunks(path)?)
+    }
+
+    pub(crate) fn read_chunks(&self, chunks: &[ChunkRef]) -> Option<Vec<u8>> {
+        self.blobs.join(&chunks.iter().map(digest_of).collect::<Vec<_>>())
+    }
+
+    /// Up to `bytes` from `offset` on.
+    pub(crate) fn read_part(&self, path: &str, offset: u64, bytes: u64) -> Option<Vec<u8>> {
+        let (mut wanted, mut at, mut skipped) = (Vec::new(), 0, 0);
+        for chunk in self.chunks(path)? {
+            let end = at + u64::from(chunk.bytes);
+            if end <= offset {
+                skipped = end;
+            } else if at < offset.saturating_add(bytes) {
+                wanted.push(digest_of(chunk));
+            }
+            at = end;
+        }
+        let all = self.blobs.join(&wanted)?;
+        Some(
+            all.into_iter()
+                .skip(usize::try_from(offset - skipped).ok()?)
+                .take(usize::try_from(bytes).ok()?)
+                .collect(),
+        )
+    }
+}

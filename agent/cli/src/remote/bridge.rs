@@ -1,0 +1,61 @@
+//! The far end, `swell control-bridge`: connects each stream on its input and output to the agent's socket.
+
+use std::future::poll_fn;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use clap::Args;
+use groundswell_api::Client;
+use groundswell_api::client::ClientErrorKind;
+use tokio::process::{ChildStdin, ChildStdout};
+use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+
+use super::READY;
+use crate::daemon::{default_socket, runtime};
+use crate::failure::{CliError, Code};
+
+/// Serves `--agent ssh://` (started by ssh)
+#[derive(Args, Debug)]
+pub struct BridgeArgs {
+    #[arg(long)]
+    socket: Option<PathBuf>,
+}
+
+/// The near end explains the exit code.
+pub(crate) fn run(args: &BridgeArgs) -> Result<ExitCode, CliError> {
+    let (socket, runtime) = (args.socket.clone().unwrap_or_else(default_socket), runtime()?);
+    Ok(match runtime.block_on(async { Client::open(&socket).await.map(drop) }) {
+        Err(error)
+            if error.kind == ClientErrorKind::NotPermitted && !rustix::process::geteuid().is_root() =>
+        {
+            let own = std::env::current_exe().unwrap_or_else(|_| "swell".into());
+            let _ = Command::new("sudo").arg("-n").arg(own).args(std::env::args_os().skip(1)).exec();
+            ExitCode::FAILURE
+        }
+        Ok(()) if runtime.block_on(serve(&socket)).is_ok() => ExitCode::SUCCESS,
+        _ => ExitCode::from(Code::Unreachable as u8),
+    })
+}
+
+async fn serve(socket: &Path) -> io::Result<()> {
+    writeln!(io::stdout(), "{READY}")?;
+    // These two types take pipes and sockets alike, and sshd may give either.
+    let input = ChildStdout::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?;
+    let output = ChildStdin::from_std(io::stdout().as_fd().try_clone_to_owned()?.into())?;
+    let mut session = yamux::Connection::new(
+        tokio::io::join(input, output).compat(),
+        yamux::Config::default(),
+        yamux::Mode::Server,
+    );
+    while let Some(Ok(stream)) = poll_fn(|context| session.poll_next_inbound(context)).await {
+        let socket = socket.to_owned();
+        tokio::spawn(async move {
+            let mut agent = Client::open(&socket).await.map_err(io::Error::other)?;
+            tokio::io::copy_bidirectional(&mut stream.compat(), &mut agent).await
+        });
+    }
+    Ok(())
+}

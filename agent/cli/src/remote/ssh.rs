@@ -1,0 +1,183 @@
+//! The near end: starts ssh, and carries the client's connections through it.
+
+use std::future::poll_fn;
+use std::io::{self, BufRead, BufReader, Read};
+use std::process::{Child, Command, Stdio};
+use std::str::FromStr;
+
+use groundswell_api::Client;
+use tokio::io::DuplexStream;
+use tokio::process::{ChildStdin, ChildStdout};
+use tokio::sync::mpsc;
+use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+
+use super::READY;
+use crate::daemon::runtime;
+use crate::failure::{CliError, Code};
+
+const BANNER_BYTES_MAX: u64 = 1 << 20;
+/// Against what a user's configuration may say for interactive logins, and against waiting for ever.
+const OPTIONS: [&str; 5] = [
+    "-T",
+    "-oRemoteCommand=none",
+    "-oClearAllForwardings=yes",
+    "-oConnectTimeout=15",
+    "-oServerAliveInterval=15",
+];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Destination {
+    user: Option<String>,
+    host: String,
+    port: Option<u16>,
+    socket: Option<String>,
+}
+
+impl FromStr for Destination {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (authority, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
+        let (user, rest) =
+            authority.rsplit_once('@').map_or((None, authority), |(user, rest)| (Some(user), rest));
+        let (host, port) =
+            match rest.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':')) {
+                Some((host, "")) => (host, None),
+                Some((host, port)) => {
+                    (host, Some(port.parse().map_err(|_| "its port is not a number up to 65535")?))
+                }
+                None => (rest, None),
+            };
+        let host = host.trim_matches(['[', ']']);
+        // ssh may hand both to a shell, in a ProxyCommand.
+        let is_plain = |word: &str, more: &str| {
+            !word.is_empty()
+                && !word.starts_with('-')
+                && word.chars().all(|letter| letter.is_alphanumeric() || more.contains(letter))
+        };
+        if !is_plain(host, ".-_:%+") || user.is_some_and(|user| !is_plain(user, ".-_@+\\")) {
+            return Err("its user or host is not a plain name");
+        }
+        Ok(Self {
+            user: user.map(str::to_owned),
+            host: host.to_owned(),
+            port,
+            socket: (socket.len() > 1).then(|| socket.to_owned()),
+        })
+    }
+}
+
+impl Destination {
+    fn arguments(&self) -> Vec<String> {
+        let options =
+            self.user.iter().map(|user| format!("-l{user}")).chain(self.port.map(|port| format!("-p{port}")));
+        let socket = self.socket.as_ref().map(|path| format!(" --socket '{}'", path.replace('\'', r"'\''")));
+        options
+            .chain([
+                "--".to_owned(),
+                self.host.clone(),
+                format!("swell control-bridge{}", socket.unwrap_or_default()),
+            ])
+            .collect()
+    }
+
+    /// ssh ends when this process does, which closes its input.
+    pub(super) fn connect(&self) -> Result<Client, CliError> {
+        let started = Command::new("ssh")
+            .args(OPTIONS)
+            .args(self.arguments())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn();
+        let mut ssh = started.map_err(|error| {
+            CliError::new(Code::Local, "cannot run ssh", error.to_string(), "install the OpenSSH client")
+        })?;
+        // Byte by byte, since what follows belongs to the connections.
+        let mut lines = ssh
+            .stdout
+            .iter_mut()
+            .flat_map(|output| BufReader::with_capacity(1, output.take(BANNER_BYTES_MAX)).split(b'\n'))
+            .map_while(Result::ok);
+        if !lines.any(|line| line.ends_with(READY.as_bytes())) {
+            ssh.stdout = None;
+            return Err(self.failure(ssh.wait().ok().and_then(|status| status.code())));
+        }
+        let ((tunnel, connections), runtime) = (mpsc::channel(1), runtime()?);
+        // The client reports the end of the tunnel.
+        std::thread::spawn(move || {
+            let _ = runtime.block_on(carry(&mut ssh, connections));
+            ssh.kill().and_then(|()| ssh.wait())
+        });
+        Ok(Client::through(tunnel))
+    }
+
+    /// sudo compares the arguments too. A wildcard would open every socket of the machine.
+    fn sudoers_line(&self) -> String {
+        let escaped =
+            |letter: char| ["\\".repeat(" ,:=\\#*?[]!".contains(letter).into()), letter.to_string()];
+        let socket = self.socket.as_ref().map(|path| path.chars().flat_map(escaped).collect::<String>());
+        let socket = socket.map(|path| format!(" --socket {path}")).unwrap_or_default();
+        let user = self.user.as_deref().unwrap_or("USER");
+        format!("{user} ALL=(root) NOPASSWD: /usr/bin/swell control-bridge{socket}")
+    }
+
+    fn failure(&self, code: Option<i32>) -> CliError {
+        let allow = format!("log in as root, or add to sudoers there: {}", self.sudoers_line());
+        let (why, todo) = match code {
+            Some(255) => ("ssh could not log in", "check that plain ssh to that host works"),
+            Some(127) => ("there is no `swell` in the PATH there", "install it, or link it into /usr/bin"),
+            Some(2) => (
+                "its `swell` is older than 0.2.0",
+                "update it, or forward the socket with ssh -L and use --socket",
+            ),
+            Some(1) => ("this user may not use the agent's socket", &*allow),
+            _ => ("no agent answers there", "start it, or name its socket: ssh://HOST/PATH/agent.sock"),
+        };
+        CliError::new(Code::Unreachable, format!("cannot reach the agent on {}", self.host), why, todo)
+    }
+}
+
+async fn carry(ssh: &mut Child, mut connections: mpsc::Receiver<DuplexStream>) -> io::Result<()> {
+    let (output, input) = ssh.stdout.take().zip(ssh.stdin.take()).expect("BUG: both are pipes");
+    let pipes = tokio::io::join(ChildStdout::from_std(output)?, ChildStdin::from_std(input)?);
+    let mut session = yamux::Connection::new(pipes.compat(), yamux::Config::default(), yamux::Mode::Client);
+    loop {
+        let mut near = tokio::select! {
+            Some(near) = connections.recv() => near,
+            // Drives the session. The bridge opens no streams, so this returns only at its end.
+            _ = poll_fn(|context| session.poll_next_inbound(context)) => return Ok(()),
+        };
+        let mut far =
+            poll_fn(|context| session.poll_new_outbound(context)).await.map_err(io::Error::other)?.compat();
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_becomes_arguments_and_never_a_command() {
+        let line =
+            |text: &str| text.parse::<Destination>().map(|destination| destination.arguments().join("|"));
+        assert_eq!(line("web-1/").unwrap(), "--|web-1|swell control-bridge");
+        assert_eq!(line("[::1]").unwrap(), "--|::1|swell control-bridge");
+        assert_eq!(
+            line("a@corp@[::1]:22/it's $x").unwrap(),
+            r"-la@corp|-p22|--|::1|swell control-bridge --socket '/it'\''s $x'"
+        );
+        for text in ["", "-oProxyCommand=x", "a;b", "`x`@web", "me:secret@web", "web:ssh"] {
+            assert!(line(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_line_for_sudoers_has_the_arguments_that_are_sent() {
+        let line = |text: &str| text.parse::<Destination>().unwrap().sudoers_line();
+        assert_eq!(line("deploy@web-1"), "deploy ALL=(root) NOPASSWD: /usr/bin/swell control-bridge");
+        assert!(
+            line("web-1/srv/a b:c/agent.sock").ends_with(r"control-bridge --socket /srv/a\ b\:c/agent.sock")
+        );
+    }
+}

@@ -1,0 +1,369 @@
+//! `swell rollback`: releases an earlier version again, from the machines that still have it.
+
+mod bundled;
+mod component;
+mod secrets;
+
+use std::fmt;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_api::messages::AgentStatus;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::disk::parent;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::problem::Problem;
+use groundswell_release::publish::publish_set;
+use groundswell_release::release_set::{ReleaseSet, combine};
+use groundswell_release::review::Review;
+use groundswell_release::rollback::PastRelease;
+use groundswell_release::sign::sign;
+use serde::Serialize;
+
+use self::bundled::LeftBundle;
+use self::component::Component;
+use crate::daemon::{Daemon, SocketArgs};
+use crate::failure::CliError;
+use crate::own_bundle::LocalBundleArgs;
+use crate::prompt;
+use crate::release::audience::{is_overtaken, watch_for_twin};
+use crate::release::bundle::PartReport;
+use crate::release::check_agent_knows_all_releases;
+use crate::release::review::render_reviews;
+use crate::release::surroundings::Surroundings;
+use crate::screen::{CommandOutput, Screen};
+use crate::secrets_key::SecretsKeyArgs;
+use crate::signers::SignerArgs;
+
+const UNSIGNED: &str = "nothing was signed";
+
+/// Releases an earlier version again, from the machines that still have it
+#[derive(Args, Debug)]
+#[command(
+    mut_arg("trust_agent", |arg| arg.help("Use the agent's fleet bundle instead of your own")),
+    after_help = "A version that once completed goes back everywhere at once. No build folder is needed.
+If more people must sign, it is saved for `swell release sign` and `publish`.
+
+EXAMPLES:
+  swell rollback web 1.4.0 --key release.key
+  swell rollback web --key release.key                # the version before
+  swell rollback web --ring staging --key release.key # only there
+  swell rollback web 1.4.0 --key release.key --waves  # the careful way
+  swell rollback web --key release.key --whole        # with its bundle
+  swell rollback web 1.4.0 --key alice.key --out back.release"
+)]
+pub struct RollbackArgs {
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
+    /// The version, or its rollout's id [default: the last that completed before the present one]
+    #[arg(value_name = "VERSION")]
+    target: Option<String>,
+    /// Key files of the release role, and of approvals
+    #[arg(long, value_name = "FILE", required_unless_present = "signer")]
+    key: Vec<PathBuf>,
+    /// Only nodes in this zone; may be repeated
+    #[arg(long, value_name = "ZONE")]
+    zone: Vec<String>,
+    /// Only nodes in this ring; may be repeated
+    #[arg(long, value_name = "RING")]
+    ring: Vec<String>,
+    /// Only nodes of this class; may be repeated
+    #[arg(long, value_name = "CLASS")]
+    class: Vec<String>,
+    /// Use the waves and times that the version was first released with
+    #[arg(long)]
+    waves: bool,
+    /// Also take back the other parts of the bundle that it came with, the last one first
+    #[arg(long)]
+    whole: bool,
+    /// Save it as a release directory instead of publishing it
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Release it even if it is the present version, or no machine seems to have its files
+    #[arg(long)]
+    force: bool,
+    /// For settings: also put the secrets of that version back into use, instead of keeping the newest
+    #[arg(long)]
+    old_secrets: bool,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
+    /// Accept a version whose keys were removed from the policy since
+    #[arg(long)]
+    trust_removed_keys: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    signers: SignerArgs,
+    #[command(flatten)]
+    own: LocalBundleArgs,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+impl RollbackArgs {
+    fn scope(&self) -> Select {
+        Select { zones: self.zone.clone(), rings: self.ring.clone(), classes: self.class.clone() }
+    }
+
+    fn scope_options(&self) -> String {
+        let lists = [("zone", &self.zone), ("ring", &self.ring), ("class", &self.class)];
+        lists
+            .iter()
+            .flat_map(|(name, labels)| labels.iter().map(move |label| format!(" --{name} {label}")))
+            .collect()
+    }
+}
+
+#[derive(Serialize)]
+#[serde(tag = "outcome", rename_all = "snake_case")]
+enum Outcome {
+    Unchanged,
+    Published { review: Review },
+    Saved { directory: PathBuf, review: Review },
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    version: &'a str,
+    rollout: RolloutId,
+    restores_state: bool,
+    #[serde(flatten)]
+    outcome: Outcome,
+    /// With `--whole`, in the order in which they go back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    parts: Vec<PartReport>,
+    /// Without it, where the other parts of the bundle would go.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rest: Vec<OtherPart>,
+}
+
+#[derive(Serialize)]
+struct OtherPart {
+    component: ComponentName,
+    version: String,
+}
+
+/// What is known of the fleet.
+struct Fleet {
+    bundle: FleetBundle,
+    has_own_bundle: bool,
+    /// That of the own bundle, or else the usual one.
+    directory: FleetDirectory,
+    status: AgentStatus,
+}
+
+/// A component, and the release that it goes back to.
+#[derive(Clone)]
+struct Step<'a> {
+    component: Component<'a>,
+    target: PastRelease,
+    /// The machines that go back.
+    audience: Select,
+}
+
+impl fmt::Display for Step<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.component.name, self.target.manifest.version)
+    }
+}
+
+/// What goes back, and what does not.
+struct Choice<'a> {
+    steps: Vec<Step<'a>>,
+    rest: Vec<OtherPart>,
+    warnings: Vec<String>,
+}
+
+pub(crate) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let mut daemon = args.socket.daemon()?;
+    let fleet = Fleet::read(args, &daemon)?;
+    let component = Component::read(&args.component, args, &fleet, &daemon)?;
+    let named = component.named_step()?;
+    let version = &named.target.manifest.version;
+    let Choice { mut steps, rest, mut warnings } = choose(&named, args, &fleet, &daemon)?;
+    let report = |rollout, restores_state, outcome| Report {
+        version,
+        rollout,
+        restores_state,
+        outcome,
+        parts: Vec::new(),
+        rest: Vec::new(),
+    };
+    if let Some(present) = named
+        .already_there()
+        .filter(|present| !args.old_secrets || present.is_same_as(&named.target.manifest))
+        .filter(|_| !args.force && steps.iter().all(|step| step.already_there().is_some()))
+    {
+        let state = if present.completed { "the fleet's version" } else { "being rolled out" };
+        let text = format!("{named} is {state} already; --force releases it again\n");
+        return Ok(CommandOutput::new(text, &report(present.rollout, false, Outcome::Unchanged)));
+    }
+    steps.iter().try_for_each(|step| step.component.check_target(&step.target))?;
+    let keys = args.signers.read(&args.key, &[])?;
+    let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+    let mut set = draft(&steps, (args, &fleet, &daemon), scratch.path(), &mut warnings)?;
+    steps.sort_by_key(|step| set.manifests().position(|part| part.component == step.component.name));
+    let surroundings = Surroundings::new(&fleet.bundle, Some((&daemon, &fleet.status.node)));
+    warnings.extend(surroundings.check(set.manifests()).iter().map(ToString::to_string));
+    let restores_state = steps.iter().any(|step| step.component.restoring(step).is_some());
+    let index = steps.iter().position(|step| step.component.name == args.component).unwrap_or(0);
+    let reviews = |set: &ReleaseSet| -> Result<Vec<Review>, Problem> {
+        let each =
+            steps.iter().zip(set.releases()).map(|(step, release)| step.component.review(release, step));
+        let mut reviews = each.collect::<Result<Vec<_>, _>>()?;
+        reviews[index].warnings.extend_from_slice(&warnings);
+        Ok(reviews)
+    };
+    if !screen.json || prompt::is_interactive() {
+        prompt::print_note(
+            render_reviews(&set, &reviews(&set)?, Screen { colour: false, ..screen }).trim_end(),
+        );
+    }
+    // A script that names its version needs no --yes, unless data is replaced.
+    if !args.yes && (prompt::is_interactive() || restores_state || args.target.is_none() || steps.len() > 1) {
+        prompt::confirm(&format!("Go back to {}?", set.name()), UNSIGNED)?;
+    }
+    for release in set.releases_mut() {
+        sign(release, &fleet.bundle, &keys)?;
+    }
+    let (mut text, outcome) = fleet.deliver(args, &set, reviews(&set)?.swap_remove(index), &mut daemon)?;
+    if !rest.is_empty() {
+        text += "the rest of its bundle goes back, in this order, with:\n";
+        text.extend(rest.iter().map(|one| {
+            format!("  swell rollback {} {}{} --key FILE\n", one.component, one.version, args.scope_options())
+        }));
+    }
+    let success = args.out.is_some() || matches!(outcome, Outcome::Published { .. });
+    let parts = set.releases().iter().filter(|_| args.whole).map(PartReport::of).collect();
+    let report = Report { parts, rest, ..report(set.releases()[index].rollout(), restores_state, outcome) };
+    Ok(CommandOutput::new(text, &report).with_success(success))
+}
+
+impl Step<'_> {
+    /// The release that the fleet runs or is on its way to, if that is the target already.
+    fn already_there(&self) -> Option<&PastRelease> {
+        let present = self.component.present(&self.audience);
+        present.first().copied().filter(|_| present.iter().all(|one| one.stands_for(&self.target.manifest)))
+    }
+}
+
+fn choose<'a>(
+    named: &Step<'a>,
+    args: &'a RollbackArgs,
+    fleet: &'a Fleet,
+    daemon: &Daemon,
+) -> Result<Choice<'a>, CliError> {
+    let alone = Choice { steps: vec![named.clone()], rest: Vec::new(), warnings: Vec::new() };
+    match LeftBundle::of(named, args, fleet, daemon)? {
+        Some(left) if args.whole => Ok(Choice { steps: left.steps, warnings: left.staying, ..alone }),
+        Some(left) => {
+            let others = left.steps.iter().filter(|step| step.component.name != args.component);
+            let part = |step: &Step<'_>| OtherPart {
+                component: step.component.name.clone(),
+                version: step.target.manifest.version.clone(),
+            };
+            Ok(Choice { rest: others.map(part).collect(), warnings: vec![left.describe()], ..alone })
+        }
+        None if args.whole && named.already_there().is_none() => {
+            let why = format!(
+                "the present release of {} did not come with a bundle, or is a rollback",
+                args.component
+            );
+            Err(Problem::usage(UNSIGNED, why, "omit --whole, or name a component that still runs its part")
+                .into())
+        }
+        None => Ok(alone),
+    }
+}
+
+/// Writes the unsigned rollback into `scratch`: a bundle if it has several steps.
+fn draft(
+    steps: &[Step<'_>],
+    context: (&RollbackArgs, &Fleet, &Daemon),
+    scratch: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<ReleaseSet, CliError> {
+    let mut releases = Vec::new();
+    for (index, step) in steps.iter().enumerate() {
+        let folder = scratch.join(index.to_string());
+        // It may come to hold decrypted settings.
+        DirBuilder::new().mode(0o700).create(&folder).map_err(|error| Problem::writing(&folder, &error))?;
+        let plain = step.component.draft(step, steps.len() > 1, &folder)?;
+        let draft = secrets::keep_newest(plain, &step.target, context, &folder)?;
+        releases.push(draft.release);
+        warnings.extend(draft.warnings);
+    }
+    match <[_; 1]>::try_from(releases) {
+        Ok([release]) => Ok(release.into()),
+        Err(releases) => Ok(combine(&releases, &[], &scratch.join("bundle"))?.bundle),
+    }
+}
+
+impl Fleet {
+    fn read(args: &RollbackArgs, daemon: &Daemon) -> Result<Self, CliError> {
+        let status = daemon.settled_status()?;
+        check_agent_knows_all_releases(&status, UNSIGNED)?;
+        // An agent can hide newer policies but not invent any: a signature names the digest of the first.
+        let mut bundle = daemon.bundle()?;
+        let own = args.own.read(&args.key, &[], bundle.fleet())?;
+        if let Some(own) = &own {
+            bundle = own.bundle.clone().newer_of(&bundle).map_err(|why| {
+                let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
+                Problem::bad_input("your fleet bundle and the agent disagree", why, todo)
+            })?;
+        }
+        let directory = FleetDirectory::at(own.as_ref().map_or(Path::new("fleet"), |own| parent(&own.path)));
+        Ok(Self { bundle, has_own_bundle: own.is_some(), directory, status })
+    }
+
+    /// Publishes the signed rollback, or saves it for further signers.
+    fn deliver(
+        &self,
+        args: &RollbackArgs,
+        set: &ReleaseSet,
+        review: Review,
+        daemon: &mut Daemon,
+    ) -> Result<(String, Outcome), CliError> {
+        let (name, first) =
+            (format!("the rollback to {}", set.name()), set.releases()[0].rollout().0.short());
+        let default = || format!("{}-rollback-{first}.release", args.component).into();
+        let directory: PathBuf = args.out.clone().unwrap_or_else(default);
+        let path = directory.display();
+        if review.signatures.is_enough() && args.out.is_none() {
+            // The prompts may have taken long, and two releases of one sequence stop each other.
+            let node = daemon.status()?.node;
+            if set.releases().iter().any(|one| is_overtaken(&node, one.rollout(), one.manifest())) {
+                let (why, todo) =
+                    ("another release arrived meanwhile", "see `swell rollout list`, then try again");
+                return Err(Problem::refused(format!("{name} was not published"), why, todo).into());
+            }
+            daemon.submit_bundle(&self.bundle)?;
+            publish_set(set, daemon, None, &|_, _| {}).map_err(|mut error| {
+                // Parts that have arrived wait for exactly these others.
+                if set.bundle().is_some() && set.copy_to(&directory).is_ok() {
+                    error.todo += &format!("; then send the rest with `swell release publish {path}`");
+                }
+                error
+            })?;
+            let published: Vec<_> =
+                set.releases().iter().map(|one| (one.rollout(), one.manifest().as_ref())).collect();
+            watch_for_twin(daemon, &published)?;
+            let text = format!("{name} is published\nnext: swell rollout explain {first}\n");
+            return Ok((text, Outcome::Published { review }));
+        }
+        set.copy_to(&directory)?;
+        let first = match review.signatures.is_enough() {
+            true => String::new(),
+            false => format!("it needs more signatures: swell release sign {path} --key FILE\n"),
+        };
+        let text = format!("{name} is saved, not published\n{first}next: swell release publish {path}\n");
+        Ok((text, Outcome::Saved { directory, review }))
+    }
+}

@@ -1,0 +1,357 @@
+//! `swell rollout pause`, `resume`, `promote` and `abort`: signed operator commands.
+//!
+//! Each one finds the rollout, verifies its signatures, asks for confirmation if needed, then signs and submits.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use groundswell_api::{command, promotion};
+use groundswell_explain::commands;
+use groundswell_explain::describe::describe_instruction;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::trust::command::{Instruction, Waiver};
+use groundswell_protocol::trust::names::{ComponentName, is_note};
+use groundswell_units::formatting::count;
+use serde::Serialize;
+
+use super::find::{RolloutSelector, ended_error};
+use super::past;
+use crate::failure::{CliError, Code};
+use crate::operator::OperatorArgs;
+use crate::screen::{CommandOutput, Screen, sanitise};
+use crate::status::rollout_line;
+
+/// Jurors that have only just learnt of a release are given this long to be heard, before they count as absent.
+const LISTEN_TIME: Duration = Duration::from_secs(3);
+
+/// Arguments shared by the commands that sign.
+#[derive(Args, Debug)]
+pub(super) struct CommandArgs {
+    #[command(flatten)]
+    pub(super) which: RolloutSelector,
+    /// The reason, recorded with the command
+    #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
+    pub(super) note: String,
+    #[command(flatten)]
+    pub(super) operator: OperatorArgs,
+}
+
+fn parse_note(text: &str) -> Result<String, String> {
+    if is_note(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("a note is at most 256 bytes on one line".to_owned())
+    }
+}
+
+/// Holds a rollout: nothing more is opened until it is resumed
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell rollout pause --note 'waiting for the morning'
+  swell rollout pause web --key operator.key
+  swell rollout pause 2.0         # by version, if web has several rollouts")]
+pub struct PauseArgs {
+    #[command(flatten)]
+    order: CommandArgs,
+}
+
+/// Resumes a paused rollout
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell rollout resume
+  swell rollout resume web --key operator.key")]
+pub struct ResumeArgs {
+    #[command(flatten)]
+    order: CommandArgs,
+}
+
+/// Opens more nodes without waiting for the jury
+#[derive(Args, Debug)]
+#[command(
+    after_help = "It goes past soaks and checks, and with --to past approvals. Windows, pins and budgets still hold.
+
+While too few jurors are heard it also signs a waiver: the machines that are left then begin without those jurors, and past the budget. Stops, pins and trials still hold.
+
+EXAMPLES:
+  swell rollout promote                            # to the next wave
+  swell rollout promote web --to 20 --yes
+  swell rollout promote web --to done              # ends the rollout as done"
+)]
+pub struct PromoteArgs {
+    #[command(flatten)]
+    order: CommandArgs,
+    /// How many nodes, or `all`, or `done` [default: the next wave]
+    #[arg(long, value_name = "N", value_parser = parse_target)]
+    to: Option<PromoteTarget>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Stops a rollout permanently: every node on it reverts
+#[derive(Args, Debug)]
+#[command(after_help = "An abort cannot be undone. A fixed release needs a higher sequence.
+
+EXAMPLES:
+  swell rollout abort web --note 'wrong build'
+  swell rollout abort 3f2a91 --key operator.key --yes")]
+pub struct AbortArgs {
+    #[command(flatten)]
+    order: CommandArgs,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PromoteTarget {
+    Nodes(u32),
+    All,
+    Done,
+}
+
+fn parse_target(text: &str) -> Result<PromoteTarget, String> {
+    match text {
+        "all" => Ok(PromoteTarget::All),
+        "done" => Ok(PromoteTarget::Done),
+        number => match number.parse() {
+            Ok(number) if number > 0 => Ok(PromoteTarget::Nodes(number)),
+            _ => Err("expected a number of nodes, `all` or `done`".to_owned()),
+        },
+    }
+}
+
+pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    send_command(&args.order, true, screen, |_, rollout| {
+        Ok((vec![command::pause(rollout)], commands::PAUSE.to_owned()))
+    })
+}
+
+pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    send_command(&args.order, true, screen, |_, rollout| {
+        Ok((vec![command::resume(rollout)], commands::RESUME.to_owned()))
+    })
+}
+
+pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    listen_for_jurors(&args.order.which)?;
+    send_command(&args.order, args.yes, screen, |status, rollout| {
+        let open = ranks_to_open(status, rollout, args.to)?;
+        Ok((promotion::instructions(status, rollout, open), commands::promote(status, rollout, open)))
+    })
+}
+
+fn listen_for_jurors(which: &RolloutSelector) -> Result<(), CliError> {
+    let (daemon, since) = (which.socket.daemon()?, Instant::now());
+    while since.elapsed() < LISTEN_TIME {
+        let status = daemon.status()?.node;
+        if promotion::absent_jurors(which.find_for_command(&status, || past::records(&which.socket))?)
+            .is_empty()
+        {
+            break;
+        }
+        std::thread::sleep(LISTEN_TIME / 10);
+    }
+    Ok(())
+}
+
+pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    send_command(&args.order, args.yes, screen, |_, rollout| {
+        Ok((vec![Instruction::Stop], commands::abort(rollout)))
+    })
+}
+
+fn ranks_to_open(
+    status: &Status,
+    rollout: &RolloutStatus,
+    to: Option<PromoteTarget>,
+) -> Result<u32, CliError> {
+    let refuse = |why: String| {
+        CliError::new(
+            Code::Usage,
+            "cannot promote the rollout",
+            why,
+            "see its waves with `swell rollout show`",
+        )
+    };
+    let done = rollout.members.saturating_add(1);
+    let open = match to {
+        None => promotion::next_step(status, rollout)?,
+        Some(PromoteTarget::All) => rollout.members,
+        Some(PromoteTarget::Done) => done,
+        Some(PromoteTarget::Nodes(number)) if number > rollout.members => {
+            return Err(refuse(format!("{number} nodes are asked for, and it has {}", rollout.members)));
+        }
+        Some(PromoteTarget::Nodes(number)) => number,
+    };
+    if open < rollout.open || open == rollout.open && promotion::waiver(status, rollout, open).is_none() {
+        return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
+    }
+    Ok(open)
+}
+
+#[derive(Serialize)]
+struct CommandReport {
+    rollout: RolloutId,
+    component: ComponentName,
+    version: String,
+    members: u32,
+    /// Verified release signers. Empty if the agent was trusted.
+    signed_by: Vec<PublicKey>,
+    instruction: Instruction,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiver: Option<Waiver>,
+    news: bool,
+    next: String,
+}
+
+/// `choose` returns the instructions, the one that was asked for last, and their effect. `confirmed` skips the prompt.
+fn send_command(
+    args: &CommandArgs,
+    confirmed: bool,
+    screen: Screen,
+    choose: impl FnOnce(&Status, &RolloutStatus) -> Result<(Vec<Instruction>, String), CliError>,
+) -> Result<CommandOutput, CliError> {
+    let daemon = args.which.socket.daemon()?;
+    let status = daemon.status()?.node;
+    let claimed = args.which.find_for_command(&status, || past::records(&args.which.socket))?;
+    check_live(claimed)?;
+    let keys = args.operator.keys()?;
+    let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
+    let own = args.operator.local_bundle(&public, status.fleet)?;
+    let subject = daemon.subject(claimed, own.as_ref().map(|own| &own.bundle))?;
+    let rollout = &subject.rollout;
+    let (instructions, next) = choose(&status, rollout)?;
+    let instruction = *instructions.last().expect("BUG: every command has an instruction");
+    let (policy, signers) = subject.signers(&keys)?;
+    let mut now = rollout_line(rollout, screen);
+    if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
+        now.push_str(&format!("\n  {vouched}, verified against {}", own.path.display()));
+    }
+    let what = match instruction {
+        Instruction::Promote(open) if open > rollout.members => "promote to done".to_owned(),
+        _ => describe_instruction(instruction),
+    };
+    if !confirmed {
+        let paused = if rollout.paused { " (it is paused)" } else { "" };
+        confirm(&format!("{now}\n{what}{paused}: {next}"))?;
+    }
+    let facts = instructions.iter().map(|one| subject.sign(*one, &args.note, policy, &signers));
+    let mut is_new = false;
+    for fact in facts.collect::<Result<Vec<_>, _>>()? {
+        is_new |= daemon.submit_fact(&fact)?;
+    }
+    if subject.vouched.is_none() {
+        args.operator.warn_unverified(own.is_some());
+    }
+    let verdict = if is_new { "accepted" } else { "known already" };
+    let text = format!("{now}\n{what} {verdict}: {next}\n");
+    let ordered = CommandReport {
+        rollout: rollout.rollout,
+        component: rollout.component.clone(),
+        version: rollout.version.clone(),
+        members: rollout.members,
+        signed_by: subject.vouched.as_ref().map(|vouched| vouched.signed_by.clone()).unwrap_or_default(),
+        instruction,
+        waiver: if let Instruction::Waive(waiver) = instructions[0] { Some(waiver) } else { None },
+        news: is_new,
+        next,
+    };
+    Ok(CommandOutput::new(text, &ordered))
+}
+
+pub(super) fn check_live(rollout: &RolloutStatus) -> Result<(), CliError> {
+    if rollout.ending.is_none() {
+        return Ok(());
+    }
+    Err(ended_error(&rollout.component, &rollout.version))
+}
+
+/// Asks for confirmation. Fails without a terminal.
+fn confirm(question: &str) -> Result<(), CliError> {
+    let refuse = |why: &str| {
+        CliError::new(Code::Usage, "nothing was signed", why, "use --yes to skip the confirmation")
+    };
+    if !io::stdin().is_terminal() {
+        return Err(refuse("this must be confirmed, and there is no terminal to ask on"));
+    }
+    let mut out = io::stderr().lock();
+    let asked = write!(out, "{}\nDo it? [y/N] ", sanitise(question)).and_then(|()| out.flush());
+    let mut answer = String::new();
+    let answered = asked.and_then(|()| io::stdin().lock().read_line(&mut answer));
+    match answered {
+        Ok(_) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(()),
+        _ => Err(refuse("it was not confirmed")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_explain::rings::gates_before;
+    use groundswell_protocol::node::record::Ending;
+    use groundswell_release::sample::{rollout, status};
+
+    use super::*;
+
+    fn promotion(rollout: &RolloutStatus, to: Option<PromoteTarget>) -> Result<u32, CliError> {
+        ranks_to_open(&status(Vec::new()), rollout, to)
+    }
+
+    #[test]
+    fn a_promotion_goes_to_the_next_wave_or_further() {
+        let mut rollout = rollout("web", 1);
+        rollout.open = 1;
+        assert_eq!(promotion(&rollout, None), Ok(3));
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::All)), Ok(12));
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::Done)), Ok(13));
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::Nodes(5))), Ok(5));
+        assert_eq!(
+            promotion(&rollout, Some(PromoteTarget::Nodes(1))).expect_err("open already").code,
+            Code::Usage
+        );
+        assert_eq!(
+            promotion(&rollout, Some(PromoteTarget::Nodes(13))).expect_err("too many").code,
+            Code::Usage
+        );
+        rollout.open = 12;
+        assert_eq!(promotion(&rollout, None), Ok(13));
+        assert!(promotion(&rollout, Some(PromoteTarget::All)).is_err());
+        rollout.ballots[..6].iter_mut().for_each(|ballot| ballot.fresh = false);
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::All)), Ok(12), "they lack the waiver");
+    }
+
+    #[test]
+    fn the_next_step_ends_with_its_ring_and_needs_the_approval() {
+        let mut rollout = groundswell_release::sample::ringed();
+        (rollout.open, rollout.targets) = (1, vec![1, 4, 12]);
+        assert_eq!(promotion(&rollout, None), Ok(3));
+        assert!(gates_before(&rollout, 3).is_empty());
+        rollout.open = 3;
+        assert!(promotion(&rollout, None).expect_err("not approved").todo.ends_with("--to 4"));
+        assert_eq!(promotion(&rollout, Some(PromoteTarget::All)), Ok(12));
+        assert_eq!(
+            gates_before(&rollout, 12),
+            ["the soak of ring staging", "the check of ring staging", "the approval of ring production"]
+        );
+        rollout.gates.rings[1].approved = true;
+        assert_eq!(promotion(&rollout, None), Ok(4));
+    }
+
+    #[test]
+    fn ended_rollout_rejects_commands() {
+        let mut rollout = rollout("web", 1);
+        assert!(check_live(&rollout).is_ok());
+        rollout.ending = Some(Ending::Stopped);
+        assert_eq!(check_live(&rollout).expect_err("ended").code, Code::Refused);
+    }
+
+    #[test]
+    fn targets_are_numbers_or_words() {
+        assert_eq!(parse_target("7"), Ok(PromoteTarget::Nodes(7)));
+        assert_eq!(parse_target("done"), Ok(PromoteTarget::Done));
+        assert!(parse_target("0").is_err() && parse_target("most").is_err());
+    }
+}

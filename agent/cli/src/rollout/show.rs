@@ -1,0 +1,174 @@
+//! `swell rollout show`: everything that the agent knows of one rollout.
+
+use std::fmt::Write;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use crate::new_file::NewFile;
+use clap::Args;
+use groundswell_explain::describe::gates::describe_wait;
+use groundswell_explain::describe::{describe_signers, describe_stage, describe_stop_reason};
+use groundswell_explain::past::stoppers;
+use groundswell_explain::{Wording, describe_error, lacks_comparison};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_release::problem::Problem;
+use groundswell_units::formatting::{bytes, seconds};
+
+use super::find::{RolloutMatch, RolloutSelector};
+use super::{gates, past, picture, rules, votes};
+use crate::failure::CliError;
+use crate::names::NamesArgs;
+use crate::screen::{CommandOutput, Screen, table};
+use crate::status::rollout_line;
+use crate::status::rollouts::outlook;
+
+const PICTURE_MODE: u32 = 0o644;
+const NOT_DRAWN: &str = "cannot draw the rollout";
+
+/// Shows one rollout: waves, rings, pins, rules, votes with their numbers, jurors
+#[derive(Args, Debug)]
+#[command(after_help = "Exits with 1 if the rollout was stopped.
+
+EXAMPLES:
+  swell rollout show
+  swell rollout show web
+  swell rollout show 1.2.0                         # by its version
+  swell rollout show web --svg web.svg             # with a picture
+  swell rollout show 3f2a91 --json")]
+pub struct ShowArgs {
+    #[command(flatten)]
+    which: RolloutSelector,
+    /// Write an SVG picture of its measurements to this file, or with - to standard output
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
+    /// Replace an existing picture
+    #[arg(long, requires = "svg")]
+    force: bool,
+    #[command(flatten)]
+    names: NamesArgs,
+}
+
+pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let prints_picture = args.svg.as_deref() == Some(Path::new("-"));
+    if prints_picture && screen.json {
+        let why = "--svg - and --json both write to standard output";
+        return Err(Problem::usage(NOT_DRAWN, why, "name a file for the picture").into());
+    }
+    let status = args.which.socket.daemon()?.status()?.node;
+    let stopped = Some(Ending::Stopped);
+    Ok(match args.which.find(&status, || past::records(&args.which.socket))? {
+        RolloutMatch::Tracked(rollout) => {
+            let mut text = render(&status, rollout, &args.names.wording(&status), screen);
+            if rollout.ending == stopped
+                && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
+            {
+                let why = record.stopped_why.as_deref().unwrap_or_default();
+                let _ = writeln!(text, "\nstopped: {why}{}", stoppers(&record));
+                if lacks_comparison(rollout) {
+                    text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
+                }
+            }
+            if rollout.gates.rings.iter().any(|ring| ring.approved)
+                && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
+            {
+                let _ = write!(text, "\n{}", past::approvals(&record));
+            }
+            if prints_picture {
+                text = draw(rollout)?;
+            } else if let Some(path) = &args.svg {
+                save(&draw(rollout)?, path, args.force)?;
+                let _ = writeln!(text, "\n{}", screen.faint(&format!("drawn in {}", path.display())));
+            }
+            CommandOutput::new(text, rollout).with_success(rollout.ending != stopped)
+        }
+        RolloutMatch::Past(_) if args.svg.is_some() => {
+            let why =
+                "the fleet no longer tracks it, and the agent's history keeps no measurements over time";
+            return Err(Problem::not_found(NOT_DRAWN, why, "see how it ended without --svg").into());
+        }
+        RolloutMatch::Past(record) => {
+            CommandOutput::new(past::show(&record, screen), &record).with_success(record.ending != stopped)
+        }
+    })
+}
+
+fn draw(rollout: &RolloutStatus) -> Result<String, Problem> {
+    let summary = rollout.measured.as_ref().ok_or_else(|| {
+        let why = "it is judged by probes alone, so nothing is measured";
+        Problem::not_found(
+            NOT_DRAWN,
+            why,
+            "write judge = 2 in the next release's plan; see `swell release plan`",
+        )
+    })?;
+    Ok(picture::draw(rollout, summary))
+}
+
+fn save(picture: &str, path: &Path, replaces: bool) -> Result<(), Problem> {
+    let mut file = NewFile::begin(path, replaces, PICTURE_MODE)?;
+    file.write_all(picture.as_bytes()).map_err(|error| Problem::writing(path, &error))?;
+    file.finish()
+}
+
+fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
+    let mut text = format!("{}{}\n", rollout_line(rollout, screen), outlook(status, rollout, wording));
+    let _ = writeln!(text, "rollout  {}", rollout.rollout);
+    if !rollout.signed_by.is_empty() {
+        let _ = writeln!(text, "signed   {}", describe_signers(&rollout.signed_by));
+    }
+    if !rollout.note.is_empty() {
+        let _ = writeln!(text, "note     {}", rollout.note);
+    }
+    let targets: Vec<String> = rollout.targets.iter().map(u32::to_string).collect();
+    let _ = writeln!(
+        text,
+        "plan     {}; waves open {}; trial {}, bake {}",
+        bytes(rollout.bytes),
+        targets.join(", "),
+        seconds(rollout.plan.trial_s),
+        seconds(rollout.plan.bake_s)
+    );
+    text.push_str(&gates::lines(status, rollout, wording, screen));
+    let wait =
+        rollout.gates.my_wait.as_ref().map(|wait| format!(", {}", describe_wait(wait))).unwrap_or_default();
+    let rank = rollout.my_rank.map_or_else(|| "no rank".to_owned(), |rank| format!("rank {rank}"));
+    let _ = writeln!(text, "here     {rank}: {}{wait}", describe_stage(rollout.my_stage));
+    if let Some(error) = &rollout.local_error {
+        let _ = writeln!(text, "error    {}", screen.bad(&describe_error(error)));
+    }
+    let proposed = rollout.proposed.map_or_else(|| "nothing yet".to_owned(), |open| open.to_string());
+    let _ = writeln!(
+        text,
+        "leader   {} in term {}, proposes {proposed}; this juror allows {}",
+        rollout.leader.short(),
+        rollout.term,
+        rollout.allowed
+    );
+    text.push_str(&gates::table_of(rollout, wording, screen));
+    if let Some(summary) = &rollout.measured {
+        let _ = write!(text, "\n{}", rules::table_of(summary, screen));
+    }
+    text.push('\n');
+    text.push_str(&votes::table_of(&rollout.votes, rollout.open, screen));
+    text.push('\n');
+    text.push_str(&ballots(rollout, screen));
+    text
+}
+
+fn ballots(rollout: &RolloutStatus, screen: Screen) -> String {
+    let rows: Vec<[String; 5]> = rollout
+        .ballots
+        .iter()
+        .map(|ballot| {
+            [
+                ballot.juror.short(),
+                if ballot.fresh { "fresh" } else { "silent" }.to_owned(),
+                ballot.term.to_string(),
+                ballot.open.to_string(),
+                ballot.stop.map_or_else(|| "-".to_owned(), |reason| describe_stop_reason(reason).to_owned()),
+            ]
+        })
+        .collect();
+    table(screen, ["JUROR", "HEARD", "TERM", "OPENS", "STOP"], &rows)
+}

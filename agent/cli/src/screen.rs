@@ -1,0 +1,193 @@
+//! Prints command output as text or JSON, with helpers for colour, tables and untrusted text.
+
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
+
+use ratatui::text::Span;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::failure::{CliError, Code};
+
+/// The only escape codes allowed in output.
+const COLOURS: [&str; 6] = ["\u{1b}[0m", "\u{1b}[1m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
+
+/// Output settings.
+#[derive(Clone, Copy, Debug)]
+pub struct Screen {
+    pub json: bool,
+    pub(crate) colour: bool,
+}
+
+/// A command's result, as both text and JSON.
+#[derive(Debug)]
+pub struct CommandOutput {
+    human: String,
+    json: Value,
+    success: bool,
+}
+
+impl Screen {
+    /// Uses colour only on a terminal that is not dumb, and only if `NO_COLOR` is unset (no-color.org).
+    pub fn new(json: bool) -> Self {
+        let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
+        Self { json, colour: !json && io::stdout().is_terminal() && !is_set("NO_COLOR") && !dumb }
+    }
+
+    /// Whether progress may be shown on standard error.
+    pub(crate) fn shows_progress(self) -> bool {
+        !self.json && io::stderr().is_terminal()
+    }
+
+    fn wrap(self, code: &str, text: &str) -> String {
+        if self.colour { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
+    }
+
+    /// Names and headings.
+    pub fn strong(self, text: &str) -> String {
+        self.wrap("1", text)
+    }
+
+    pub fn faint(self, text: &str) -> String {
+        self.wrap("2", text)
+    }
+
+    pub fn good(self, text: &str) -> String {
+        self.wrap("32", text)
+    }
+
+    pub fn warn(self, text: &str) -> String {
+        self.wrap("33", text)
+    }
+
+    pub fn bad(self, text: &str) -> String {
+        self.wrap("31", text)
+    }
+
+    /// A closed pipe is not an error.
+    pub fn print(self, answer: &CommandOutput) -> Result<ExitCode, CliError> {
+        let text = if self.json { format!("{:#}\n", answer.json) } else { sanitise(&answer.human) };
+        let mut out = io::stdout().lock();
+        match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::new(
+                Code::Local,
+                "cannot print the output",
+                error.to_string(),
+                "check where the output goes; the command itself has completed",
+            )),
+            _ if answer.success => Ok(ExitCode::SUCCESS),
+            _ => Ok(ExitCode::from(Code::Bad as u8)),
+        }
+    }
+}
+
+impl CommandOutput {
+    pub fn new(human: String, json: &impl Serialize) -> Self {
+        let json = serde_json::to_value(json).expect("BUG: output must serialise to JSON");
+        Self { human, json, success: true }
+    }
+
+    /// Chooses between exit codes 0 and 1.
+    pub fn with_success(mut self, success: bool) -> Self {
+        self.success = success;
+        self
+    }
+}
+
+/// Makes untrusted text safe for a terminal. Replaces control and bidirectional characters, except newlines and our own
+/// colour codes.
+pub(crate) fn sanitise(text: &str) -> String {
+    let mut clean = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(letter) = rest.chars().next() {
+        let colour = COLOURS.iter().find(|code| rest.starts_with(**code));
+        let length = colour.map_or(letter.len_utf8(), |code| code.len());
+        match letter {
+            _ if colour.is_some() => clean.push_str(&rest[..length]),
+            '\n' => clean.push('\n'),
+            '\t' => clean.push(' '),
+            '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+                clean.push('\u{fffd}');
+            }
+            letter if letter.is_control() => clean.push('\u{fffd}'),
+            letter => clean.push(letter),
+        }
+        rest = &rest[length..];
+    }
+    clean
+}
+
+/// Like [`sanitise`], for text that must neither change colours nor begin a new line. Tabs become four spaces.
+pub(crate) fn literal(text: &str) -> String {
+    sanitise(&text.replace(['\u{1b}', '\n'], "\u{fffd}").replace('\t', "    "))
+}
+
+fn display_width(text: &str) -> usize {
+    Span::raw(text).width()
+}
+
+/// Rows under a heading, in columns as wide as their content. Cells hold no escape codes.
+pub fn table<const COLUMNS: usize>(
+    screen: Screen,
+    heading: [&str; COLUMNS],
+    rows: &[[String; COLUMNS]],
+) -> String {
+    let width = |column: usize| {
+        let cells = rows.iter().map(|row| display_width(&row[column]));
+        cells.chain([display_width(heading[column])]).max().unwrap_or(0)
+    };
+    let widths: [usize; COLUMNS] = std::array::from_fn(width);
+    let line = |cells: [&str; COLUMNS]| {
+        let mut line = String::new();
+        for (cell, width) in cells.into_iter().zip(widths) {
+            let padding = width.saturating_sub(display_width(cell)) + 2;
+            let _ = write!(line, "{cell}{:padding$}", "");
+        }
+        line.trim_end().to_owned()
+    };
+    let mut text = format!("{}\n", screen.faint(&line(heading)));
+    for row in rows {
+        text.push_str(&line(std::array::from_fn(|column| row[column].as_str())));
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_their_content() {
+        let screen = Screen { json: false, colour: false };
+        let rows = [["web".to_owned(), "1.2.0".to_owned()], ["database".to_owned(), String::new()]];
+        assert_eq!(
+            table(screen, ["NAME", "VERSION"], &rows),
+            "NAME      VERSION\nweb       1.2.0\ndatabase\n"
+        );
+    }
+
+    #[test]
+    fn wide_letters_take_two_columns() {
+        let screen = Screen { json: false, colour: false };
+        let rows = [["東京".to_owned(), "1".to_owned()], ["rack".to_owned(), "2".to_owned()]];
+        assert_eq!(table(screen, ["ZONE", "N"], &rows), "ZONE  N\n東京  1\nrack  2\n");
+    }
+
+    #[test]
+    fn control_characters_in_untrusted_text_are_replaced() {
+        let own = Screen { json: false, colour: true }.bad("x");
+        assert_eq!(sanitise(&own), own);
+        let hostile = "a\u{1b}[2Jb\u{1b}]0;title\u{7}\u{9b}31m\u{202e}c\r\n";
+        assert_eq!(sanitise(hostile), "a\u{fffd}[2Jb\u{fffd}]0;title\u{fffd}\u{fffd}31m\u{fffd}c\u{fffd}\n");
+    }
+
+    #[test]
+    fn no_escape_codes_without_colour() {
+        let plain = Screen { json: false, colour: false };
+        assert_eq!(plain.bad("x"), "x");
+        assert_eq!(Screen { colour: true, ..plain }.bad("x"), "\u{1b}[31mx\u{1b}[0m");
+    }
+}

@@ -1,0 +1,290 @@
+//! Finds and reads the folder of settings that a command means.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::{ComponentName, is_label};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::{Definition, DefinitionSource, read_text};
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::encryption::release::KEYS_FILE;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::problem::Problem;
+use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_settings::check::{Findings, check};
+use groundswell_settings::folder::{self, Folder, PUBLISHED_FILE};
+use groundswell_settings::overlay::Overlay;
+
+use crate::failure::{CliError, Code};
+use crate::members::find_nodes;
+use crate::prompt;
+use crate::release::build_args::parse_component;
+
+const MISTAKES_SHOWN: usize = 20;
+/// The fewest digits of a node's id that name its overlay.
+const ID_DIGITS_MIN: usize = 8;
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct FolderArgs {
+    /// The folder of settings [default: this one, or the only one in it]
+    #[arg(long, value_name = "DIR")]
+    tree: Option<PathBuf>,
+    /// The component [default: as last published, else the folder's name]
+    #[arg(long, value_parser = parse_component)]
+    component: Option<ComponentName>,
+    /// The fleet directory [default: fleet, here or beside the folder]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug)]
+#[group(multiple = false)]
+pub(crate) struct OverlayArgs {
+    /// Only for the machines of this environment, which is their ring
+    #[arg(long, visible_alias = "ring", value_name = "NAME", value_parser = parse_label)]
+    environment: Option<String>,
+    /// Only for the machines of this zone
+    #[arg(long, value_name = "NAME", value_parser = parse_label)]
+    zone: Option<String>,
+    /// Only for the machines of this class
+    #[arg(long, value_name = "NAME", value_parser = parse_label)]
+    class: Option<String>,
+    /// Only for this machine: its name, or the beginning of its id
+    #[arg(long, value_name = "NODE")]
+    machine: Option<String>,
+}
+
+fn parse_label(text: &str) -> Result<String, String> {
+    let is_usable = is_label(text) && !text.contains('/') && !text.starts_with('.');
+    is_usable
+        .then(|| text.to_owned())
+        .ok_or_else(|| "this cannot be the name of an overlay's folder".to_owned())
+}
+
+pub(crate) struct Settings {
+    pub(super) path: PathBuf,
+    pub(super) folder: Folder,
+    pub(super) definition: Definition,
+    pub(super) directory: FleetDirectory,
+    /// `None` without a fleet directory.
+    pub(super) fleet: Option<FleetBundle>,
+    component: Option<ComponentName>,
+    /// Two commands on one folder take turns.
+    _lock: Option<File>,
+}
+
+fn is_settings(path: &Path) -> bool {
+    read_text(&path.join(DEFINITION_FILE))
+        .ok()
+        .and_then(|text| text.parse::<toml::Table>().ok())
+        .is_some_and(|table| table.get("kind").and_then(toml::Value::as_str) == Some("config"))
+}
+
+fn find_folder() -> Result<PathBuf, Problem> {
+    if is_settings(Path::new(".")) {
+        return Ok(".".into());
+    }
+    let entries = std::fs::read_dir(".").into_iter().flatten().flatten();
+    let mut found: Vec<String> = entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| is_settings(Path::new(name)))
+        .collect();
+    found.sort();
+    let what = "cannot tell which settings are meant";
+    match &found[..] {
+        [one] => Ok(one.into()),
+        [] => Err(Problem::not_found(
+            what,
+            "no folder here has a component.toml with kind = \"config\"",
+            "write one, or name its folder with --tree",
+        )),
+        several => {
+            Err(Problem::usage(what, format!("there are {}", several.join(", ")), "name one with --tree"))
+        }
+    }
+}
+
+/// A folder of settings, or a release of one.
+pub(crate) fn read(path: &Path) -> Result<Folder, Problem> {
+    if !ReleaseDirectory::is_at(path) {
+        return Folder::read_source(path);
+    }
+    let (release, mut folder) = (ReleaseDirectory::open(path)?, Folder::default());
+    let (tree, unusable) = (release.read_tree()?, |why: String| {
+        Problem::bad_input(format!("cannot read {}", path.display()), why, "name a folder of settings")
+    });
+    for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
+        let origin = entry.path.as_str().to_owned();
+        if origin == KEYS_FILE {
+            return Err(unusable("it is encrypted".to_owned()));
+        }
+        let is_executable = matches!(entry.kind, groundswell_delta::EntryKind::File { executable: true, .. });
+        if let Some(bytes) = release.read_file(&tree, &origin)? {
+            folder.insert(folder::File { origin, bytes, is_executable }).map_err(unusable)?;
+        }
+    }
+    Ok(folder)
+}
+
+pub(crate) fn name_machines(folder: &mut Folder, fleet: Option<&FleetBundle>, directory: &FleetDirectory) {
+    let is_short = |overlay: &Overlay| matches!(overlay, Overlay::Machine(name) if name.len() != 64);
+    let Some(census) = fleet.and_then(FleetBundle::census).filter(|_| folder.overlays.keys().any(is_short))
+    else {
+        return;
+    };
+    let names = Admitted::read(directory).unwrap_or_default();
+    let members: Vec<_> =
+        census.members.iter().map(|member| (member.node, member.node.to_string())).collect();
+    folder.name_machines(|name| {
+        let mut found = members.iter().filter(|(node, id)| {
+            names.name(node) == Some(name) || name.len() >= ID_DIGITS_MIN && id.starts_with(name)
+        });
+        found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
+    });
+}
+
+/// Returns the warnings, if nothing stands in the way.
+pub(crate) fn refuse_findings(findings: &Findings, what: &str, force: bool) -> Result<Vec<String>, CliError> {
+    let (found, todo) = match (&findings.mistakes[..], &findings.doubts[..]) {
+        ([], doubts) if doubts.is_empty() || force => {
+            return Ok(doubts.iter().chain(&findings.warnings).map(ToString::to_string).collect());
+        }
+        ([], doubts) => (doubts, "correct it, or add --force if it is meant"),
+        (mistakes, _) => (mistakes, "correct it; the fleet keeps what it has"),
+    };
+    let mut lines: Vec<String> = found.iter().take(MISTAKES_SHOWN).map(ToString::to_string).collect();
+    lines
+        .extend((found.len() > MISTAKES_SHOWN).then(|| format!("and {} more", found.len() - MISTAKES_SHOWN)));
+    let why = if lines.len() == 1 {
+        lines.remove(0)
+    } else {
+        format!("{} mistakes\n  {}", found.len(), lines.join("\n  "))
+    };
+    Err(CliError::new(Code::BadInput, what, why, todo))
+}
+
+fn lock(path: &Path) -> Option<File> {
+    let folder = File::open(path).ok()?;
+    if matches!(folder.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
+        prompt::print_note(&format!("waiting for another command on {}", path.display()));
+        folder.lock().ok()?;
+    }
+    Some(folder)
+}
+
+impl FolderArgs {
+    /// Of several folders, that with the name `flags` is meant.
+    pub(super) fn for_flags(&self) -> Self {
+        let named =
+            Some(PathBuf::from("flags")).filter(|path| is_settings(path) && !is_settings(Path::new(".")));
+        Self { tree: self.tree.clone().or(named), ..self.clone() }
+    }
+
+    /// For a command that changes the folder.
+    pub(crate) fn lock(&self) -> Result<Settings, CliError> {
+        let path = self.tree.clone().map_or_else(find_folder, Ok)?;
+        if ReleaseDirectory::is_at(&path) {
+            let what = format!("cannot change {}", path.display());
+            return Err(CliError::new(
+                Code::Usage,
+                what,
+                "it is a built release",
+                "name the folder that it was built from",
+            ));
+        }
+        let lock = lock(&path);
+        Ok(Settings { _lock: lock, ..self.open_at(path)? })
+    }
+
+    pub(crate) fn open(&self) -> Result<Settings, CliError> {
+        self.open_at(self.tree.clone().map_or_else(find_folder, Ok)?)
+    }
+
+    fn open_at(&self, path: PathBuf) -> Result<Settings, CliError> {
+        let (definition, released) =
+            match ReleaseDirectory::is_at(&path).then(|| ReleaseDirectory::open(&path)).transpose()? {
+                Some(release) => {
+                    let manifest = release.manifest();
+                    (
+                        manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok()),
+                        Some(manifest.component.clone()),
+                    )
+                }
+                None if path.is_dir() && !path.join(DEFINITION_FILE).exists() => (None, None),
+                None => (Some(DefinitionSource::read(&path.join(DEFINITION_FILE), &path)?.definition), None),
+            };
+        let definition = definition.filter(Definition::is_settings).ok_or_else(|| {
+            let (what, why) = (
+                format!("{} is no folder of settings", path.display()),
+                "they have kind = \"config\" and no program",
+            );
+            CliError::new(Code::BadInput, what, why, "write kind = \"config\" into its component.toml")
+        })?;
+        let usual = [PathBuf::from("fleet"), path.join("../fleet")]
+            .into_iter()
+            .find(|path| FleetDirectory::at(path).bundle_path().exists());
+        let directory = FleetDirectory::at(
+            self.dir.as_ref().or(usual.as_ref()).map_or(Path::new("fleet"), PathBuf::as_path),
+        );
+        let fleet = (self.dir.is_some() || usual.is_some()).then(|| directory.read_bundle()).transpose()?;
+        let mut folder = read(&path)?;
+        name_machines(&mut folder, fleet.as_ref(), &directory);
+        Ok(Settings {
+            component: self.component.clone().or(released),
+            path,
+            folder,
+            definition,
+            directory,
+            fleet,
+            _lock: None,
+        })
+    }
+}
+
+impl Settings {
+    pub(super) fn published_path(&self) -> PathBuf {
+        self.path.join(PUBLISHED_FILE)
+    }
+
+    pub(super) fn component(&self) -> Result<ComponentName, CliError> {
+        let published = || {
+            super::publish::Published::read(&self.published_path()).ok().flatten().map(|one| one.component)
+        };
+        let of_folder = || ComponentName::new(self.path.canonicalize().ok()?.file_name()?.to_str()?).ok();
+        self.component.clone().or_else(published).or_else(of_folder).ok_or_else(|| {
+            CliError::new(
+                Code::Usage,
+                "cannot tell which component this is",
+                "the folder's name is no component's",
+                "add --component",
+            )
+        })
+    }
+
+    pub(super) fn check(&self) -> Findings {
+        let (census, all) = (self.fleet.as_ref().and_then(FleetBundle::census), Select::default());
+        check(&self.folder, &self.definition, census.map(|census| (census.as_ref(), &all)))
+    }
+
+    pub(super) fn find_node(&self, text: &str) -> Result<groundswell_protocol::identity::NodeId, Problem> {
+        let fleet = self.fleet.clone().map_or_else(|| self.directory.read_bundle(), Ok)?;
+        Ok(find_nodes(&[text.to_owned()], &fleet, &self.directory)?[0])
+    }
+
+    /// `None` if the options name none.
+    pub(super) fn overlay(&self, args: &OverlayArgs) -> Result<Option<Overlay>, Problem> {
+        let OverlayArgs { environment, zone, class, machine } = args.clone();
+        let machine = machine
+            .map(|text| self.find_node(&text))
+            .transpose()?
+            .map(|node| Overlay::Machine(node.to_string()));
+        Ok(environment
+            .map(Overlay::Environment)
+            .or(zone.map(Overlay::Zone))
+            .or(class.map(Overlay::Class))
+            .or(machine))
+    }
+}

@@ -1,0 +1,120 @@
+//! `swell snapshot copies` and `fetch`: the encrypted copies on other members.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_api::calls::Call;
+use groundswell_protocol::identity::NodeId;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::problem::Problem;
+use groundswell_storage::copies::Head;
+use groundswell_units::formatting::{bytes, when};
+use serde::Serialize;
+use serde_json::json;
+
+use super::Target;
+use crate::agents::describe_members;
+use crate::clock;
+use crate::copies::{FoundCopy, RecoveryArgs, Survey, owner_of};
+use crate::daemon::Daemon;
+use crate::failure::CliError;
+use crate::members::{find, members_of};
+use crate::progress::spinner;
+use crate::screen::{CommandOutput, Screen, table};
+use crate::signers::PassphraseArgs;
+
+/// Makes a snapshot here from a copy on other members
+#[derive(Args, Debug)]
+#[command(after_help = "It changes no state: `swell snapshot restore` does that.
+
+EXAMPLES:
+  swell snapshot fetch db --agent ssh://db-1
+  swell snapshot fetch db --of db-2 --copy 1798200000000")]
+pub struct FetchArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Whose state, by name or id [default: this machine's]
+    #[arg(long, value_name = "NODE")]
+    of: Option<String>,
+    /// Which one, from `swell snapshot copies` [default: the newest]
+    #[arg(long, value_name = "NUMBER")]
+    copy: Option<u64>,
+    /// The fleet directory
+    #[arg(long, value_name = "DIR", default_value = "fleet")]
+    dir: PathBuf,
+    #[command(flatten)]
+    recovery: RecoveryArgs,
+    #[command(flatten)]
+    passphrases: PassphraseArgs,
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    head: &'a Head,
+    holders: &'a [NodeId],
+}
+
+fn survey(daemon: &Daemon, screen: Screen) -> Result<Survey, CliError> {
+    let _spinner = spinner("asking the members", screen);
+    Ok(Survey::of(daemon, &members_of(&daemon.status()?.node)))
+}
+
+pub(super) fn list(daemon: &Daemon, screen: Screen) -> Result<CommandOutput, CliError> {
+    let Survey { copies, silent } = survey(daemon, screen)?;
+    let listed: Vec<_> =
+        copies.iter().map(|found| Listed { head: &found.copy.head, holders: &found.holders }).collect();
+    let row = |Listed { head, holders }: &Listed<'_>| {
+        let holders = holders.iter().map(NodeId::short).collect::<Vec<_>>().join(" ");
+        [
+            owner_of(head).to_string(),
+            format!("{} {}", head.component, head.version),
+            head.unix_ms.to_string(),
+            when(head.unix_ms / 1_000, clock::now()),
+            bytes(head.bytes),
+            holders,
+        ]
+    };
+    let mut text = match listed.is_empty() {
+        true => "no member keeps a copy\n".to_owned(),
+        false => table(
+            screen,
+            ["MACHINE", "STATE OF", "COPY", "MADE", "SIZE", "KEPT ON"],
+            &listed.iter().map(row).collect::<Vec<_>>(),
+        ),
+    };
+    if !silent.is_empty() {
+        text += &screen.warn(&format!("{} did not answer\n", describe_members(&silent)));
+    }
+    Ok(CommandOutput::new(text, &json!({ "copies": listed, "silent": silent })))
+}
+
+pub(super) fn fetch(args: &FetchArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    let (daemon, component) = (args.target.socket.daemon()?, &args.target.component);
+    let (own, copies) = (daemon.status()?.node.node, survey(&daemon, screen)?.copies);
+    let mut owners: Vec<_> = copies.iter().map(|found| owner_of(&found.copy.head)).collect();
+    owners.dedup_by_key(|owner| owner.node);
+    let owner = args
+        .of
+        .as_ref()
+        .map(|text| find(text, owners, "machine with copies"))
+        .transpose()?
+        .map_or(own, |owner| owner.node);
+    let is_wanted = |FoundCopy { copy, .. }: &&FoundCopy| {
+        copy.head.owner == owner
+            && copy.head.component == *component
+            && args.copy.is_none_or(|number| number == copy.head.unix_ms)
+    };
+    let what = format!("cannot fetch the state of {component} on {}", owner.short());
+    let found = copies.iter().rfind(is_wanted).ok_or_else(|| {
+        Problem::not_found(&what, "no member that answers keeps such a copy", "see `swell snapshot copies`")
+    })?;
+    let order = args.recovery.key(&FleetDirectory::at(&args.dir), &args.passphrases).order(found, &own)?;
+    let _spinner = spinner("fetching", screen);
+    let id: u64 =
+        daemon.call(own, Call::Direct { order }).map_err(|error| CliError::of_call(what, &error))?;
+    Ok(CommandOutput::new(
+        format!("fetched as snapshot {id}; to use it: swell snapshot restore {component} {id}\n"),
+        &json!({ "snapshot": id }),
+    ))
+}

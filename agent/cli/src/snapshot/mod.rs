@@ -1,0 +1,245 @@
+//! `swell snapshot`: a component's state as it was.
+
+mod copies;
+
+use clap::{Args, Subcommand};
+use groundswell_api::components::Action;
+use groundswell_api::snapshots::{Reason, SnapshotView};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::nearest::nearest;
+use groundswell_release::problem::Problem;
+use groundswell_units::formatting::{bytes, when};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::daemon::{Daemon, SocketArgs};
+use crate::failure::CliError;
+use crate::progress::spinner;
+use crate::screen::{CommandOutput, Screen, table};
+use crate::{clock, prompt};
+
+/// Lists, makes, verifies and restores snapshots of a component's state on this machine
+#[derive(Subcommand, Debug)]
+pub enum SnapshotVerb {
+    /// Lists snapshots, the oldest first
+    #[command(after_help = "EXAMPLES:\n  swell snapshot list\n  swell snapshot list db --json")]
+    List {
+        /// The component [default: all]
+        #[arg(value_parser = ComponentName::new)]
+        component: Option<ComponentName>,
+        #[command(flatten)]
+        socket: SocketArgs,
+    },
+    /// Makes a snapshot that stays until it is removed
+    #[command(after_help = "The service is stopped meanwhile, unless it has a backup hook.
+
+EXAMPLES:
+  swell snapshot create db")]
+    Create(Target),
+    /// Reads snapshots and compares them with their digests
+    #[command(after_help = "Exits with 1 if one is damaged.
+
+EXAMPLES:
+  swell snapshot verify db
+  swell snapshot verify db 7")]
+    Verify {
+        #[command(flatten)]
+        target: Target,
+        /// The snapshot [default: all]
+        id: Option<u64>,
+    },
+    /// Replaces the component's state with a snapshot
+    #[command(after_help = "The service is stopped meanwhile, and its present state is snapshotted first.
+
+EXAMPLES:
+  swell snapshot restore db 7
+  swell snapshot restore db 7 --yes")]
+    Restore {
+        #[command(flatten)]
+        target: Target,
+        /// The snapshot
+        id: u64,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Removes a snapshot, and frees what no other shares
+    #[command(after_help = "EXAMPLES:\n  swell snapshot remove db 7")]
+    Remove {
+        #[command(flatten)]
+        target: Target,
+        /// The snapshot
+        id: u64,
+        /// Remove it even if a rollback may need it
+        #[arg(long)]
+        force: bool,
+    },
+    /// Lists the encrypted copies that members keep for each other
+    #[command(after_help = "EXAMPLES:\n  swell snapshot copies")]
+    Copies(SocketArgs),
+    Fetch(copies::FetchArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct Target {
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
+    #[command(flatten)]
+    socket: SocketArgs,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    component: ComponentName,
+    #[serde(flatten)]
+    view: SnapshotView,
+}
+
+pub(crate) fn run(verb: SnapshotVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+    match verb {
+        SnapshotVerb::List { component, socket } => list(component, &socket.daemon()?, screen),
+        SnapshotVerb::Copies(socket) => copies::list(&socket.daemon()?, screen),
+        SnapshotVerb::Fetch(args) => copies::fetch(&args, screen),
+        SnapshotVerb::Create(target) => act(&target, &Action::Snapshot, "making a snapshot", screen),
+        SnapshotVerb::Verify { target, id } => verify(&target, id, screen),
+        SnapshotVerb::Restore { target, id, yes } => restore(&target, id, yes, screen),
+        SnapshotVerb::Remove { target, id, force } => remove(&target, id, force, screen),
+    }
+}
+
+fn list(
+    component: Option<ComponentName>,
+    daemon: &Daemon,
+    screen: Screen,
+) -> Result<CommandOutput, CliError> {
+    if let Some(named) = &component {
+        find(daemon, named, None)?;
+    }
+    let mut listed = Vec::new();
+    for component in component.map_or_else(|| components(daemon), |one| Ok(vec![one]))? {
+        let views = daemon.request(async |client| client.snapshots(&component).await)?;
+        listed.extend(views.into_iter().map(|view| Listed { component: component.clone(), view }));
+    }
+    let heading = ["COMPONENT", "ID", "VERSION", "MADE", "SIZE", "ADDED", "REASON"];
+    let text = match listed.is_empty() {
+        true => "no snapshots; a component with [state] gets one at every switch\n".to_owned(),
+        false => table(screen, heading, &listed.iter().map(row).collect::<Vec<_>>()),
+    };
+    Ok(CommandOutput::new(text, &json!({ "snapshots": listed })))
+}
+
+fn row(Listed { component, view: SnapshotView { snapshot, pinned } }: &Listed) -> [String; 7] {
+    let reason = match snapshot.reason {
+        Reason::Switch => "switch",
+        Reason::BeforeRestore => "before a restore",
+        Reason::Manual => "manual",
+        Reason::Scheduled => "scheduled",
+        Reason::Fetched => {
+            &format!("copy of {}", snapshot.copy_of.map(|owner| owner.short()).unwrap_or_default())
+        }
+    };
+    [
+        component.to_string(),
+        snapshot.id.to_string(),
+        snapshot.version.clone(),
+        if snapshot.unix_ms == 0 {
+            "unknown".to_owned()
+        } else {
+            when(snapshot.unix_ms / 1000, clock::now())
+        },
+        bytes(snapshot.bytes),
+        bytes(snapshot.added_bytes),
+        format!("{reason}{}", if *pinned { ", pinned" } else { "" }),
+    ]
+}
+
+fn verify(
+    Target { component, socket }: &Target,
+    id: Option<u64>,
+    screen: Screen,
+) -> Result<CommandOutput, CliError> {
+    let daemon = socket.daemon()?;
+    let (mut text, mut verdicts) = (String::new(), Vec::new());
+    for id in find(&daemon, component, id)?.iter().map(|view| view.snapshot.id) {
+        let _spinner = spinner(&format!("verifying snapshot {id}"), screen);
+        let verdict = daemon.request(async |client| client.verify_snapshot(component, id).await)?;
+        text += &verdict
+            .damage
+            .as_ref()
+            .map_or_else(|| format!("snapshot {id} is intact"), |why| screen.bad(why));
+        text.push('\n');
+        verdicts.push(verdict);
+    }
+    if verdicts.is_empty() {
+        text = format!("{component} has no snapshots\n");
+    }
+    let intact = verdicts.iter().all(|verdict| verdict.damage.is_none());
+    Ok(CommandOutput::new(text, &json!({ "snapshots": verdicts })).with_success(intact))
+}
+
+fn restore(target: &Target, id: u64, yes: bool, screen: Screen) -> Result<CommandOutput, CliError> {
+    let component = &target.component;
+    let snapshot = find(&target.socket.daemon()?, component, Some(id))?.remove(0).snapshot;
+    if !yes {
+        let question = format!(
+            "Stop {component}, snapshot its state, and replace that with the state of version {} from {}?",
+            snapshot.version,
+            when(snapshot.unix_ms / 1000, clock::now())
+        );
+        prompt::confirm(&question, "nothing was restored")?;
+    }
+    act(target, &Action::Restore { snapshot: id }, "restoring", screen)
+}
+
+fn remove(
+    Target { component, socket }: &Target,
+    id: u64,
+    force: bool,
+    screen: Screen,
+) -> Result<CommandOutput, CliError> {
+    let daemon = socket.daemon()?;
+    find(&daemon, component, Some(id))?;
+    let _spinner = spinner("removing", screen);
+    daemon.request(async |client| client.remove_snapshot(component, id, force).await)?;
+    Ok(CommandOutput::new(format!("removed snapshot {id} of {component}\n"), &json!({ "removed": id })))
+}
+
+fn act(target: &Target, action: &Action, label: &str, screen: Screen) -> Result<CommandOutput, CliError> {
+    let _spinner = spinner(label, screen);
+    let outcome =
+        target.socket.daemon()?.request(async |client| client.act(&target.component, action).await)?;
+    Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
+}
+
+fn components(daemon: &Daemon) -> Result<Vec<ComponentName>, CliError> {
+    Ok(daemon.status()?.node.components.into_iter().map(|one| one.component).collect())
+}
+
+/// Exactly the snapshot `id`, or without one, all. A component that is no longer configured may still have some.
+fn find(daemon: &Daemon, component: &ComponentName, id: Option<u64>) -> Result<Vec<SnapshotView>, CliError> {
+    let all = daemon.request(async |client| client.snapshots(component).await)?;
+    if all.is_empty() {
+        check_configured(component, &components(daemon)?)?;
+    }
+    let Some(id) = id else { return Ok(all) };
+    let found = all.into_iter().find(|view| view.snapshot.id == id).ok_or_else(|| {
+        let todo = format!("see those that exist with `swell snapshot list {component}`");
+        Problem::not_found(
+            format!("{component} has no snapshot {id}"),
+            "it was never made, or was removed",
+            todo,
+        )
+    })?;
+    Ok(vec![found])
+}
+
+fn check_configured(component: &ComponentName, configured: &[ComponentName]) -> Result<(), Problem> {
+    if configured.contains(component) {
+        return Ok(());
+    }
+    let names: Vec<&str> = configured.iter().map(ComponentName::as_str).collect();
+    let todo = nearest(component.as_str(), &names)
+        .map_or_else(|| "see `swell component list`".to_owned(), |near| format!("did you mean `{near}`?"));
+    Err(Problem::not_found(format!("there is no component {component}"), "agent.toml does not name it", todo))
+}

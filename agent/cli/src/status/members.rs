@@ -1,0 +1,117 @@
+//! The table of members in `swell status`, and the lines on those that are behind.
+
+use std::fmt::Write;
+
+use groundswell_api::messages::SwarmView;
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_explain::Wording;
+use groundswell_explain::behind::{by_machine, by_urgency, describe};
+use groundswell_explain::member_health::MemberHealth;
+use groundswell_explain::past::release_names;
+use groundswell_protocol::node::status::{MemberStatus, Status};
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_units::formatting::{span, truncated_list};
+
+use super::MEMBERS_SHOWN;
+use crate::members::Named;
+use crate::screen::{Screen, literal, table};
+
+/// Releases named in a member's row without --all.
+const RUNS_SHOWN: usize = 4;
+
+/// Whether a member runs a release that only the history can name, as a pinned one may.
+pub(super) fn needs_history(status: &Status) -> bool {
+    let names = release_names(status, &[]);
+    status.members.iter().flat_map(|member| &member.installed).any(|one| !names.contains_key(&one.rollout))
+}
+
+pub(super) fn behind(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
+    let mut text = String::new();
+    for one in by_urgency(status).into_iter().take(most) {
+        let name =
+            if one.node == status.node { "this machine".to_owned() } else { wording.machine(&one.node) };
+        let _ = writeln!(text, "behind  {}", screen.warn(&literal(&format!("{name} {}", describe(one)))));
+    }
+    let more = status.behind.len().saturating_sub(most);
+    if more > 0 {
+        let _ = writeln!(text, "behind  {}", screen.faint(&format!("and {more} more: --all shows them")));
+    }
+    if text.is_empty() { text } else { format!("\n{text}") }
+}
+
+pub(super) fn render(
+    status: &Status,
+    swarm: &SwarmView,
+    admitted: &Admitted,
+    history: &[RolloutRecord],
+    shows_all: bool,
+    screen: Screen,
+) -> String {
+    let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
+    let (names, behind) = (release_names(status, history), by_machine(status));
+    let row = |member: &MemberStatus| {
+        let me = member.enrolment.node == status.node;
+        let heard = match member.silent_ms {
+            _ if me => "here".to_owned(),
+            Some(ms) => format!("{} ago", span(ms)),
+            None => "never".to_owned(),
+        };
+        let link = match swarm.routes.iter().find(|route| route.node == member.enrolment.node) {
+            Some(route) => format!("up, {route}"),
+            None => if member.linked { "up" } else { "-" }.to_owned(),
+        };
+        let mut runs: Vec<(bool, String)> = member
+            .installed
+            .iter()
+            .map(|installed| {
+                let name = names.get(&installed.rollout).cloned();
+                let name = name.unwrap_or_else(|| installed.rollout.0.short());
+                match MemberHealth::of(status, member, installed) {
+                    MemberHealth::Healthy => (true, name),
+                    other => (false, format!("{name} ({})", other.describe())),
+                }
+            })
+            .collect();
+        if runs.len() > most_runs {
+            runs.sort();
+        }
+        let runs: Vec<String> = runs.into_iter().map(|(_, name)| name).collect();
+        let mut runs = truncated_list(&runs, most_runs);
+        if behind.contains_key(&member.enrolment.node) {
+            runs = format!("{runs} (BEHIND)").trim_start().to_owned();
+        }
+        [
+            Named::of(member.enrolment.node, admitted).to_string(),
+            member.enrolment.zone.clone(),
+            member.enrolment.ring.clone(),
+            heard,
+            link,
+            member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string()),
+            runs,
+        ]
+    };
+    let rows: Vec<[String; 7]> = status.members.iter().take(most).map(row).collect();
+    let mut text = table(screen, ["MEMBER", "ZONE", "RING", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
+    let more = status.members.len().saturating_sub(most);
+    if more > 0 {
+        let _ = writeln!(text, "{}", screen.faint(&format!("and {more} more: --all shows them")));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::facts::BeaconInstalled;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn a_release_that_is_no_longer_tracked_is_named_from_the_history() {
+        let (old, mut status) = (sample::rollout("db", 4), sample::status(Vec::new()));
+        assert!(!needs_history(&status));
+        status.members[0].installed = vec![BeaconInstalled { rollout: old.rollout, healthy: true }];
+        assert!(needs_history(&status));
+        assert_eq!(release_names(&status, &[RolloutRecord::of(&old)])[&old.rollout], "db 1.4.0");
+    }
+}

@@ -1,0 +1,45 @@
+//! Why a worker's job failed.
+
+use groundswell_protocol::node::DriverError;
+use groundswell_running::service::ServiceError;
+use groundswell_storage::slots::SlotError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WorkError {
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+    #[error(transparent)]
+    Slots(#[from] SlotError),
+    /// Something is missing on this machine, and may turn up.
+    #[error("{0}")]
+    Blocked(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl WorkError {
+    pub(super) fn is_blocked(&self) -> bool {
+        matches!(self, Self::Blocked(_)) || matches!(self, Self::Service(error) if error.is_local_problem())
+    }
+
+    pub(super) fn is_shutdown(&self) -> bool {
+        matches!(self, Self::Service(ServiceError::Closed))
+    }
+
+    /// For the fleet, so without any program's output.
+    pub(super) fn to_driver_error(&self) -> DriverError {
+        match self {
+            Self::Service(error) => DriverError::Local(error.redacted_message()),
+            Self::Slots(error) => error.to_driver_error(),
+            Self::Blocked(why) | Self::Failed(why) => DriverError::Local(why.clone()),
+        }
+    }
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, WorkError> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|panic| WorkError::Failed(format!("BUG: work on the disk ended early: {panic}")))
+}

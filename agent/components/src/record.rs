@@ -1,0 +1,221 @@
+//! What this machine remembers of a component, in `services/NAME/component.json`. Only its worker writes it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use groundswell_api::components::HistoryEntry;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Keep;
+use groundswell_release::disk::write_atomic;
+use groundswell_running::model::distribution::Distribution;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ComponentRecord {
+    /// Versions that were switched to here, the latest last. Their slots may be gone.
+    pub versions: Vec<VersionRecord>,
+    /// The rule in effect.
+    pub keep: Keep,
+    /// The latest last.
+    pub history: Vec<HistoryEntry>,
+    /// The latest switch, finished or not. The state belongs to its target.
+    pub switch: Option<SwitchRecord>,
+    /// A restore that has begun. It is repeated after a crash, before anything starts.
+    pub restoring: Option<u64>,
+    pub stopped: Option<StoppedBy>,
+    /// Set by `swell component scale`.
+    pub instances: Option<u16>,
+    /// Set by `[scaling]`. An operator's number goes first.
+    pub scaled_to: Option<u16>,
+    pub healed: Option<Replacement>,
+    /// An existing unit that ran before the first release. It runs again if that fails.
+    pub unit_taken_over: Option<String>,
+    /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
+    pub warning: Option<String>,
+    /// A version that is on its way into the boot loader, or out of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub boot: Option<BootRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drained: Option<Drained>,
+    /// Of settings: the readers that are not to have the current version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<KeptSettings>,
+}
+
+/// While the settings' version is `under`, this version of a reader has `settings` instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptSettings {
+    pub reader: ComponentName,
+    pub version: Digest,
+    /// As in its [`VersionRecord`]. A version that is released again gets the settings of that day.
+    pub trials: u32,
+    pub settings: Digest,
+    pub under: Digest,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BootRecord {
+    pub tree: Digest,
+    pub step: BootStep,
+    /// The kernel's, when the step began.
+    pub boot_id: String,
+    /// Those that were healthy before.
+    pub services: Vec<ComponentName>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BootStep {
+    Installing,
+    /// From the reboot until it is confirmed.
+    Trying,
+    /// A machine without a network can tell the fleet why only afterwards.
+    Leaving {
+        why: Option<String>,
+    },
+}
+
+/// The `drain` hook of `tree` has begun. Its `undrain` is due when the services are healthy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drained {
+    pub tree: Digest,
+    pub services: Vec<ComponentName>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchRecord {
+    pub from: Option<Digest>,
+    pub to: Digest,
+    /// Selects the hooks; `None` for none.
+    pub direction: Option<Direction>,
+    /// The snapshot to bring back.
+    pub restore: Option<u64>,
+    /// It undoes another switch, so a step that fails does not stop it.
+    pub is_revert: bool,
+    pub next: SwitchStep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Direction {
+    Forward,
+    Back,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SwitchStep {
+    BeforeRollback,
+    Restore,
+    Install,
+    BeforeSwitch,
+    Start,
+    Done,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoppedBy {
+    Operator,
+    Healing { why: String },
+}
+
+/// Healing runs another version than the one that the core has installed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replacement {
+    pub failed: Digest,
+    pub instead: Digest,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_drifted: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionRecord {
+    pub tree: Digest,
+    pub version: String,
+    pub bytes: u64,
+    /// From the signed manifest. The copy in the slot is never read, since a program may have changed it.
+    pub definition: Option<String>,
+    /// Its rollout completed on the fleet.
+    pub confirmed: bool,
+    /// When it was last switched to or from.
+    pub ran_unix_ms: u64,
+    /// The snapshot of the state as this version left it.
+    pub snapshot: Option<u64>,
+    /// The machine's when its trial began. They choose overlays, so that no census changes settings without waves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<Labels>,
+    /// What a model's drift is measured against; empty while it learns its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Distribution>,
+    /// Name and definition of the release that had these files before, if its definition was another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub displaced: Option<(String, Option<String>)>,
+    /// How many switches to it began as a trial; 0 if an agent before 0.3.0 installed it.
+    #[serde(default)]
+    pub trials: u32,
+}
+
+impl VersionRecord {
+    /// Becomes the record of this release of its files. Going back may come without the manifest.
+    pub(super) fn adopt(&mut self, name: &str, manifest: Option<&Manifest>) {
+        let before = std::mem::replace(&mut self.version, name.to_owned());
+        let definition = match manifest {
+            Some(manifest) => Some(manifest.definition.clone()),
+            None => self.displaced.take_if(|(of, _)| of == name && before != name).map(|(_, text)| text),
+        };
+        self.bytes = manifest.map_or(self.bytes, |manifest| manifest.bytes);
+        if let Some(definition) = definition.filter(|new| *new != self.definition) {
+            let displaced = std::mem::replace(&mut self.definition, definition);
+            self.displaced = (!before.is_empty()).then_some((before, displaced));
+        }
+    }
+}
+
+impl ComponentRecord {
+    fn path(data: &Path, component: &str) -> PathBuf {
+        data.join("services").join(component).join("component.json")
+    }
+
+    pub(super) fn write(&self, data: &Path, component: &str) -> Result<(), String> {
+        let bytes = serde_json::to_vec(self).map_err(|error| error.to_string())?;
+        write_atomic(&Self::path(data, component), &bytes, 0o600)
+            .map_err(|problem| format!("{}: {}", problem.what, problem.why))
+    }
+
+    pub fn version(&self, tree: Digest) -> Option<&VersionRecord> {
+        self.versions.iter().find(|version| version.tree == tree)
+    }
+
+    pub(super) fn version_mut(&mut self, tree: Digest) -> Option<&mut VersionRecord> {
+        self.versions.iter_mut().find(|version| version.tree == tree)
+    }
+
+    /// Versions whose boot hooks are still due, and settings that a reader keeps.
+    pub fn still_needed(&self) -> impl Iterator<Item = Digest> {
+        let hooks =
+            self.boot.iter().map(|boot| boot.tree).chain(self.drained.iter().map(|drained| drained.tree));
+        hooks.chain(self.kept.iter().map(|kept| kept.settings))
+    }
+
+    pub(super) fn bytes_of(&self, tree: Digest) -> u64 {
+        self.version(tree).map_or(0, |found| found.bytes)
+    }
+
+    pub fn version_name(&self, tree: Digest) -> String {
+        self.version(tree).map_or_else(|| tree.short(), |found| found.version.clone())
+    }
+
+    /// Empty if there is no file.
+    pub fn read(data: &Path, component: &str) -> io::Result<Self> {
+        match std::fs::read(Self::path(data, component)) {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+}

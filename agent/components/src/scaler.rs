@@ -1,0 +1,154 @@
+//! Decides how many instances a load calls for. No clock, no IO.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use groundswell_protocol::measure::words::amount;
+use groundswell_protocol::measure::{ONE, Unit, Value};
+use groundswell_release::definition::{LoadKind, Scaling};
+use tokio::time::Instant;
+
+/// A longer gap between two loads breaks a run: nobody knows what happened in it.
+const GAP_MAX: Duration = Duration::from_secs(30);
+
+/// A number of instances, and the load that calls for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Advice {
+    pub(super) instances: u32,
+    kind: LoadKind,
+    total: Value,
+    target: Value,
+}
+
+impl Advice {
+    pub(super) fn reason(&self) -> String {
+        let [total, target] = [self.total, self.target].map(|value| {
+            amount(value, if self.kind == LoadKind::Memory { Unit::Bytes } else { Unit::Plain })
+        });
+        let load = match self.kind {
+            LoadKind::Cpu => format!("it uses {total} cores"),
+            LoadKind::Memory => format!("it uses {total} of memory"),
+            LoadKind::Requests => format!("it gets {total} requests a second"),
+            LoadKind::Queue => format!("its queue holds {total}"),
+        };
+        format!("{load}, and the target is {target} for each instance")
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Scaler {
+    /// When the last load came, and how many instances ran.
+    last: Option<(Instant, u16)>,
+    /// The run of loads that call for more, back to the last one before `up_after`.
+    high: VecDeque<(Instant, u32)>,
+    calm_since: Option<Instant>,
+}
+
+impl Scaler {
+    /// Advises another number than `running` once loads have called for one long enough. Knows no least or most.
+    pub(super) fn observe(
+        &mut self,
+        scaling: &Scaling,
+        running: u16,
+        at: Instant,
+        totals: &BTreeMap<LoadKind, Value>,
+    ) -> Option<Advice> {
+        if self.last.is_none_or(|(last, ran)| ran != running || at - last > GAP_MAX) {
+            *self = Self::default();
+        }
+        self.last = Some((at, running));
+        let targets = scaling.targets();
+        let each: Vec<Advice> = targets
+            .iter()
+            .filter_map(|(kind, target)| Some(advise(*kind, *totals.get(kind)?, *target, running, scaling)))
+            .collect();
+        let (advice, running) = (each.iter().copied().max_by_key(|one| one.instances), u32::from(running));
+        // The load that is not known may be the one that needs them all.
+        let is_calm = each.len() == targets.len() && advice.is_some_and(|advice| advice.instances < running);
+        self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(at));
+        let Some(high) = advice.filter(|advice| advice.instances > running) else {
+            self.high.clear();
+            return advice
+                .filter(|_| self.calm_since.is_some_and(|since| at - since >= scaling.down_after()));
+        };
+        self.high.push_back((at, high.instances));
+        let is_old = |entry: &(Instant, u32)| at - entry.0 >= scaling.up_after();
+        while self.high.get(1).is_some_and(is_old) {
+            self.high.pop_front();
+        }
+        // A peak within the run does not count.
+        let instances = self.high.iter().map(|(_, instances)| *instances).min()?;
+        self.high.front().is_some_and(is_old).then_some(Advice { instances, ..high })
+    }
+}
+
+fn advise(kind: LoadKind, total: Value, target: Value, running: u16, scaling: &Scaling) -> Advice {
+    let (load, each) = (u128::from(total.max(0).unsigned_abs()), u128::from(target.max(1).unsigned_abs()));
+    let [tolerated, one] = [ONE + scaling.tolerance(), ONE].map(|share| u128::from(share.unsigned_abs()));
+    let mut instances = u32::try_from(load.div_ceil(each)).unwrap_or(u32::MAX).max(1);
+    if load * one <= each * u128::from(running) * tolerated {
+        instances = instances.min(running.into());
+    }
+    Advice { instances, kind, total, target }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The advice after each of these loads of requests and queue, which come 5 s apart. A negative one is missing.
+    fn advised(running: u16, loads: &[(i64, i64)]) -> Vec<u32> {
+        let scaling = "requests = 100\nqueue = { metric = 'q', target = 10 }\ndown_after = '15s'";
+        let (scaling, mut scaler, mut at) =
+            (toml::from_str(scaling).unwrap(), Scaler::default(), Instant::now());
+        let observe = |(requests, queue): &(i64, i64)| {
+            at += Duration::from_secs(5);
+            let mut totals =
+                BTreeMap::from([(LoadKind::Requests, requests * ONE), (LoadKind::Queue, queue * ONE)]);
+            totals.retain(|_, total| *total >= 0);
+            scaler.observe(&scaling, running, at, &totals).map_or(0, |advice| advice.instances)
+        };
+        loads.iter().map(observe).collect()
+    }
+
+    #[test]
+    fn the_largest_need_that_lasts_counts() {
+        assert_eq!(advised(1, &[(250, 41); 3]), [0, 0, 5]);
+        assert_eq!(advised(1, &[(250, 0), (9_000, 0), (400, 0), (400, 0)]), [0, 0, 3, 4]);
+        assert_eq!(advised(1, &[(900, 0), (900, 0), (90, 0), (900, 0), (900, 0)]), [0; 5]);
+    }
+
+    #[test]
+    fn a_load_within_the_tolerance_changes_nothing() {
+        assert_eq!(advised(2, &[(220, 0); 5]), [0; 5]);
+        assert_eq!(advised(2, &[(101, 0); 5]), [0; 5]);
+        assert_eq!(advised(2, &[(221, 0); 3]), [0, 0, 3]);
+    }
+
+    #[test]
+    fn fewer_are_advised_only_after_unbroken_calm() {
+        assert_eq!(advised(4, &[(0, 0); 4]), [0, 0, 0, 1]);
+        assert_eq!(
+            advised(4, &[(0, 0), (0, 0), (350, 0), (0, 0), (0, 0), (0, 0), (250, 0)]),
+            [0, 0, 0, 0, 0, 0, 3]
+        );
+    }
+
+    #[test]
+    fn a_missing_load_allows_more_but_never_fewer() {
+        assert_eq!(advised(4, &[(0, -1); 6]), [0; 6]);
+        assert_eq!(advised(4, &[(-1, -1); 6]), [0; 6]);
+        assert_eq!(advised(4, &[(-1, 50); 3]), [0, 0, 5]);
+    }
+
+    #[test]
+    fn each_step_down_and_each_gap_begins_a_new_wait() {
+        let scaling = toml::from_str("cpu = 1\ndown_after = '10s'").unwrap();
+        let (mut scaler, start, idle) =
+            (Scaler::default(), Instant::now(), BTreeMap::from([(LoadKind::Cpu, 0)]));
+        let advises = [(0, 4), (10, 4), (15, 3), (20, 3), (60, 3), (70, 3)].map(|(second, running)| {
+            scaler.observe(&scaling, running, start + Duration::from_secs(second), &idle).is_some()
+        });
+        assert_eq!(advises, [false, true, false, false, false, true]);
+    }
+}

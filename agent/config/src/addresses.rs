@@ -1,0 +1,193 @@
+//! The addresses of peers, as people write them.
+//!
+//! A libp2p peer id of an ed25519 key carries the key itself, so it converts to a node id without a table. Peer ids of
+//! other key types, or hashed ones, name no node.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use groundswell_protocol::identity::{NodeId, PublicKey};
+use multiaddr::Protocol;
+pub use multiaddr::{Multiaddr, PeerId};
+
+#[derive(Debug, thiserror::Error)]
+pub enum AddressError {
+    #[error("\"{text}\" is not an address ({why}); {todo}")]
+    NotAnAddress {
+        text: String,
+        why: String,
+        /// What to write instead.
+        todo: String,
+    },
+    /// A bootstrap address without `/p2p/ID`.
+    #[error(
+        "the bootstrap address {address} has no peer id, so anybody could answer there: add /p2p/ and the `peer` \
+         that `swell identity` prints on that machine"
+    )]
+    BootstrapWithoutKey { address: Multiaddr },
+    #[error(
+        "the bootstrap address {address} cannot be dialled: write /ip4, /ip6 or /dns4, then /udp/PORT/quic-v1 or \
+         /tcp/PORT, then /p2p/ID"
+    )]
+    BootstrapNotDialable { address: Multiaddr },
+}
+
+/// What precedes the key in a peer id: multihash code 0 (identity), 36 bytes of content; protobuf
+/// field 1 (key type) = 1 (Ed25519), field 2 (key) of 32 bytes. From the libp2p peer id specification.
+const PREFIX: [u8; 6] = [0x00, 0x24, 0x08, 0x01, 0x12, 0x20];
+
+/// The peer id of a node.
+pub fn peer_of(node: NodeId) -> PeerId {
+    let mut bytes = [0; PREFIX.len() + 32];
+    bytes[..PREFIX.len()].copy_from_slice(&PREFIX);
+    bytes[PREFIX.len()..].copy_from_slice(&node.0);
+    PeerId::from_bytes(&bytes).expect("BUG: an identity multihash of 36 bytes is a peer id")
+}
+
+/// The node that a peer id names, or `None` when its key is not an inline ed25519 key.
+pub fn node_of(peer: &PeerId) -> Option<NodeId> {
+    let bytes = peer.to_bytes();
+    let key = bytes.strip_prefix(&PREFIX)?;
+    Some(PublicKey(key.try_into().ok()?))
+}
+
+/// Parses a configured address. `/p2p/` may be followed by a node id or a peer id.
+pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
+    let text = text.trim();
+    let (prefix, node) = match text.rsplit_once("/p2p/") {
+        Some((prefix, id)) => (prefix, id.trim_end_matches('/').parse::<NodeId>().ok()),
+        None => (text, None),
+    };
+    if let (Some(node), Ok(address)) = (node, prefix.parse::<Multiaddr>()) {
+        return Ok(address.with(Protocol::P2p(peer_of(node))));
+    }
+    text.parse().map_err(|why: multiaddr::Error| AddressError::NotAnAddress {
+        text: text.into(),
+        why: why.to_string(),
+        todo: suggest_address(text),
+    })
+}
+
+/// The QUIC and the TCP address of a host and port.
+pub fn peer_addresses(address: SocketAddr) -> [Multiaddr; 2] {
+    let host = Multiaddr::from(address.ip());
+    [
+        host.clone().with(Protocol::Udp(address.port())).with(Protocol::QuicV1),
+        host.with(Protocol::Tcp(address.port())),
+    ]
+}
+
+/// Suggests a correction for text that does not parse.
+fn suggest_address(text: &str) -> String {
+    if let Some((address, peer)) = text.rsplit_once('/')
+        && peer.parse::<PeerId>().is_ok()
+        && address.parse::<Multiaddr>().is_ok()
+    {
+        return format!("the id of a peer goes after /p2p/: write {address}/p2p/{peer}");
+    }
+    let host_and_port =
+        text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
+    let (kind, host, port) = match host_and_port {
+        Some((host, port)) => match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(IpAddr::V4(ip)) => ("ip4", ip.to_string(), port),
+            Ok(IpAddr::V6(ip)) => ("ip6", ip.to_string(), port),
+            Err(_) => ("dns4", host.to_owned(), port),
+        },
+        None => ("ip4", "0.0.0.0".to_owned(), 7946),
+    };
+    format!(
+        "write for example /{kind}/{host}/udp/{port}/quic-v1, and in `bootstrap` /p2p/ after it, with the `peer` that \
+         `swell identity` prints on that machine"
+    )
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Transport {
+    /// QUIC over UDP: preferred, one round trip less and no head-of-line blocking.
+    Quic,
+    /// TCP with noise and yamux: where UDP is blocked.
+    Tcp,
+}
+
+/// The transport of a dialable address (host, then `tcp/PORT` or `udp/PORT/quic-v1`, nothing more);
+/// `None` for any other.
+pub fn transport_of(address: &Multiaddr) -> Option<Transport> {
+    let mut parts = address.iter();
+    match parts.next()? {
+        Protocol::Ip4(_) | Protocol::Ip6(_) | Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) => {}
+        _ => return None,
+    }
+    let transport = match (parts.next()?, parts.next()) {
+        (Protocol::Tcp(_), None) => Transport::Tcp,
+        (Protocol::Udp(_), Some(Protocol::QuicV1)) => Transport::Quic,
+        _ => return None,
+    };
+    parts.next().is_none().then_some(transport)
+}
+
+/// Splits `ADDRESS/p2p/ID` into the node and the dialable address before it.
+pub fn split_bootstrap(address: &Multiaddr) -> Option<(NodeId, Multiaddr)> {
+    let mut rest = address.clone();
+    let Some(Protocol::P2p(peer)) = rest.pop() else { return None };
+    transport_of(&rest)?;
+    Some((node_of(&peer)?, rest))
+}
+
+pub fn parse_bootstrap(addresses: &[Multiaddr]) -> Result<BTreeSet<(NodeId, Multiaddr)>, AddressError> {
+    addresses
+        .iter()
+        .map(|address| {
+            split_bootstrap(address).ok_or_else(|| match address.iter().last() {
+                Some(Protocol::P2p(_)) => AddressError::BootstrapNotDialable { address: address.clone() },
+                _ => AddressError::BootstrapWithoutKey { address: address.clone() },
+            })
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_tcp_and_quic_addresses_are_dialable() {
+        let transport = |text: &str| transport_of(&text.parse().unwrap());
+        assert_eq!(transport("/ip4/127.0.0.1/udp/1/quic-v1"), Some(Transport::Quic));
+        assert_eq!(transport("/dns4/example.org/tcp/1"), Some(Transport::Tcp));
+        assert_eq!(transport("/ip6/::1/udp/1"), None);
+        assert_eq!(transport("/memory/1"), None);
+        assert_eq!(transport("/ip4/127.0.0.1/tcp/1/ws"), None);
+        assert_eq!(transport("/ip4/127.0.0.1"), None);
+    }
+
+    #[test]
+    fn a_bootstrap_address_must_name_its_key() {
+        let peer = peer_of(PublicKey([3; 32]));
+        let named: Multiaddr = format!("/ip4/10.0.0.1/tcp/1/p2p/{peer}").parse().unwrap();
+        assert_eq!(split_bootstrap(&named).unwrap().0.0, [3; 32]);
+        assert!(split_bootstrap(&"/ip4/10.0.0.1/tcp/1".parse().unwrap()).is_none());
+    }
+
+    #[test]
+    fn invalid_address_error_suggests_a_correction() {
+        let peer = peer_of(PublicKey([3; 32]));
+        for (text, instead) in [
+            ("localhost:7400".to_owned(), "/dns4/localhost/udp/7400/quic-v1".to_owned()),
+            ("192.0.2.7:7400".to_owned(), "/ip4/192.0.2.7/udp/7400/quic-v1".to_owned()),
+            ("[2001:db8::7]:7400".to_owned(), "/ip6/2001:db8::7/udp/7400/quic-v1".to_owned()),
+            (format!("/ip4/192.0.2.7/tcp/1/{peer}"), format!("/ip4/192.0.2.7/tcp/1/p2p/{peer}")),
+            ("nonsense".to_owned(), "/ip4/0.0.0.0/udp/7946/quic-v1".to_owned()),
+        ] {
+            let error = parse_address(&text).unwrap_err().to_string();
+            assert!(error.contains(&text) && error.contains(&instead), "{error}");
+        }
+    }
+
+    #[test]
+    fn node_id_is_accepted_as_a_peer_id() {
+        let node = PublicKey([3; 32]);
+        let address = parse_address(&format!(" /ip4/192.0.2.7/tcp/1/p2p/{node}\n")).unwrap();
+        assert_eq!(address.to_string(), format!("/ip4/192.0.2.7/tcp/1/p2p/{}", peer_of(node)));
+        assert_eq!(split_bootstrap(&address).unwrap().0, node);
+    }
+}

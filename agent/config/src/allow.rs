@@ -1,0 +1,188 @@
+//! What releases of a component may ask for on this machine.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use groundswell_release::definition::Definition;
+use groundswell_release::definition::values::{Capability, unit_name};
+use groundswell_release::limits::runs_programs;
+use serde::Deserialize;
+
+use crate::ComponentConfig;
+
+/// Ports and users are free unless they are listed. The rest amounts to being root, and must be allowed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Allow {
+    ports: Option<Vec<PortRange>>,
+    users: Option<Vec<String>>,
+    pub(super) paths: Vec<PathBuf>,
+    capabilities: Vec<Capability>,
+    units: Vec<String>,
+    packages: bool,
+    images: bool,
+    boot: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "toml::Value")]
+struct PortRange(RangeInclusive<u16>);
+
+impl TryFrom<toml::Value> for PortRange {
+    type Error = String;
+
+    fn try_from(value: toml::Value) -> Result<Self, String> {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let (first, last) = text.split_once(['-', '–']).unwrap_or((&text, &text));
+        match (first.trim().parse(), last.trim().parse()) {
+            (Ok(first), Ok(last)) if first <= last => Ok(Self(first..=last)),
+            _ => Err(format!("{value} is not a port or a range: write it like 80 or \"8000-8999\"")),
+        }
+    }
+}
+
+impl ComponentConfig {
+    /// Whether `allow` covers a release. What this machine overrides is not checked. `runs_more` says that commands run
+    /// besides those of the definition.
+    pub fn check_permitted(&self, released: Option<&Definition>, runs_more: bool) -> Result<(), String> {
+        match self.first_forbidden(released, runs_more) {
+            Some((what, key)) => {
+                Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the user of `all`, a resolved definition, gets to run or own anything.
+    pub fn uses_account(&self, all: &Definition, runs_more: bool) -> bool {
+        runs_more || self.agent || runs_programs(all) || all.user.is_some() || all.group.is_some()
+    }
+
+    /// Whether the definition is permitted here, and fits this machine's settings.
+    pub fn check_allowed(&self, released: &Definition) -> Result<(), String> {
+        self.check_permitted(Some(released), false)?;
+        let all = self.resolve(Some(released));
+        let mut missing = all.all_secrets().into_iter().filter(|name| !self.secrets.contains_key(*name));
+        if let Some(name) = missing.next().filter(|_| all.config.is_empty()) {
+            return Err(format!(
+                "it uses the secret {name}: name the settings that have it in `config`, or its file in `secrets` in agent.toml"
+            ));
+        }
+        self.check_overrides(released)
+    }
+
+    /// An address for an unknown port may be meant for another version, unless a port is then left without one.
+    pub fn check_overrides(&self, released: &Definition) -> Result<(), String> {
+        let all = self.resolve(Some(released));
+        if let Some(name) = self.ports.keys().find(|name| all.ports.iter().all(|port| port.name != **name))
+            && let Some(left) = all.ports.iter().find(|port| !self.ports.contains_key(&port.name))
+        {
+            return Err(format!(
+                "it has no port `{name}`, for which `ports` in agent.toml sets an address: set one for `{}`",
+                left.name
+            ));
+        }
+        all.contradictions()
+            .first()
+            .map_or(Ok(()), |(_, why)| Err(format!("with the settings of agent.toml, {why}")))
+    }
+
+    fn first_forbidden(
+        &self,
+        released: Option<&Definition>,
+        runs_more: bool,
+    ) -> Option<(String, &'static str)> {
+        let (allow, all) = (&self.allow, &self.resolve(released));
+        let asked = all
+            .ports
+            .iter()
+            .filter(|port| !self.ports.contains_key(&port.name) && !self.listen.contains(&port.address));
+        let is_closed = |port: &u16| {
+            allow.ports.as_ref().is_some_and(|ranges| !ranges.iter().any(|range| range.0.contains(port)))
+        };
+        let port = asked.map(|port| port.address.port()).find(is_closed);
+        let writable = all.sandbox.writable.iter().filter(|_| self.writable.is_none());
+        let mut paths = writable.chain(all.state.iter().flat_map(|state| &state.folders));
+        let path = paths
+            .find(|path| path.is_absolute() && !allow.paths.iter().any(|allowed| path.starts_with(allowed)));
+        let mut capabilities =
+            all.sandbox.capabilities.iter().flatten().filter(|_| self.capabilities.is_none());
+        let capability =
+            capabilities.find(|name| allow.capabilities.iter().all(|allowed| allowed.0 != **name));
+        let unit =
+            all.unit.as_ref().filter(|unit| allow.units.iter().all(|allowed| unit_name(allowed) != **unit));
+        [
+            (port.map(|port| format!("port {port}")), "ports"),
+            (self.forbidden_account(all).filter(|_| self.uses_account(all, runs_more)), "users"),
+            (path.map(|path| path.display().to_string()), "paths"),
+            (capability.cloned(), "capabilities"),
+            (unit.cloned(), "units"),
+            ((!all.packages.is_empty() && !allow.packages).then(|| "a package".to_owned()), "packages"),
+            ((all.image.is_some() && !allow.images).then(|| "a container".to_owned()), "images"),
+            ((all.boot.is_some() && !allow.boot).then(|| "a change of what boots".to_owned()), "boot"),
+        ]
+        .into_iter()
+        .find_map(|(what, key)| Some((what?, key)))
+    }
+
+    fn forbidden_account(&self, all: &Definition) -> Option<String> {
+        let users = self.allow.users.as_ref().filter(|_| self.user.is_none())?;
+        let user = all.user.clone().unwrap_or_else(own_user);
+        match &all.group {
+            _ if !users.contains(&user) => Some(format!("the user {user}")),
+            Some(group) if self.group.is_none() && !users.contains(group) => {
+                Some(format!("the group {group}"))
+            }
+            _ => (all.no_new_privileges == Some(false) && self.no_new_privileges.is_none())
+                .then(|| "new privileges".to_owned()),
+        }
+    }
+}
+
+/// The name of the agent's user.
+pub fn own_user() -> String {
+    let id = nix::unistd::geteuid();
+    nix::unistd::User::from_uid(id).ok().flatten().map_or_else(|| id.to_string(), |user| user.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(lines: &str) -> ComponentConfig {
+        toml::from_str(&format!("name = 'web'\n{lines}")).unwrap()
+    }
+
+    #[test]
+    fn what_is_forbidden_is_named_and_can_be_allowed_or_overridden() {
+        for (asks, forbids, named, allows) in [
+            ("run = 's'\nports.a = 80", "allow.ports = [81]", "port 80", "allow.ports = ['70-80']"),
+            ("run = 's'\nports.a = 80", "ports.b = 1", "no port `b`", "allow.ports = []\nports.a = 1"),
+            ("user = 'root'", "allow.users = ['web']", "user root", "allow.users = []\nuser = 'web'"),
+            ("user = 'web'\ngroup = 'disk'", "allow.users = ['web']", "group disk", ""),
+            ("state.folders = ['/srv/ab']", "allow.paths = ['/srv/a']", "/srv/ab", "allow.paths = ['/srv']"),
+            ("capabilities = ['net_raw']", "", "CAP_NET_RAW", "allow.capabilities = ['CAP_NET_RAW']"),
+            ("unit = 'nginx.service'", "", "nginx.service", "allow.units = ['nginx']"),
+            ("packages = ['a.deb']", "", "allow.packages", "allow.packages = true"),
+            ("image = 'a.tar'", "", "allow.images", "allow.images = true"),
+            ("secrets = ['key']", "", "secret key", "secrets.key = '/k'"),
+            ("run = 's'\n[state]", "switch = 'overlap'", "backup", ""),
+        ] {
+            let released = Definition::parse(asks).unwrap();
+            let why = machine(forbids).check_allowed(&released).unwrap_err();
+            assert!(why.contains(named), "{why}");
+            assert_eq!(machine(allows).check_allowed(&released), Ok(()));
+        }
+    }
+
+    #[test]
+    fn overrides_take_probes_and_the_group_with_them() {
+        let with = |more: &str| {
+            Definition::parse(&format!("run = 's'\nlive = {{ http = '/', port = 'b' }}\n{more}")).unwrap()
+        };
+        let released = with("ports = { c = 1, b = 2 }\nuser = 'root'\ngroup = 'disk'");
+        let resolved = machine("listen = ['0.0.0.0:3', '0.0.0.0:4']\nports.b = 5\nuser = 'web'")
+            .resolve(Some(&released));
+        assert_eq!(resolved, with("ports = { c = 3, b = 5 }\nuser = 'web'"));
+    }
+}

@@ -1,0 +1,407 @@
+//! The `[[maintenance]]` sections of the configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::schedule::written::{read_fixed_zone, read_windows};
+use groundswell_release::definition::values::{Size, Time, command_line, name_or_number};
+use groundswell_release::diagnostics::Diagnostics;
+use groundswell_release::nearest::nearest;
+use groundswell_release::plan_file::time_zones;
+use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+use serde::Deserialize;
+use toml::{Spanned, Value};
+
+use crate::timetable::{LocalWindow, Timetable};
+use groundswell_api::components::RunnerKind;
+
+const JOBS_MAX: usize = 64;
+const WINDOWS_MAX: usize = 16;
+const PATHS_MAX: usize = 64;
+const KEEP_MAX: u16 = 1_000;
+const DEFAULT_KEEP: u16 = 7;
+const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
+const KINDS: [&str; 4] = ["backup", "clean", "rotate-logs", "check-disks"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobConfig {
+    pub name: String,
+    pub kind: JobKind,
+    /// `None` for all.
+    pub components: Option<BTreeSet<ComponentName>>,
+    pub timetable: Timetable,
+    /// `None` for systemd where there is one.
+    pub runner: Option<RunnerKind>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobKind {
+    /// `keep` counts this job's snapshots of each component.
+    Backup {
+        keep: u16,
+    },
+    /// A limit that is given replaces that of the component.
+    Clean {
+        keep: Option<u16>,
+        age: Option<Duration>,
+    },
+    RotateLogs {
+        keep: u16,
+    },
+    CheckDisks {
+        paths: Vec<PathBuf>,
+        free: Option<FreeSpace>,
+    },
+    Command(JobCommand),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobCommand {
+    pub run: Vec<String>,
+    pub user: Option<String>,
+    pub group: Option<String>,
+    pub environment: BTreeMap<String, String>,
+    pub timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+pub enum FreeSpace {
+    Bytes(u64),
+    Percent(u8),
+}
+
+impl TryFrom<Value> for FreeSpace {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let read = match value.as_str().and_then(|text| text.trim().strip_suffix('%')) {
+            Some(number) => number.trim().parse().ok().filter(|percent| *percent <= 100).map(Self::Percent),
+            // A bare number could mean either.
+            None => {
+                Size::try_from(value.clone()).ok().filter(|_| value.is_str()).map(|size| Self::Bytes(size.0))
+            }
+        };
+        read.ok_or_else(|| {
+            format!("{value} is neither a share nor a size: write it like \"10%\" or \"5 GB\"")
+        })
+    }
+}
+
+impl JobKind {
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Backup { .. } => "backup",
+            Self::Clean { .. } => "clean",
+            Self::RotateLogs { .. } => "rotate-logs",
+            Self::CheckDisks { .. } => "check-disks",
+            Self::Command(_) => "command",
+        }
+    }
+
+    fn settings(&self) -> &'static [&'static str] {
+        match self {
+            Self::Backup { .. } | Self::RotateLogs { .. } => &["keep"],
+            Self::Clean { .. } => &["keep", "age"],
+            Self::CheckDisks { .. } => &["paths", "free"],
+            Self::Command(_) => &["user", "group", "environment", "timeout"],
+        }
+    }
+}
+
+/// One section before validation.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct JobFile {
+    name: Option<Spanned<String>>,
+    job: Option<Spanned<String>>,
+    #[serde(default, deserialize_with = "command_line")]
+    run: Vec<String>,
+    components: Option<Spanned<Value>>,
+    window: Option<Spanned<Value>>,
+    every: Option<Spanned<Time>>,
+    runner: Option<RunnerKind>,
+    keep: Option<Spanned<u16>>,
+    age: Option<Time>,
+    paths: Option<Spanned<Value>>,
+    free: Option<FreeSpace>,
+    #[serde(default, deserialize_with = "name_or_number")]
+    user: Option<String>,
+    #[serde(default, deserialize_with = "name_or_number")]
+    group: Option<String>,
+    environment: Option<BTreeMap<String, String>>,
+    timeout: Option<Spanned<Time>>,
+}
+
+/// A message, and the place in the file if it is narrower than the section.
+type Mistake = (Option<std::ops::Range<usize>>, String);
+
+fn at<T>(value: &Spanned<T>, what: impl Into<String>) -> Mistake {
+    (Some(value.span()), what.into())
+}
+
+/// Records the first mistake of each section, and returns the others.
+pub(super) fn check(
+    sections: &[Spanned<JobFile>],
+    components: &BTreeSet<ComponentName>,
+    base: &Path,
+    diagnostics: &mut Diagnostics<'_>,
+) -> Vec<JobConfig> {
+    if let Some(surplus) = sections.get(JOBS_MAX) {
+        diagnostics
+            .add_error(Some(surplus.span()), format!("a machine has at most {JOBS_MAX} maintenance jobs"));
+    }
+    let mut jobs: Vec<JobConfig> = Vec::new();
+    let written = diagnostics.table();
+    for (index, section) in sections.iter().enumerate().take(JOBS_MAX) {
+        // A `run` that could not be read has its own message.
+        let run = written.get("maintenance").and_then(|all| all.get(index)?.get("run"));
+        if run.is_some_and(|run| command_line(run.clone()).is_err()) {
+            continue;
+        }
+        match section.get_ref().check(components, base) {
+            Ok(job) if jobs.iter().any(|other| other.name == job.name) => diagnostics.add_error(
+                Some(section.span()),
+                format!("two maintenance jobs are named {}: give this one another `name`", job.name),
+            ),
+            Ok(job) => jobs.push(job),
+            Err((span, what)) => diagnostics.add_error(span.or(Some(section.span())), what),
+        }
+    }
+    jobs
+}
+
+impl JobFile {
+    fn check(&self, known: &BTreeSet<ComponentName>, base: &Path) -> Result<JobConfig, Mistake> {
+        let kind = self.kind(base)?;
+        let given = [
+            ("keep", self.keep.is_some()),
+            ("age", self.age.is_some()),
+            ("paths", self.paths.is_some()),
+            ("free", self.free.is_some()),
+            ("user", self.user.is_some()),
+            ("group", self.group.is_some()),
+            ("environment", self.environment.is_some()),
+            ("timeout", self.timeout.is_some()),
+        ];
+        if let Some((key, _)) =
+            given.iter().find(|(key, is_given)| *is_given && !kind.settings().contains(key))
+        {
+            let own = kind.settings().join(", ");
+            return Err((None, format!("`{key}` means nothing to a {} job, which has: {own}", kind.name())));
+        }
+        let windows = self.window.as_ref().map(|written| texts(written, "window", WINDOWS_MAX, windows));
+        let components = self.components.as_ref().map(|written| {
+            texts(written, "components", known.len().max(PATHS_MAX), |name| component(name, known))
+        });
+        Ok(JobConfig {
+            name: self.name(&kind)?,
+            kind,
+            components: components.transpose()?.map(BTreeSet::from_iter),
+            timetable: Timetable {
+                windows: windows.transpose()?.unwrap_or_default().concat(),
+                every: self
+                    .every
+                    .as_ref()
+                    .map(|every| time(every, "every"))
+                    .transpose()?
+                    .map(|every| every.as_secs()),
+            },
+            runner: self.runner,
+        })
+    }
+
+    /// It becomes part of the names of a folder and of units, where a dot sets off another agent's tag.
+    fn name(&self, kind: &JobKind) -> Result<String, Mistake> {
+        let Some(written) = &self.name else {
+            return match kind {
+                JobKind::Command(_) => Err((None, "a maintenance job with `run` needs a `name`".to_owned())),
+                _ => Ok(kind.name().to_owned()),
+            };
+        };
+        let name = written.get_ref().trim().to_lowercase();
+        if name.contains('.') || ComponentName::new(&name).is_err() {
+            return Err(at(
+                written,
+                "a job's name is 1 to 64 of a-z, 0-9, '-' and '_', and begins with a letter or digit",
+            ));
+        }
+        Ok(name)
+    }
+
+    fn kind(&self, base: &Path) -> Result<JobKind, Mistake> {
+        let Some(written) = &self.job else { return self.command(base).map(JobKind::Command) };
+        let name = written.get_ref().trim().to_lowercase().replace(['_', ' '], "-");
+        let keep = || match &self.keep {
+            Some(keep) if !(1..=KEEP_MAX).contains(keep.get_ref()) => {
+                Err(at(keep, format!("`keep` is a number from 1 to {KEEP_MAX}")))
+            }
+            keep => Ok(keep.as_ref().map_or(DEFAULT_KEEP, |keep| *keep.get_ref())),
+        };
+        Ok(match name.as_str() {
+            "command" => JobKind::Command(self.command(base)?),
+            _ if !self.run.is_empty() => {
+                return Err(at(written, "a maintenance job has `job` or `run`: take one out"));
+            }
+            "backup" | "back-up" => JobKind::Backup { keep: keep()? },
+            "clean" => JobKind::Clean {
+                keep: self.keep.as_ref().map(|keep| *keep.get_ref()),
+                age: self.age.map(|age| age.0),
+            },
+            "rotate-logs" => JobKind::RotateLogs { keep: keep()? },
+            "check-disks" => {
+                let paths = self
+                    .paths
+                    .as_ref()
+                    .map(|paths| texts(paths, "paths", PATHS_MAX, |path| Ok(base.join(path))));
+                JobKind::CheckDisks { paths: paths.transpose()?.unwrap_or_default(), free: self.free }
+            }
+            _ => {
+                let todo = match nearest(&name, &KINDS) {
+                    Some(near) => format!("did you mean \"{near}\"?"),
+                    None => format!("there are {}; a command of your own goes in `run`", KINDS.join(", ")),
+                };
+                return Err(at(written, format!("{:?} is not a job: {todo}", written.get_ref())));
+            }
+        })
+    }
+
+    fn command(&self, base: &Path) -> Result<JobCommand, Mistake> {
+        let mut run = self.run.clone();
+        let Some(program) = run.first_mut().filter(|program| !program.trim().is_empty()) else {
+            return Err((
+                None,
+                format!("a maintenance job needs `job` ({}), or a command in `run`", KINDS.join(", ")),
+            ));
+        };
+        if program.contains('/') {
+            *program = base.join(&program).components().collect::<PathBuf>().display().to_string();
+        }
+        Ok(JobCommand {
+            run,
+            user: self.user.clone(),
+            group: self.group.clone(),
+            environment: self.environment.clone().unwrap_or_default(),
+            timeout: self.timeout.as_ref().map_or(Ok(DEFAULT_TIMEOUT), |timeout| time(timeout, "timeout"))?,
+        })
+    }
+}
+
+fn time(written: &Spanned<Time>, key: &str) -> Result<Duration, Mistake> {
+    let time = written.get_ref().0;
+    let fits = (Duration::from_secs(1)..=TIME_MAX).contains(&time);
+    fits.then_some(time).ok_or_else(|| at(written, format!("`{key}` is a time from 1 s to 366 days")))
+}
+
+/// Reads a string, or a list of 1 to `most`.
+fn texts<T>(
+    written: &Spanned<Value>,
+    key: &str,
+    most: usize,
+    read: impl Fn(&str) -> Result<T, String>,
+) -> Result<Vec<T>, Mistake> {
+    let all = written.get_ref().as_array().map_or(std::slice::from_ref(written.get_ref()), Vec::as_slice);
+    let wrong =
+        || format!("`{key}` is a string or a list of 1 to {most} strings; leave it out for the default");
+    if !(1..=most).contains(&all.len()) {
+        return Err(at(written, wrong()));
+    }
+    let read = |value: &Value| {
+        read(value.as_str().map(str::trim).filter(|text| !text.is_empty()).ok_or_else(wrong)?)
+    };
+    all.iter().map(read).collect::<Result<_, _>>().map_err(|what| at(written, what))
+}
+
+fn component(written: &str, known: &BTreeSet<ComponentName>) -> Result<ComponentName, String> {
+    let name = written.to_lowercase();
+    known.iter().find(|one| one.as_str() == name).cloned().ok_or_else(|| {
+        let names: Vec<&str> = known.iter().map(ComponentName::as_str).collect();
+        let todo = nearest(&name, &names)
+            .map_or_else(|| "add a [[component]] for it".to_owned(), |near| format!("did you mean {near}?"));
+        format!("{written:?} is not a component of this machine: {todo}")
+    })
+}
+
+pub(super) fn windows(written: &str) -> Result<Vec<LocalWindow>, String> {
+    let resolved = read_windows(written)?.into_iter().map(|window| {
+        let time_zone = window.time_zone.as_deref().map(time_zone).transpose()?;
+        Ok(LocalWindow { window, time_zone })
+    });
+    resolved.collect()
+}
+
+/// Takes the same names as plans do.
+fn time_zone(written: &str) -> Result<TimeZone, String> {
+    let zone = match read_fixed_zone(written) {
+        Some(fixed) => Offset::from_seconds(fixed.offset_at(0)).map(TimeZone::fixed),
+        None => {
+            let name = time_zones::find(written)?.name;
+            TimeZone::get(&name).or_else(|_| TimeZoneDatabase::bundled().get(&name))
+        }
+    };
+    zone.map_err(|error| format!("the time zone {written:?} cannot be used: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    fn read(lines: &str) -> Result<Vec<JobConfig>, String> {
+        let text = format!("data = 'd'\nfleet = 'f'\n[[component]]\nname = 'web'\n[[maintenance]]\n{lines}");
+        let config = Config::parse(&text, Path::new("/etc/g"));
+        config.map(|config| config.maintenance).map_err(|mistakes| mistakes[0].to_string())
+    }
+
+    #[test]
+    fn jobs_are_read_as_people_write_them() {
+        let jobs = read(
+            "job = 'Rotate_Logs'\ncomponents = 'WEB'\nwindow = ['sat-sun 02:00-05:00 UTC+2', 'Wed 01:00-02:00']\nevery = '1 week'
+            [[maintenance]]\nname = 'Vacuum'\nrun = ['./vacuum', '-a']\nuser = 33
+            [[maintenance]]\njob = 'check disks'\nfree = '15 %'\npaths = '/srv'",
+        )
+        .unwrap();
+        let names: Vec<&str> = jobs.iter().map(|job| job.name.as_str()).collect();
+        assert_eq!(names, ["rotate-logs", "vacuum", "check-disks"]);
+        let zones: Vec<_> = jobs[0].timetable.windows.iter().map(|window| window.time_zone.clone()).collect();
+        assert_eq!(zones, [Some(TimeZone::fixed(jiff::tz::offset(2))), None]);
+        assert!(matches!(&jobs[1].kind, JobKind::Command(command) if command.run == ["/etc/g/vacuum", "-a"]));
+        assert_eq!(
+            jobs[2].kind,
+            JobKind::CheckDisks { paths: vec!["/srv".into()], free: Some(FreeSpace::Percent(15)) }
+        );
+    }
+
+    #[test]
+    fn a_command_with_arguments_in_one_string_is_one_mistake() {
+        let text = "data = 'd'\nfleet = 'f'\n[[maintenance]]\nname = 'x'\nrun = '/bin/true -x'";
+        let mistakes = Config::parse(text, Path::new("/")).unwrap_err();
+        assert!(matches!(&mistakes[..], [one] if one.what.contains("write a list")), "{mistakes:?}");
+    }
+
+    #[test]
+    fn mistakes_are_named_with_their_line() {
+        for (lines, line, words) in [
+            ("", 5, "needs `job`"),
+            ("run = 'true'", 5, "needs a `name`"),
+            ("job = 'bakup'", 6, "did you mean \"backup\""),
+            ("job = 'clean'\nrun = 'true'", 6, "take one out"),
+            ("job = 'clean'\nuser = 'web'", 5, "`user` means nothing to a clean job"),
+            ("job = 'clean'\nname = '../x'", 7, "a job's name"),
+            ("job = 'clean'\n[[maintenance]]\njob = 'clean'", 7, "two maintenance jobs"),
+            ("job = 'clean'\ncomponents = ['wbe']", 7, "not a component"),
+            ("job = 'clean'\nwindow = []", 7, "leave it out"),
+            ("job = 'clean'\nwindow = 'Sat 02:00-05:00 Mars/Base'", 7, "Mars/Base"),
+            ("job = 'clean'\nevery = '0s'", 7, "from 1 s"),
+            ("job = 'backup'\nkeep = 0", 7, "from 1 to"),
+            ("job = 'check-disks'\nfree = 10", 7, "neither a share nor a size"),
+        ] {
+            let why = read(lines).unwrap_err();
+            assert!(why.contains(words) && why.contains(&format!("line {line}")), "{lines}: {why}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The setting `prometheus`: a URL, or a section.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::str::FromStr;
+
+use groundswell_http::secret::Secret;
+use serde::Deserialize;
+use url::{Position, Url};
+
+use crate::receivers::endpoint;
+use crate::web::Short;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PrometheusFile {
+    url: Option<String>,
+    token: Option<String>,
+    headers: Option<BTreeMap<String, String>>,
+    proxy: Option<String>,
+}
+
+impl Short<PrometheusFile> {
+    pub(super) fn check(self, base: &Path) -> Result<PrometheusServer, String> {
+        let file = match self {
+            Self::Text(url) => return url.parse(),
+            Self::Section(file) => file,
+        };
+        let url = file.url.ok_or("it needs the server's address, as in url = \"http://127.0.0.1:9090\"")?;
+        let mut server: PrometheusServer = url.parse()?;
+        let checked = endpoint(&url, file.headers.as_ref(), file.proxy.as_deref(), base)?;
+        if file.token.is_some()
+            && checked.headers.keys().any(|name| name.eq_ignore_ascii_case("authorization"))
+        {
+            return Err("`token` is the header Authorization, which `headers` has too: keep one".to_owned());
+        }
+        server.token = file.token.map(|token| Secret::new(&token, base));
+        (server.headers, server.proxy) = (checked.headers, checked.proxy);
+        Ok(server)
+    }
+}
+
+/// `http[s]://[user:password@]host[:port][/prefix]`. Neither `Display` nor `Debug` shows the password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PrometheusServer {
+    pub url: Url,
+    pub token: Option<Secret>,
+    pub headers: BTreeMap<String, Secret>,
+    pub proxy: Option<Secret>,
+}
+
+impl FromStr for PrometheusServer {
+    type Err = String;
+
+    /// The error does not repeat the text, which may hold a password.
+    fn from_str(text: &str) -> Result<Self, String> {
+        let refuse = |why: &str| {
+            format!(
+                "not the URL of a Prometheus server: {why}; write it like \"http://prometheus.example:9090\""
+            )
+        };
+        let text = text.trim();
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        if !matches!(scheme.as_deref(), Some("http" | "https")) {
+            return Err(refuse("it must begin with http:// or https://"));
+        }
+        let mut url = Url::parse(text).map_err(|error| refuse(&error.to_string()))?;
+        // Part of a password would be taken for the host, and the rest shown.
+        if url[Position::BeforePath..].contains('@') {
+            return Err(refuse("in a password, `/`, `?` and `#` must be written %2F, %3F and %23"));
+        }
+        let prefix = url.path().trim_end_matches('/');
+        let prefix =
+            ["/api/v1/query", "/api/v1"].iter().find_map(|api| prefix.strip_suffix(api)).unwrap_or(prefix);
+        let prefix = prefix.to_owned();
+        url.set_path(&prefix);
+        url.set_fragment(None);
+        Ok(Self { url, token: None, headers: BTreeMap::new(), proxy: None })
+    }
+}
+
+impl fmt::Display for PrometheusServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://", self.url.scheme())?;
+        match (self.url.username(), self.url.password()) {
+            (user, Some(_)) => write!(f, "{user}:***@")?,
+            ("", None) => {}
+            // A name alone is a token.
+            (_, None) => f.write_str("***@")?,
+        }
+        f.write_str(self.url[Position::BeforeHost..Position::AfterPath].trim_end_matches('/'))
+    }
+}
+
+impl fmt::Debug for PrometheusServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "PrometheusServer({self})")
+    }
+}

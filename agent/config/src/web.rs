@@ -1,0 +1,190 @@
+//! The settings `web` and `traces`. Each is one string, or a section.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use groundswell_http::post::Endpoint;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use crate::receivers::{Texts, endpoint};
+
+/// Where a web page is served, and to whom.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WebConfig {
+    pub listen: SocketAddr,
+    pub certificate: Option<PathBuf>,
+    pub certificate_key: Option<PathBuf>,
+    /// Tokens for reading, one a line.
+    pub token_file: Option<PathBuf>,
+    /// Certificates from it may read.
+    pub client_authority: Option<PathBuf>,
+    /// These two are for `swell web` alone, since an agent cannot sign.
+    pub operator_token_file: Option<PathBuf>,
+    pub operator_authority: Option<PathBuf>,
+    /// Further names of a page that asks for no token, as behind a proxy.
+    pub hosts: Vec<String>,
+}
+
+impl WebConfig {
+    pub fn at(listen: SocketAddr) -> Self {
+        Self {
+            listen,
+            certificate: None,
+            certificate_key: None,
+            token_file: None,
+            client_authority: None,
+            operator_token_file: None,
+            operator_authority: None,
+            hosts: Vec::new(),
+        }
+    }
+
+    /// Whether it names those who may enter.
+    pub fn has_credentials(&self) -> bool {
+        [&self.token_file, &self.client_authority, &self.operator_token_file, &self.operator_authority]
+            .iter()
+            .any(|file| file.is_some())
+    }
+
+    /// `name` turns a setting's name into the form that the user writes.
+    pub fn check(&self, name: impl Fn(&str) -> String) -> Result<(), String> {
+        let [certificate, key, tokens, authority] =
+            ["certificate", "certificate_key", "token_file", "client_authority"].map(name);
+        let has_tls = self.certificate.is_some();
+        if has_tls != self.certificate_key.is_some() {
+            Err(format!("{certificate} and {key} go together; they may name the same file"))
+        } else if !(self.listen.ip().to_canonical().is_loopback() || has_tls && self.has_credentials()) {
+            Err(format!(
+                "other machines can reach {}, so it needs {certificate} and {key}, and {tokens} or {authority}; or use 127.0.0.1",
+                self.listen
+            ))
+        } else if !has_tls && (self.client_authority.is_some() || self.operator_authority.is_some()) {
+            Err(format!("client certificates need TLS: add {certificate} and {key}"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Also takes `localhost:PORT`, a port alone, and what a browser shows.
+pub fn parse_listen(text: &str) -> Result<SocketAddr, String> {
+    let lower = text.trim().to_lowercase();
+    let bare = lower.split_once("://").map_or(&*lower, |(_, rest)| rest).trim_end_matches('/');
+    let port = bare.strip_prefix("localhost:").unwrap_or(bare).parse::<u16>();
+    let address = port.map(|port| (Ipv4Addr::LOCALHOST, port).into()).or_else(|_| bare.parse());
+    address.map_err(|_| format!("{text:?} is not an IP address with a port, such as 127.0.0.1:9747"))
+}
+
+/// A section, or the one string that it needs.
+pub(super) enum Short<T> {
+    Text(String),
+    Section(T),
+}
+
+// Not `untagged`, which would hide the name of an unknown field.
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Short<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Either<T>(std::marker::PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for Either<T> {
+            type Value = Short<T>;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str("an address in quotes, or a section")
+            }
+
+            fn visit_str<E>(self, text: &str) -> Result<Short<T>, E> {
+                Ok(Short::Text(text.to_owned()))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Short<T>, A::Error> {
+                T::deserialize(MapAccessDeserializer::new(map)).map(Short::Section)
+            }
+        }
+        deserializer.deserialize_any(Either(std::marker::PhantomData))
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WebFile {
+    listen: Option<String>,
+    certificate: Option<PathBuf>,
+    certificate_key: Option<PathBuf>,
+    token_file: Option<PathBuf>,
+    client_authority: Option<PathBuf>,
+    hosts: Option<Texts>,
+}
+
+impl Short<WebFile> {
+    pub(super) fn check(self, base: &Path) -> Result<WebConfig, String> {
+        let file = match self {
+            Self::Text(listen) => WebFile { listen: Some(listen), ..WebFile::default() },
+            Self::Section(file) => file,
+        };
+        let path = |path: Option<PathBuf>| path.map(|path| base.join(path));
+        let config = WebConfig {
+            certificate: path(file.certificate),
+            certificate_key: path(file.certificate_key),
+            token_file: path(file.token_file),
+            client_authority: path(file.client_authority),
+            hosts: Texts::all(file.hosts.as_ref()).into_iter().map(str::to_lowercase).collect(),
+            ..WebConfig::at(parse_listen(file.listen.as_deref().unwrap_or("127.0.0.1:9747"))?)
+        };
+        config.check(|name| format!("`{name}`")).map(|()| config)
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TracesFile {
+    url: Option<String>,
+    headers: Option<BTreeMap<String, String>>,
+    proxy: Option<String>,
+}
+
+impl Short<TracesFile> {
+    pub(super) fn check(self, base: &Path) -> Result<Endpoint, String> {
+        match self {
+            Self::Text(url) => endpoint(&url, None, None, base),
+            Self::Section(TracesFile { url, headers, proxy }) => {
+                let url =
+                    url.ok_or("it needs the collector's address, as in url = \"http://127.0.0.1:4318\"")?;
+                endpoint(&url, headers.as_ref(), proxy.as_deref(), base)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    fn read(lines: &str) -> Result<WebConfig, String> {
+        let config = Config::parse(&format!("data = 'd'\nfleet = 'f'\n{lines}"), Path::new("/etc/g"));
+        config.map(|config| config.web.unwrap()).map_err(|mistakes| format!("{mistakes:?}"))
+    }
+
+    #[test]
+    fn loopback_needs_nothing_and_other_addresses_need_tls_and_credentials() {
+        for lines in ["web = '127.0.0.1:9747'", "web = 'http://Localhost:9747/'", "web = '9747'", "[web]"] {
+            assert_eq!(read(lines), Ok(WebConfig::at(([127, 0, 0, 1], 9747).into())));
+        }
+        let open = "[web]\nlisten = '[::]:9747'\ncertificate = 'c'\ncertificate_key = 'k'\n";
+        assert_eq!(read(&format!("{open}token_file = 't'")).unwrap().token_file, Some("/etc/g/t".into()));
+        for (lines, words) in [
+            ("web = '0.0.0.0:9747'", "other machines can reach"),
+            (open, "`token_file` or `client_authority`"),
+            ("[web]\nlisten = '10.0.0.1:1'\ntoken_file = 't'", "needs `certificate`"),
+            ("[web]\ncertificate = 'c'", "go together"),
+            ("[web]\ntokenfile = 't'", "token_file"),
+            ("web = 'web-1:80'", "not an IP address"),
+        ] {
+            let mistake = read(lines).unwrap_err();
+            assert!(mistake.contains(words), "{mistake}");
+        }
+    }
+}

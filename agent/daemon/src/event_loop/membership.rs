@@ -1,0 +1,176 @@
+//! This machine's place in the fleet: shares the newest documents with background tasks, and starts those tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::calls::permit::Challenges;
+use groundswell_api::calls::{Call, Caller, CopyView};
+use groundswell_api::messages::MembershipView;
+use groundswell_api::network::JoinView;
+use groundswell_config::Config;
+use groundswell_network::joining::asking::Asking;
+use groundswell_network::joining::collectors;
+use groundswell_network::joining::hearing::Hearing;
+use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::node::{Event, Node};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_secrets::keyring::Keyring;
+use groundswell_storage::copies::{CopyStore, RESTORING_RING};
+use groundswell_storage::join_record::JoinRecord;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::backend::AgentBackend;
+use super::{Agent, copying};
+use crate::control::Backend;
+
+const PASS_ON_EVERY: Duration = Duration::from_secs(2);
+
+pub(super) struct Membership {
+    pub(super) identity: KeyPair,
+    pub(super) documents: watch::Sender<Option<Arc<FleetBundle>>>,
+    pub(super) hearing: Arc<Hearing>,
+    pub(super) keyring: Arc<Keyring>,
+    pub(super) recovery_key: Option<PublicKey>,
+    pub(super) challenges: Challenges,
+    /// What this machine keeps for others.
+    pub(super) store: CopyStore,
+    pub(super) fetching: tokio::sync::Mutex<()>,
+    pub(super) copies: watch::Sender<BTreeMap<ComponentName, CopyView>>,
+    join: watch::Sender<JoinView>,
+}
+
+impl Membership {
+    pub(super) fn new(config: &Config, identity: KeyPair, record: Option<JoinRecord>, node: &Node) -> Self {
+        groundswell_secrets::mask::follow_files(config.secret_files());
+        let documents = watch::Sender::new(None);
+        let guest = record
+            .as_ref()
+            .filter(|record| record.token.invitation.guest)
+            .map(|record| record.labels.clone());
+        let membership = Self {
+            keyring: Arc::new(Keyring::new(identity.clone(), documents.subscribe(), guest, &config.data)),
+            recovery_key: config
+                .recovery_key
+                .or(record.as_ref().and_then(|record| record.token.invitation.recovery_key)),
+            // Guests must leave links for members.
+            hearing: Arc::new(Hearing::new(
+                identity.clone(),
+                documents.subscribe(),
+                record,
+                config.links_max as usize / 2,
+                config.component_names().into_iter().collect(),
+            )),
+            identity,
+            documents,
+            challenges: Challenges::default(),
+            store: CopyStore::new(config.data.join("copies"), Some(config.copies_bytes_max)),
+            fetching: tokio::sync::Mutex::default(),
+            copies: watch::Sender::default(),
+            join: watch::Sender::default(),
+        };
+        membership.update(node);
+        membership
+    }
+
+    /// Conflicting policies make no bundle. The core reports them.
+    fn update(&self, node: &Node) {
+        if let Ok(bundle) = FleetBundle::from_facts(node.trust_facts()) {
+            self.documents.send_replace(Some(Arc::new(bundle)));
+        }
+    }
+
+    pub(super) fn bundle(&self) -> Option<Arc<FleetBundle>> {
+        self.documents.borrow().clone()
+    }
+
+    pub(super) fn guest_record(&self) -> Option<&JoinRecord> {
+        self.hearing.record.as_ref().filter(|record| record.token.invitation.guest)
+    }
+
+    pub(super) fn awaits_state(&self) -> bool {
+        let ring = |bundle: Arc<FleetBundle>| {
+            Some(bundle.census()?.enrolment(bundle.census()?.member(&self.identity.public())?)?.ring)
+        };
+        self.bundle().and_then(ring).is_some_and(|ring| ring == RESTORING_RING)
+    }
+
+    pub(super) fn view(&self) -> MembershipView {
+        MembershipView {
+            join: (self.hearing.record.is_some() && !self.hearing.is_enrolled())
+                .then(|| self.join.borrow().clone()),
+            waiting: self.hearing.waiting_count(),
+            copies: self.copies.borrow().values().cloned().collect(),
+        }
+    }
+}
+
+impl Agent {
+    /// The tasks end when the set is dropped.
+    pub(super) fn start_member_tasks(&self, backend: &AgentBackend) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        if let Some(asking) =
+            Asking::new(Arc::clone(&self.membership.hearing), self.link.clone(), self.membership.join.clone())
+        {
+            let backend = backend.clone();
+            tasks.spawn(async move { asking.run(|fact| backend.submit(fact)).await });
+        }
+        let caller = backend.clone();
+        self.membership.keyring.ask.get_or_init(|| {
+            Box::new(move |node, call| {
+                let caller = caller.clone();
+                Box::pin(async move { caller.call(node, call).await })
+            })
+        });
+        tasks.spawn(backend.clone().accept_calls());
+        tasks.spawn(self.reporting.notifier.clone().run(backend.clone()));
+        tasks.spawn(self.reporting.tracer.clone().run(backend.clone()));
+        tasks.spawn(pass_on_requests(backend.clone()));
+        tasks.spawn(copying::remove_retired(Arc::clone(&self.membership)));
+        for (name, status) in self.components.statuses() {
+            tasks.spawn(copying::keep_copied(
+                backend.clone(),
+                self.config.data.clone(),
+                name.clone(),
+                status.clone(),
+            ));
+        }
+        tasks
+    }
+
+    pub(super) fn follow_membership(&mut self, event: &Event) {
+        match event {
+            Event::Policy { .. } | Event::Census { .. } => self.membership.update(&self.node),
+            Event::Synced { .. } => self.has_synced = true,
+            _ => {}
+        }
+    }
+
+    /// Whether this agent could learn of a stop, and as a member also vote.
+    pub(super) fn is_connected(&self) -> bool {
+        let (own, hearing) = (self.link.own_node(), &self.membership.hearing);
+        let is_alone = self
+            .membership
+            .bundle()
+            .is_some_and(|bundle| bundle.census().is_some_and(|census| census.electors().eq([own])));
+        let hears = self.has_synced && self.link.connected().iter().any(|node| hearing.is_member(node));
+        (is_alone || hears) && (self.node.can_vote() || !hearing.is_enrolled())
+    }
+}
+
+async fn pass_on_requests(backend: AgentBackend) {
+    loop {
+        tokio::time::sleep(PASS_ON_EVERY).await;
+        let requests = backend.membership.hearing.take_due();
+        let others = collectors(&backend.membership.documents.subscribe())
+            .into_iter()
+            .filter(|node| *node != backend.link.own_node() && !requests.is_empty());
+        // The next round repeats them.
+        futures::future::join_all(
+            others.map(|node| backend.call::<()>(node, Call::Heard { requests: requests.clone() })),
+        )
+        .await;
+    }
+}

@@ -1,0 +1,286 @@
+//! Garbage collection of blobs and slots, which spares data of which this node may have the last copy.
+//!
+//! A publisher uploads a release's chunks to one agent, before the manifest. They are retained until enough other
+//! members have the complete release. Uploads that no manifest refers to are retained for an hour.
+
+mod publications;
+mod releases;
+mod versions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use groundswell_delta::{EntryKind, Tree};
+use groundswell_protocol::digest::Digest;
+
+use self::publications::Publications;
+pub(super) use self::releases::{Releases, RetentionPlan};
+use groundswell_api::versions::{CleanReport, CleanRequest};
+use groundswell_storage::slots::{Component, Slots};
+use groundswell_storage::store::blobs::{BlobStore, StoreError};
+
+/// How long an upload waits for its manifest. Publishing a large release over a slow uplink takes time.
+const ARRIVAL_RETENTION: Duration = Duration::from_secs(3_600);
+
+/// More than the chunk count of the largest tree.
+const ARRIVALS_MAX: usize = 1 << 20;
+
+/// Recently uploaded blobs. Clones share the state.
+#[derive(Clone)]
+pub(super) struct Arrivals {
+    arrived_at: Arc<Mutex<BTreeMap<Digest, Instant>>>,
+    publications: Publications,
+}
+
+impl Arrivals {
+    /// Blobs present at start-up count as just arrived, since their age is unknown.
+    pub(super) fn new(here: impl Iterator<Item = Digest>) -> Self {
+        let now = Instant::now();
+        let arrived = here.take(ARRIVALS_MAX).map(|blob| (blob, now)).collect();
+        Self { arrived_at: Arc::new(Mutex::new(arrived)), publications: Publications::default() }
+    }
+
+    /// Records that a publisher asked which of these blobs are missing.
+    pub(super) fn announce(&self, blobs: &BTreeSet<Digest>) {
+        self.publications.record_query(blobs);
+    }
+
+    /// Records that the manifest of this tree arrived.
+    pub(super) fn published(&self, tree: &Digest) {
+        self.publications.finish(tree);
+    }
+
+    /// Abandons the publication that ran out of space at `blob`. Forgets its blobs and returns them.
+    pub(super) fn abandon(&self, blob: &Digest) -> BTreeSet<Digest> {
+        let blobs = self.publications.abandon(blob);
+        self.forget(&blobs, Instant::now());
+        blobs
+    }
+
+    /// Must be called before the blob is in the store.
+    pub(super) fn record(&self, blob: Digest) {
+        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if arrivals.len() < ARRIVALS_MAX {
+            arrivals.insert(blob, Instant::now());
+        }
+    }
+
+    /// Forgets blobs of obsolete releases, unless uploaded again after the given arrival of the manifest.
+    fn forget_obsolete(&self, over: &BTreeMap<Digest, Instant>) {
+        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        arrivals.retain(|blob, at| over.get(blob).is_none_or(|until| *at > *until));
+    }
+
+    /// Forgets those of `blobs` that were last uploaded no later than `until`.
+    fn forget(&self, blobs: &BTreeSet<Digest>, until: Instant) {
+        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        arrivals.retain(|blob, at| *at > until || !blobs.contains(blob));
+    }
+
+    /// Blobs uploaded within [`ARRIVAL_RETENTION`] before `now`.
+    fn recent(&self, now: Instant) -> BTreeSet<Digest> {
+        let mut arrivals = self.arrived_at.lock().unwrap_or_else(PoisonError::into_inner);
+        arrivals.retain(|_, at| now.saturating_duration_since(*at) < ARRIVAL_RETENTION);
+        arrivals.keys().copied().collect()
+    }
+}
+
+/// Blobs to retain besides those that rollouts refer to: recent uploads, and chunks of `scarce` trees that are in no
+/// slot. Reads indexes from disk.
+fn retained_blobs(
+    store: &BlobStore,
+    arrivals: &Arrivals,
+    scarce: &BTreeSet<Digest>,
+    in_slot: &dyn Fn(&Digest) -> bool,
+    now: Instant,
+) -> BTreeSet<Digest> {
+    let mut kept = arrivals.recent(now);
+    for tree in scarce {
+        let index = match store.read(tree) {
+            Ok(Some(index)) => index,
+            // Unreadable for now, so any blob may belong to it.
+            Err(StoreError::Disk { .. }) => return store.digests().into_iter().collect(),
+            // Without its index a tree cannot be built from chunks by anybody.
+            _ => continue,
+        };
+        let Ok(tree) = Tree::decode(&index) else { continue };
+        kept.extend(chunks_of(&tree).filter(|chunk| !in_slot(chunk)));
+    }
+    kept
+}
+
+/// The clean-up for a release that lacks space for this reason. Old versions give way to it, unless the store's own
+/// limit is the cause: slots do not count towards that.
+pub(super) fn to_make_room(why: &str) -> CleanRequest {
+    CleanRequest { versions: (!why.contains("store_bytes_max")).then_some(0), ..CleanRequest::default() }
+}
+
+#[derive(Clone)]
+pub(super) struct GarbageCollector {
+    pub(super) slots: Arc<Slots>,
+    pub(super) store: BlobStore,
+    pub(super) arrivals: Arrivals,
+    pub(super) data: PathBuf,
+    pub(super) request: CleanRequest,
+}
+
+impl GarbageCollector {
+    /// Removes unneeded slots and deltas, and chunks that are also in a slot or belong to obsolete releases.
+    ///
+    /// `referenced` are the blobs that releases refer to, `scarce` the trees of which this node may have the last copy.
+    /// Anything that arrived after `listed_at` stays.
+    pub(super) fn clean(
+        &self,
+        needs: &RetentionPlan,
+        mut referenced: BTreeSet<Digest>,
+        mut scarce: BTreeSet<Digest>,
+        listed_at: Instant,
+    ) -> CleanReport {
+        for (tree, learnt) in &needs.obsolete_trees {
+            self.arrivals.forget(&self.chunks(tree), *learnt);
+        }
+        self.arrivals.forget_obsolete(&needs.obsolete_blobs);
+        scarce.retain(|tree| !needs.obsolete_trees.contains_key(tree));
+        scarce.extend(&needs.wanted_trees);
+        let counted_on = self.store.queried_since(needs.newest);
+        let mut needed: BTreeSet<Digest> = scarce.iter().flat_map(|tree| self.chunks(tree)).collect();
+        needed.extend(&counted_on);
+        needed.retain(|chunk| !self.store.is_complete(chunk));
+        let report = self.clean_slots(needs, &needed, listed_at);
+        if report.dry_run {
+            return report;
+        }
+        referenced.retain(|blob| !needs.obsolete_blobs.contains_key(blob));
+        let in_slot = |chunk: &_| self.slots.locate_chunk(chunk).is_some();
+        referenced.extend(counted_on);
+        referenced.extend(retained_blobs(&self.store, &self.arrivals, &scarce, &in_slot, Instant::now()));
+        if let Err(error) = self.store.retain_as_of(&referenced, listed_at) {
+            tracing::warn!("Old blobs were not cleaned up: {error}.");
+        }
+        report
+    }
+
+    /// The chunks of a tree; empty if its index is in neither the store nor a slot.
+    fn chunks(&self, tree: &Digest) -> BTreeSet<Digest> {
+        let index = self.store.read(tree).ok().flatten().or_else(|| self.slots.read_index(tree));
+        let tree = index.and_then(|index| Tree::decode(&index).ok());
+        tree.iter().flat_map(chunks_of).collect()
+    }
+
+    /// Extends `keep` by the slots that a pending release needs as a source of chunks.
+    fn with_sources(&self, slots: &Component, keep: &[Digest], mut needed: BTreeSet<Digest>) -> Vec<Digest> {
+        let mut keep = keep.to_vec();
+        if needed.is_empty() {
+            return keep;
+        }
+        for tree in &keep {
+            let held = self.chunks(tree);
+            needed.retain(|chunk| !held.contains(chunk));
+        }
+        for slot in slots.slots().into_iter().filter(|_| !needed.is_empty()) {
+            if !keep.contains(&slot.tree)
+                && self.chunks(&slot.tree).iter().any(|chunk| needed.contains(chunk))
+            {
+                keep.push(slot.tree);
+            }
+        }
+        keep
+    }
+}
+
+fn chunks_of(tree: &Tree) -> impl Iterator<Item = Digest> + use<'_> {
+    let files = tree.entries().iter().filter_map(|entry| match &entry.kind {
+        EntryKind::File { chunks, .. } => Some(chunks),
+        _ => None,
+    });
+    files.flatten().map(|chunk| Digest(*chunk.digest.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_delta::{ChunkRef, Entry, TreePath};
+    use groundswell_storage::store::blobs::StoreLimits;
+
+    use super::*;
+
+    #[test]
+    fn scarce_chunks_are_retained_and_recent_uploads_expire_after_an_hour() {
+        let folder = tempfile::tempdir().expect("a place");
+        let store = BlobStore::open(&folder.path().join("blobs"), StoreLimits { total_bytes: 1 << 30 });
+        let store = store.expect("a store");
+        let chunks = BTreeSet::from([Digest::of(b"one"), Digest::of(b"another")]);
+        let of_tree = chunks.iter().map(|chunk| ChunkRef { digest: chunk.0.into(), bytes: 7 });
+        let path = TreePath::new("program").expect("a path");
+        let (bytes, digest) = (14, Digest::of(b"a file").0.into());
+        let kind = EntryKind::File { executable: false, bytes, digest, chunks: of_tree.collect() };
+        let tree = Tree::new(vec![Entry { path, kind, private: None }]).expect("a tree");
+        let index = store.insert(&tree.encode()).expect("stored");
+        let stranger = store.insert(b"handed in, named by nothing").expect("stored");
+        let arrivals = Arrivals::new(std::iter::empty());
+        arrivals.record(stranger);
+        let now = Instant::now();
+        let scarce = BTreeSet::from([index]);
+        let both: BTreeSet<Digest> = chunks.iter().copied().chain([stranger]).collect();
+        assert_eq!(retained_blobs(&store, &arrivals, &scarce, &|_| false, now), both);
+        assert_eq!(
+            retained_blobs(&store, &arrivals, &BTreeSet::new(), &|_| false, now),
+            BTreeSet::from([stranger])
+        );
+        let later = now + ARRIVAL_RETENTION;
+        assert_eq!(retained_blobs(&store, &arrivals, &scarce, &|_| false, later), chunks);
+        assert!(retained_blobs(&store, &arrivals, &BTreeSet::new(), &|_| false, later).is_empty());
+        assert!(retained_blobs(&store, &arrivals, &scarce, &|_| true, later).is_empty(), "a slot has them");
+    }
+
+    /// A tree of one file with this one chunk.
+    fn tree_of(content: &[u8]) -> Tree {
+        let (digest, bytes) = (Digest::of(content).0.into(), u32::try_from(content.len()).expect("small"));
+        let chunks = vec![ChunkRef { digest, bytes }];
+        let kind = EntryKind::File { executable: false, bytes: bytes.into(), digest, chunks };
+        let path = TreePath::new("program").expect("a path");
+        Tree::new(vec![Entry { path, kind, private: None }]).expect("a tree")
+    }
+
+    /// Cleans a store with one obsolete release and one being published. With `counted_on`, the publisher has asked
+    /// about a chunk that both share.
+    fn blobs_after_clean_up(counted_on: bool) -> Vec<Digest> {
+        let folder = tempfile::tempdir().expect("a place");
+        let store = BlobStore::open(&folder.path().join("blobs"), StoreLimits { total_bytes: 1 << 30 });
+        let store = store.expect("a store");
+        let slots = Arc::new(Slots::open(&folder.path().join("components")).expect("slots"));
+        let stock = GarbageCollector {
+            slots,
+            store: store.clone(),
+            arrivals: Arrivals::new(std::iter::empty()),
+            data: folder.path().to_owned(),
+            request: CleanRequest::default(),
+        };
+        let index = store.insert(&tree_of(OBSOLETE).encode()).expect("stored");
+        stock.arrivals.record(index);
+        for content in [OBSOLETE, NEXT] {
+            stock.arrivals.record(Digest::of(content));
+            store.insert(content).expect("stored");
+        }
+        let learnt = Instant::now();
+        let needs = RetentionPlan {
+            obsolete_blobs: BTreeMap::from([(index, learnt)]),
+            obsolete_trees: BTreeMap::from([(index, learnt)]),
+            newest: Some(learnt),
+            ..RetentionPlan::default()
+        };
+        assert!(!counted_on || store.query(&Digest::of(OBSOLETE)));
+        stock.clean(&needs, BTreeSet::from([index]), BTreeSet::new(), Instant::now());
+        store.digests()
+    }
+
+    const OBSOLETE: &[u8] = b"of a release that was stopped";
+    const NEXT: &[u8] = b"of one that is being published";
+
+    #[test]
+    fn blobs_of_obsolete_release_are_removed_unless_a_publisher_relies_on_them() {
+        assert_eq!(blobs_after_clean_up(false), [Digest::of(NEXT)]);
+        assert_eq!(blobs_after_clean_up(true).len(), 2);
+    }
+}

@@ -1,0 +1,44 @@
+//! Machines that lack a done release, in words.
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::facts::BehindReason;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::status::{BehindStatus, Status};
+use groundswell_units::formatting::span;
+
+/// Follows the machine's name, as in "lacks web 2.0: it is pinned".
+pub fn describe(behind: &BehindStatus) -> String {
+    let BehindStatus { component, version, note, .. } = behind;
+    let words = if note.is_empty() { String::new() } else { format!(" ({note})") };
+    let when = behind.retry_in_ms.map_or_else(|| "later".to_owned(), |ms| format!("in {}", span(ms)));
+    let why = match behind.reason {
+        BehindReason::UnderWay => "it is on the way there".to_owned(),
+        BehindReason::Failed => format!(
+            "its trial failed{words}; it is tried again {when}, or at once by `swell component start {component}` on that machine"
+        ),
+        BehindReason::Blocked => format!("it cannot take it{words}"),
+        BehindReason::Pinned => "it is pinned".to_owned(),
+        BehindReason::Window => "it waits for the plan's next window".to_owned(),
+        BehindReason::Waiting => format!("it waits for {note}"),
+        BehindReason::Silent => "it is not heard from".to_owned(),
+        BehindReason::AgentTooOld => "its agent is too old".to_owned(),
+        BehindReason::Unknown => "`swell status` on that machine says why".to_owned(),
+    };
+    format!("lacks {component} {version}: {why}")
+}
+
+pub fn by_machine(status: &Status) -> BTreeMap<NodeId, Vec<&BehindStatus>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    status.behind.iter().for_each(|behind| all.entry(behind.node).or_default().push(behind));
+    all
+}
+
+/// This machine first, then what will not end by itself.
+pub fn by_urgency(status: &Status) -> Vec<&BehindStatus> {
+    let mut all: Vec<_> = status.behind.iter().collect();
+    all.sort_by_key(|one| {
+        (one.node != status.node, !matches!(one.reason, BehindReason::Failed | BehindReason::Blocked))
+    });
+    all
+}

@@ -1,0 +1,139 @@
+//! Explains delays that the tally does not show: unmet requirements, trials not yet started, doubtful failures.
+
+use groundswell_protocol::bounds::{ATTEMPTS_MAX, JURY_MAX};
+use groundswell_protocol::facts::{Failure, VoteState};
+use groundswell_protocol::node::event::{Hold, Stage};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status, VoteStatus};
+use groundswell_units::formatting::{count, seconds, truncated_list};
+
+use crate::describe::{describe_ending, describe_hold};
+use crate::{NODES_SHOWN, name};
+
+/// An open node sends beacons every few seconds.
+const OFF_AFTER_MS: u64 = 15_000;
+
+/// A line for each requirement that is not met, in the fleet or on this node.
+pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
+    let waits_here = rollout.my_stage == Stage::Staged && rollout.ending != Some(Ending::Stopped);
+    let line = |required: &RequirementStatus| {
+        let RequirementStatus { component, min_sequence, done } = required;
+        let state = if !done {
+            state_in_fleet(status, required)
+        } else if waits_here && is_unconfirmed_here(status, required) {
+            format!("that is done, but not confirmed on this node; see `swell rollout explain {component}`")
+        } else {
+            return None;
+        };
+        Some(format!("It requires {component} with sequence {min_sequence} or higher: {state}."))
+    };
+    rollout.requires.iter().filter_map(line).collect()
+}
+
+fn is_unconfirmed_here(status: &Status, required: &RequirementStatus) -> bool {
+    status.components.iter().filter(|here| here.component == required.component).any(|here| {
+        here.installed.anchor.as_ref().is_none_or(|slot| slot.order.sequence < required.min_sequence)
+    })
+}
+
+/// Describes the best release that could meet the requirement, preferring one in progress.
+fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
+    let RequirementStatus { component, min_sequence, .. } = required;
+    let rollout = status
+        .rollouts
+        .iter()
+        .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
+        .max_by_key(|other| (other.ending.is_none(), other.order));
+    let past = status
+        .ended
+        .iter()
+        .filter(|other| other.component == *component && other.order.sequence >= *min_sequence)
+        .max_by_key(|other| other.order);
+    let (release, ending, why) = match (rollout, past) {
+        (Some(other), _) => match other.ending {
+            None => return format!("{} has not ended ({})", name(other), describe_hold(other.hold)),
+            Some(Ending::Done) if !other.select.is_everybody() => {
+                let audience = groundswell_release::audiences::describe(&other.select);
+                return format!(
+                    "{} is done only for {audience}, so it must be released for these machines too",
+                    name(other)
+                );
+            }
+            Some(ending) => (name(other), ending, other.stopped_why.as_deref()),
+        },
+        (None, Some(other)) => (format!("sequence {}", other.order.sequence), other.ending, None),
+        (None, None) => return "no such release is known here".to_owned(),
+    };
+    let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
+    format!("{release} was {}{why}, so a new release of {component} is needed", describe_ending(ending))
+}
+
+/// Other open nodes that have not begun. Their votes do not say why.
+pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<String> {
+    let waiting = rollout
+        .votes
+        .iter()
+        .filter(|vote| vote.rank < rollout.open && vote.node != status.node)
+        .filter(|vote| matches!(vote.state, None | Some(VoteState::Staged)));
+    let are_explained = waiting.clone().count() <= (rollout.tally.deferred + rollout.tally.pinned) as usize;
+    if rollout.hold != Hold::WaitingForHealth || are_explained {
+        return None;
+    }
+    // Beyond a jury's size, a machine may be neither heard nor linked and yet at work.
+    let is_off = |vote: &&VoteStatus| {
+        let mut members = status.members.iter().filter(|_| status.members.len() <= JURY_MAX);
+        let member = members.find(|member| member.enrolment.node == vote.node);
+        member.is_some_and(|member| !member.linked && member.silent_ms.is_none_or(|ms| ms > OFF_AFTER_MS))
+    };
+    let (off, others): (Vec<_>, Vec<_>) = waiting.partition(is_off);
+    let names = |votes: &[&VoteStatus]| {
+        truncated_list(&votes.iter().map(|vote| vote.node.short()).collect::<Vec<_>>(), NODES_SHOWN)
+    };
+    let id = rollout.rollout.0.short();
+    let of_off = (!off.is_empty()).then(|| {
+        let now = match rollout.open < rollout.members {
+            true => format!("`swell rollout promote {id}` opens the next wave now"),
+            false => {
+                format!("`swell rollout promote {id} --to done` ends it now, whatever the others' trials say")
+            }
+        };
+        format!(
+            "Open, and silent as if off: {}. It goes on without such a node at most {} after opening it; {now}.",
+            names(&off),
+            seconds(rollout.plan.stage_s)
+        )
+    });
+    let of_others = (!others.is_empty()).then(|| {
+        format!(
+            "No trial is known to have begun on {}: a node may be off, still be fetching, measuring its old version, or \
+             queued behind other trials (`trials_at_once`). Run `swell rollout explain {id}` on that machine.",
+            names(&others)
+        )
+    });
+    Some(of_off.into_iter().chain(of_others).collect::<Vec<_>>().join("\n"))
+}
+
+pub(super) fn shut_down(rollout: &RolloutStatus) -> Option<String> {
+    let tally = &rollout.tally;
+    let then = match tally.left > tally.good {
+        true => "They are more than have proved it good, so it waits for them to come back if no others do.",
+        false => "It goes on without them.",
+    };
+    (tally.left > 0).then(|| {
+        format!(
+            "Shut down in order during the trial or bake, which is no failure: {}. {then}",
+            count(tally.left, "node")
+        )
+    })
+}
+
+/// Explains why failures without a healthy old version do not stop the rollout.
+pub(super) fn doubt(rollout: &RolloutStatus) -> Option<String> {
+    rollout.votes.iter().any(|vote| vote.state == Some(VoteState::Failed(Failure::Doubt))).then(|| {
+format!(
+            "A failure is doubtful where there is no old version, as with a first release, or that fails too: \
+             the machine may be the cause. Such a node tries up to {ATTEMPTS_MAX} times and does not count as bad. \
+             If the release is at fault, run `swell rollout abort {}` and release a fix.",
+rollout.rollout.0.short())
+})
+}

@@ -1,0 +1,89 @@
+//! What an operator's command will do, to show before it is signed.
+
+use groundswell_api::promotion::{absent_jurors, ready, too_old};
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_units::formatting::count;
+
+use crate::Wording;
+use crate::rings::gates_before;
+
+pub const PAUSE: &str =
+    "nothing more is opened; running trials finish normally; resume continues the rollout";
+pub const RESUME: &str = "jurors open the next nodes as soon as the evidence allows";
+
+pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
+    let mut next = if open > rollout.members {
+        "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
+    } else if open == rollout.open {
+        format!("the open {} may run it at once; the rollout can still be stopped", count(open, "node"))
+    } else {
+        format!(
+            "{} may run it at once instead of {}, whatever their votes say; the rollout can still be stopped",
+            count(open, "node"),
+            rollout.open
+        )
+    };
+    let skipped = gates_before(rollout, open);
+    if !skipped.is_empty() {
+        next.push_str(&format!("; this goes past {}", skipped.join(", ")));
+    }
+    let gates = &rollout.gates;
+    let absent = absent_jurors(rollout);
+    let still = [
+        (rollout.paused && open <= rollout.members, "`resume`"),
+        (rollout.requires.iter().any(|required| !required.done), "the releases that it requires"),
+        (gates.start.is_some() || gates.windows.iter().any(|window| !window.open), "their window"),
+        (!gates.pins.is_empty(), "pins"),
+        (!gates.unavailable.is_empty() && absent.is_empty(), "the budget"),
+        (
+            gates.bundle.first().is_some_and(|part| part.component != rollout.component),
+            "earlier parts of the bundle",
+        ),
+    ];
+    let still: Vec<&str> = still.iter().filter(|(applies, _)| *applies).map(|(_, what)| *what).collect();
+    if !still.is_empty() {
+        next.push_str(&format!("; machines still wait for {}", still.join(", ")));
+    }
+    if !absent.is_empty() {
+        next.push_str(&without_quorum(status, rollout, open));
+    }
+    next
+}
+
+fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
+    let (wording, absent) = (Wording::of(status), absent_jurors(rollout));
+    let silent = format!(
+        "; {} of {} jurors are silent ({})",
+        absent.len(),
+        rollout.quorum.jurors,
+        wording.machines(&absent)
+    );
+    let old: Vec<_> = too_old(status).filter(|node| !absent.contains(node)).collect();
+    if old.contains(&status.node) {
+        return format!(
+            "{silent}, and machines may go on waiting for them: only an agent of 0.3.0 or later can waive that"
+        );
+    }
+    let budget = if rollout.gates.unavailable.is_empty() { "" } else { " and past the budget" };
+    let mut text = format!(
+        "{silent}, so machines begin without their news{budget}; a failing one still goes back, but the rest may need `abort`"
+    );
+    if !old.is_empty() {
+        text.push_str(&format!("; agents before 0.3.0 may go on waiting ({})", wording.machines(&old)));
+    }
+    if open <= rollout.members && ready(rollout).all(|vote| vote.rank >= open) {
+        text.push_str("; no machine that is heard is left to begin among them");
+    }
+    text
+}
+
+pub fn abort(rollout: &RolloutStatus) -> String {
+    let mut next =
+        "every node on it goes back, the failing ones at once; a fix needs a higher sequence".to_owned();
+    let others = rollout.gates.bundle.iter().filter(|part| part.component != rollout.component);
+    let others: Vec<&str> = others.map(|part| part.component.as_str()).collect();
+    if !others.is_empty() {
+        next.push_str(&format!("; the rest of its bundle goes back too: {}", others.join(", ")));
+    }
+    next
+}

@@ -1,0 +1,486 @@
+//! Human-readable text for events and states, shared by logs, console and command line.
+
+pub mod gates;
+
+use std::collections::BTreeSet;
+
+use groundswell_protocol::facts::health::{Health, HealthNumbers};
+use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, StopReason, VoteState};
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::measure::compare::Verdict;
+use groundswell_protocol::measure::condition::{Condition, RuleCondition};
+use groundswell_protocol::measure::panel::RuleSummary;
+use groundswell_protocol::measure::words::{self, amount};
+use groundswell_protocol::measure::{Action, Budget, RuleState, Unit};
+use groundswell_protocol::node::event::{Blame, Hold, ServiceStep, Stage};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::{DocumentName, Event, SignedBy};
+use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::manifest::ComponentKind;
+use groundswell_protocol::version::AgentVersion;
+
+use gates::{clock_direction, describe_pin, lacks_budget, utc, waits_for_budget};
+
+/// Component kinds by their command-line names.
+pub const KINDS: [(&str, ComponentKind); 7] = [
+    ("service", ComponentKind::Service),
+    ("application", ComponentKind::Application),
+    ("ai-model", ComponentKind::AiModel),
+    ("config", ComponentKind::Config),
+    ("kernel", ComponentKind::Kernel),
+    ("system", ComponentKind::Kernel),
+    ("security-patch", ComponentKind::SecurityPatch),
+];
+
+/// Comes before a program's own words in a sentence, which they end.
+pub const LAST_OUTPUT: &str = "; its last output: ";
+
+/// For what leaves the machine or is kept for good: a program may print secrets.
+pub fn without_output(sentence: &str) -> String {
+    sentence
+        .split_once(LAST_OUTPUT)
+        .map_or_else(|| sentence.to_owned(), |(before, _)| format!("{before}; see its logs."))
+}
+
+pub fn describe_vote(state: VoteState) -> &'static str {
+    match state {
+        VoteState::Staged => "staged",
+        VoteState::Skip(SkipReason::NoComponent) => {
+            "skips: does not have the component, or has other labels now"
+        }
+        VoteState::Skip(SkipReason::NoSpace) => "skips: cannot install it now",
+        VoteState::Skip(SkipReason::Newer) => "skips: runs a newer release",
+        VoteState::Trying => "trying",
+        VoteState::Healthy => "healthy",
+        VoteState::Failed(Failure::Unknown) => "failed",
+        // The vote does not say whether the old version fails too, or there is none.
+        VoteState::Failed(Failure::Doubt) => "failed, and no old version proved healthy",
+        VoteState::Failed(Failure::Recovered) => "failed, and the old version is healthy",
+    }
+}
+
+pub fn describe_hold(hold: Hold) -> &'static str {
+    match hold {
+        Hold::None => "nothing holds it",
+        Hold::WaitingForHealth => "waits for open nodes to prove healthy",
+        Hold::Window => "waits for its window",
+        Hold::Pinned => "waits for pinned machines",
+        Hold::Approval => "waits for approval",
+        Hold::Soak => "waits while a ring soaks",
+        Hold::Check => "waits for a ring's check",
+        Hold::CheckFailed => "held: a ring's check failed",
+        Hold::NoGoodMachine => "held: no machine of a ring runs it",
+        Hold::Bundle => "waits for another part of its bundle",
+        Hold::TooFewJurors => "held: too few jurors can be heard",
+        Hold::Failures => "held: too many open nodes failed",
+        Hold::Paused => "paused by an operator",
+        Hold::Superseded => "held: a later release is here",
+        Hold::Bound => "held: this juror opened another release of the same sequence",
+        Hold::Conflict => "stopped: two signed releases have the same sequence",
+        Hold::SignersRevoked => "held: the newest policy no longer accepts its signers",
+        Hold::CensusOutdated => "held: its census is outdated",
+        Hold::Expired => "held: it has expired",
+        Hold::SequenceTooFar => "held: its sequence is too far ahead",
+        Hold::RequirementNotDone => "held: something that it requires is not done",
+        Hold::WaitingForLeader => "waits for the leader to propose",
+        Hold::OutsideLimits => "held: it is outside the policy's limits for releases",
+        Hold::Rule => "held by a rule",
+        Hold::Comparison => "held by a comparison with machines without it",
+        Hold::NotKnown => "held: its numbers are not known yet",
+        Hold::BudgetUsedUp => "waits: the error budget is used up",
+        Hold::Ended => "ended",
+    }
+}
+
+/// Like [`describe_hold`], which cannot tell a wait for a budget from one for health.
+pub fn describe_waiting(rollout: &RolloutStatus) -> &'static str {
+    match rollout.hold {
+        _ if lacks_budget(rollout) => "held: silent machines use up its budget",
+        Hold::WaitingForHealth if waits_for_budget(rollout) => "waits for a place in its budget",
+        hold => describe_hold(hold),
+    }
+}
+
+/// `1a2b3c4d (release), 5e6f7a8b (approval:scan)`.
+pub fn describe_signers(signed_by: &[SignedBy]) -> String {
+    signed_by.iter().map(SignedBy::to_string).collect::<Vec<_>>().join(", ")
+}
+
+pub fn describe_ending(ending: Ending) -> &'static str {
+    match ending {
+        Ending::Done => "done",
+        Ending::Stopped => "stopped",
+        Ending::Superseded => "superseded",
+    }
+}
+
+/// A rollout's state in a word or two.
+pub fn describe_rollout_state(rollout: &RolloutStatus) -> &'static str {
+    match (rollout.ending, rollout.paused, rollout.hold) {
+        (Some(ending), ..) => describe_ending(ending),
+        (None, true, _) => "paused",
+        (None, false, _) if lacks_budget(rollout) => "held",
+        (None, false, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader) => "going on",
+        (None, false, _) if is_planned_wait(rollout) => "waiting",
+        (None, false, _) => "held",
+    }
+}
+
+/// Whether it waits as its plan or a pin says, so that nothing is wrong and no timer stops it.
+pub fn is_planned_wait(rollout: &RolloutStatus) -> bool {
+    match rollout.hold {
+        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check => true,
+        Hold::Bundle => rollout.gates.bundle.iter().all(|part| part.rollout.is_some()),
+        _ => false,
+    }
+}
+
+/// Whether it is held, or waits for an approval. A later release that supersedes it is no trouble.
+pub fn needs_operator(rollout: &RolloutStatus) -> bool {
+    let state = describe_rollout_state(rollout);
+    state == "held" && rollout.hold != Hold::Superseded
+        || state == "waiting" && rollout.hold == Hold::Approval
+}
+
+pub fn describe_stage(stage: Stage) -> &'static str {
+    match stage {
+        Stage::NotMine => "not for this node",
+        Stage::Known => "known",
+        Stage::Fetching => "fetching",
+        Stage::Staging => "staging",
+        Stage::Staged => "staged",
+        Stage::Freshening => "open, waits for fresh news",
+        Stage::Announcing => "announcing the switch",
+        Stage::Activating => "switching",
+        Stage::Trial => "on trial",
+        Stage::Healthy => "healthy",
+        Stage::Reverting => "going back",
+        Stage::Reprobing => "back on the old version, probing it",
+        Stage::Failed => "failed",
+        Stage::Reverted => "reverted",
+        Stage::Confirmed => "confirmed",
+        Stage::Skipped => "takes no part",
+        Stage::Stuck => "stuck: unhealthy, with nothing to go back to",
+    }
+}
+
+/// As in JSON and metrics.
+pub fn step_name(step: ServiceStep) -> &'static str {
+    match step {
+        ServiceStep::Switch => "switch",
+        ServiceStep::Rollback => "rollback",
+        ServiceStep::Hook => "hook",
+        ServiceStep::Snapshot => "snapshot",
+        ServiceStep::Restore => "restore",
+        ServiceStep::Traffic => "traffic",
+        ServiceStep::Command => "command",
+        ServiceStep::Failure => "failure",
+        ServiceStep::HealRestart => "heal_restart",
+        ServiceStep::HealRepair => "heal_repair",
+        ServiceStep::HealPrevious => "heal_previous",
+        ServiceStep::HealStop => "heal_stop",
+        ServiceStep::Scale => "scale",
+        ServiceStep::Maintenance => "maintenance",
+        ServiceStep::Reload => "reload",
+        ServiceStep::Secret => "secret",
+    }
+}
+
+pub fn describe_stop_reason(reason: StopReason) -> &'static str {
+    match reason {
+        StopReason::Expired => "it made no progress for too long",
+        StopReason::Bundle => "another part of its bundle was stopped",
+        StopReason::Evidence => "enough nodes failed",
+        StopReason::Comparison => "machines with it measure worse than those without",
+    }
+}
+
+pub fn describe_instruction(instruction: Instruction) -> String {
+    match instruction {
+        Instruction::Flow { pause: true, .. } => "pause".to_owned(),
+        Instruction::Flow { pause: false, .. } => "resume".to_owned(),
+        Instruction::Promote(open) => format!("promote to {}", nodes(open)),
+        Instruction::Approve(ring) => format!("approve the plan's ring number {}", u64::from(ring) + 1),
+        Instruction::Waive(waiver) => {
+            format!("go on without {} of the jurors on {}", waiver.absent.count_ones(), nodes(waiver.open))
+        }
+        Instruction::Stop => "abort".to_owned(),
+    }
+}
+
+/// `1 node`, `2 nodes`.
+pub fn nodes(number: u32) -> String {
+    if number == 1 { "1 node".to_owned() } else { format!("{number} nodes") }
+}
+
+pub fn describe_blame(blame: Blame) -> &'static str {
+    match blame {
+        Blame::Peer => "the peer",
+        Blame::Signer => "its signer",
+        Blame::Nobody => "nobody",
+        Blame::Disk => "this machine's disk",
+    }
+}
+
+/// Summarises probe statistics; empty before the first attempt.
+pub fn describe_health_numbers(numbers: &HealthNumbers) -> String {
+    let HealthNumbers { passed, failed, restarts, slowest_micros, .. } = *numbers;
+    if passed == 0 && failed == 0 && restarts == 0 {
+        return String::new();
+    }
+    let mut summary = format!("{passed} passed, {failed} failed");
+    if restarts > 0 {
+        summary.push_str(&format!(", {restarts} restarts"));
+    }
+    if slowest_micros > 0 {
+        summary.push_str(&format!(", slowest {}", format_micros(slowest_micros)));
+    }
+    summary
+}
+
+fn format_micros(micros: u32) -> String {
+    match micros {
+        0..1_000 => format!("{micros} µs"),
+        1_000..1_000_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),
+        _ => format!("{}.{} s", micros / 1_000_000, micros % 1_000_000 / 100_000),
+    }
+}
+
+pub fn describe_health(health: Health) -> &'static str {
+    match health {
+        Health::Unknown => "not judged yet",
+        Health::Healthy => "healthy",
+        Health::Unhealthy => "unhealthy",
+    }
+}
+
+/// `40 % left`, or `used up`.
+pub fn describe_budget_left(budget: &Budget) -> String {
+    if budget.is_used_up() {
+        "used up".to_owned()
+    } else {
+        format!("{} left", amount(budget.left, Unit::Share))
+    }
+}
+
+/// The rules that fire, are pending or are not known, the most urgent first.
+pub fn notable_rules(condition: &Condition) -> Vec<&RuleCondition> {
+    let is_notable = |rule: &&RuleCondition| !matches!(rule.state, RuleState::Ok | RuleState::Unused(_));
+    let mut rules: Vec<_> = condition.rules.iter().filter(is_notable).collect();
+    // Two rules on one metric lack the same value.
+    let mut unknown = BTreeSet::new();
+    rules.retain(|one| one.state.why_not_known().is_none() || unknown.insert(&one.rule.metric));
+    rules.sort_by_key(|rule| std::cmp::Reverse(rule.level()));
+    rules
+}
+
+/// The [`rule_concern`] of a rule that has found the release worse, and holds or stops it.
+pub const CONCERN_SERIOUS: u8 = 4;
+
+/// How much attention a rule of a rollout deserves; 0 if all is well with it.
+pub fn rule_concern(one: &RuleSummary) -> u8 {
+    let concern = match one.comparison.as_ref().map(|comparison| comparison.verdict) {
+        Some(Verdict::Worse) => CONCERN_SERIOUS,
+        Some(Verdict::Unclear) => 3,
+        Some(Verdict::NotKnown) => 2,
+        Some(Verdict::NotWorse | Verdict::NoControls | Verdict::OneMachine) => 0,
+        None if one.firing > 0 => CONCERN_SERIOUS,
+        None if one.pending > 0 => 3,
+        None if one.not_known > 0 => 2,
+        None => 0,
+    };
+    if one.rule.then == Action::Warn { concern.min(1) } else { concern }
+}
+
+/// The rollout that an event is about.
+pub fn rollout_of(event: &Event) -> Option<RolloutId> {
+    match event {
+        Event::Rollout { rollout, .. }
+        | Event::Vote { rollout, .. }
+        | Event::Opened { rollout, .. }
+        | Event::Term { rollout, .. }
+        | Event::Proposed { rollout, .. }
+        | Event::StopBallot { rollout, .. }
+        | Event::Stopped { rollout, .. }
+        | Event::StopTakenBack { rollout }
+        | Event::Done { rollout }
+        | Event::Commanded { rollout, .. }
+        | Event::Holding { rollout, .. }
+        | Event::Stage { rollout, .. }
+        | Event::Compared { rollout, .. }
+        | Event::Checked { rollout, .. }
+        | Event::Trouble { rollout, .. } => Some(*rollout),
+        Event::Recovered { .. }
+        | Event::Refused { .. }
+        | Event::Policy { .. }
+        | Event::Census { .. }
+        | Event::Conflict { .. }
+        | Event::Cloned
+        | Event::Switched { .. }
+        | Event::Health { .. }
+        | Event::PersistFailed
+        | Event::Service { .. }
+        | Event::Alert { .. }
+        | Event::Pinned { .. }
+        | Event::Killed { .. }
+        | Event::Clock { .. }
+        | Event::Maintenance { .. }
+        | Event::FreezeSuspected { .. }
+        | Event::Synced { .. } => None,
+        Event::NeedsAgent { name, .. } => match name {
+            DocumentName::Release { rollout, .. } => Some(*rollout),
+            DocumentName::Policy { .. } | DocumentName::Census { .. } => None,
+        },
+    }
+}
+
+/// An event as one sentence. The caller shows the rollout id separately.
+pub fn describe_event(event: &Event) -> String {
+    match event {
+        Event::Recovered { boot } => format!("Recovered: this node signs again (start {boot})."),
+        Event::Refused { from, why } => {
+            let from = from.map_or("this machine".to_owned(), |from| from.short());
+            format!(
+                "Refused something from {from}: {}; at fault: {}.",
+                why.words(),
+                describe_blame(why.blame())
+            )
+        }
+        Event::Policy { version } => format!("Policy {version} is active."),
+        Event::Census { version, members } => {
+            format!("Census {version} is active: {members} member{}.", if *members == 1 { "" } else { "s" })
+        }
+        Event::Conflict { what } => format!("Conflict: {what}."),
+        Event::Cloned => {
+            "Another machine uses this node's key: it signs nothing more until one of them has a new key."
+                .to_owned()
+        }
+        Event::Rollout { component, version, order, members, .. } => {
+            let sequence = order.sequence;
+            format!("Accepted release {component} {version} (sequence {sequence}) for {}.", nodes(*members))
+        }
+        Event::Vote { node, state, attempt, numbers, note, .. } => {
+            vote_sentence(&node.short(), *state, *attempt, numbers, note)
+        }
+        Event::Opened { from, to, .. } => format!("Opened {}, up from {from}.", nodes(*to)),
+        Event::Term { term, leader, .. } => format!("Term {term}: {} leads.", leader.short()),
+        Event::Proposed { term, open, .. } => format!("Proposed to open {}, in term {term}.", nodes(*open)),
+        Event::StopBallot { reason, .. } => {
+            format!("This juror votes to stop: {}.", describe_stop_reason(*reason))
+        }
+        Event::Stopped { why, .. } => format!("Stopped: {why}."),
+        Event::Service { component, what, .. } => format!("{component}: {what}."),
+        Event::Alert { component, rule, firing, value } => {
+            format!("{component}: {}.", words::alert(rule, *firing, *value))
+        }
+        Event::Pinned { pin } if pin.until == 0 => {
+            format!("A pin was lifted: {}.", describe_pin(pin, PublicKey::short))
+        }
+        Event::Pinned { pin } => format!(
+            "Pinned: {} until {}{}.",
+            describe_pin(pin, PublicKey::short),
+            utc(pin.until),
+            note_suffix(&pin.reason)
+        ),
+        Event::Killed { kill } if kill.is_lifted => format!("The kill of the flag {} was lifted.", kill.flag),
+        Event::Killed { kill } => format!("The flag {} was killed{}.", kill.flag, note_suffix(&kill.reason)),
+        Event::Clock { ahead_s: 0 } => "This machine's clock agrees with the fleet's again.".to_owned(),
+        Event::Clock { ahead_s } => {
+            format!(
+                "This machine's clock is {} s {}: set it. Meanwhile windows go by most electors' time.",
+                ahead_s.unsigned_abs(),
+                clock_direction(*ahead_s)
+            )
+        }
+        Event::Checked { node, passed, note, .. } => {
+            format!(
+                "The ring's check {} on {}{}.",
+                if *passed { "passed" } else { "failed" },
+                node.short(),
+                note_suffix(note)
+            )
+        }
+        Event::Maintenance { job, what, .. } => format!("maintenance {job}: {what}."),
+        Event::Compared { what, .. } => format!("Compared: {what}."),
+        Event::StopTakenBack { .. } => {
+            "Its stop no longer applies: the fleet's policy removed the keys that had caused it.".to_owned()
+        }
+        Event::Done { .. } => "Done: the release is complete on the fleet.".to_owned(),
+        Event::Commanded { instruction, note, .. } => {
+            format!("An operator ordered: {}{}.", describe_instruction(*instruction), note_suffix(note))
+        }
+        Event::Holding { hold, .. } => format!("This rollout: {}.", describe_hold(*hold)),
+        Event::Stage { from, to, note, .. } => {
+            format!(
+                "This node: {} (before: {}){}.",
+                describe_stage(*to),
+                describe_stage(*from),
+                note_suffix(note)
+            )
+        }
+        Event::Switched { component, tree, revert } => {
+            let how = if *revert { "Reverted" } else { "Switched" };
+            format!("{how} {component}: tree {} is active.", tree.short())
+        }
+        Event::Health { component, report } => {
+            format!("{component} is {}{}.", describe_health(report.health), note_suffix(&report.note))
+        }
+        Event::Trouble { what, .. } => format!("Error: {what}; will retry."),
+        Event::PersistFailed => {
+            "The disk refused a write: nothing that depends on it was sent, and it is tried again.".to_owned()
+        }
+        Event::FreezeSuspected { heard, needed } => format!(
+            "No fresh news from enough electors ({heard} of {needed}): this node may be cut off from them."
+        ),
+        Event::NeedsAgent { needs, name } => needs_agent_sentence(*needs, name),
+        Event::Synced { with, learned } => format!("Synced with {}: {learned} new facts.", with.short()),
+    }
+}
+
+/// Explains that a document needs a newer agent.
+pub fn needs_agent_sentence(needs: AgentVersion, name: &DocumentName) -> String {
+    let what = match name {
+        DocumentName::Release { .. } => "it takes no part, and keeps what it runs",
+        DocumentName::Policy { .. } | DocumentName::Census { .. } => {
+            "it takes no part in what follows from it"
+        }
+    };
+    format!("{name} needs agent ≥ {needs}, and this one is {}: {what}. Update this agent.", AgentVersion::OWN)
+}
+
+fn vote_sentence(node: &str, state: VoteState, attempt: u8, numbers: &HealthNumbers, note: &str) -> String {
+    let again = if attempt > 1 { format!(", attempt {attempt}") } else { String::new() };
+    let numbers = describe_health_numbers(numbers);
+    let numbers = if numbers.is_empty() { String::new() } else { format!(" ({numbers})") };
+    format!("Node {node} votes: {}{again}{numbers}{}.", describe_vote(state), note_suffix(note))
+}
+
+fn note_suffix(note: &str) -> String {
+    let note = note.trim_end_matches(['.', '?']);
+    if note.is_empty() { String::new() } else { format!(": {note}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::digest::Digest;
+
+    use super::*;
+
+    #[test]
+    fn a_vote_is_a_sentence_with_its_numbers_and_its_reason() {
+        let event = Event::Vote {
+            rollout: RolloutId(Digest([1; 32])),
+            node: PublicKey([0xab; 32]),
+            state: VoteState::Failed(Failure::Recovered),
+            attempt: 2,
+            numbers: HealthNumbers { passed: 3, failed: 4, slowest_micros: 1_250, ..Default::default() },
+            note: "GET /health answered 500 three times.".into(),
+        };
+        assert_eq!(
+            describe_event(&event),
+            "Node abababab votes: failed, and the old version is healthy, attempt 2 \
+             (3 passed, 4 failed, slowest 1.2 ms): GET /health answered 500 three times."
+        );
+    }
+}

@@ -1,0 +1,142 @@
+//! Short phrases for rings, lanes, bundles, pins and clocks.
+
+use std::collections::BTreeSet;
+
+use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::gates::{PinStatus, RingStatus, Wait};
+use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::ComponentKind;
+use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
+use groundswell_release::audiences;
+
+/// A pin that ends sooner is warned of.
+pub const PIN_ENDS_SOON_S: u64 = 24 * 3600;
+
+/// The time in Unix seconds as `2027-01-04 09:00:00 UTC`.
+pub fn utc(unix_seconds: u64) -> String {
+    let time = i64::try_from(unix_seconds).ok().and_then(|at| jiff::Timestamp::from_second(at).ok());
+    time.map_or_else(|| "the far future".to_owned(), |time| time.strftime("%F %T UTC").to_string())
+}
+
+/// `on 1a2b3c4d`, `in ring staging`, `everywhere`.
+pub fn describe_machines(machines: &Machines, name: impl Fn(&NodeId) -> String) -> String {
+    match machines {
+        Machines::One(node) => format!("on {}", name(node)),
+        Machines::Ring(ring) => format!("in ring {ring}"),
+        Machines::All => "everywhere".to_owned(),
+    }
+}
+
+/// `web is kept at 1.0.0 in ring staging`.
+pub fn describe_pin(pin: &Pin, name: impl Fn(&NodeId) -> String) -> String {
+    let component = pin.component.as_ref().map_or("every component", |component| component.as_str());
+    let machines = describe_machines(&pin.machines, name);
+    match &pin.keeps {
+        Keeps::Running => format!("{component} is kept as it is {machines}"),
+        Keeps::AtMost { version, .. } => format!("{component} is kept at {version} {machines}"),
+        Keeps::Skip { version, .. } => format!("{component} skips {version} {machines}"),
+    }
+}
+
+/// The first to end comes first.
+pub fn pins_in_force(status: &Status) -> Vec<&PinStatus> {
+    let mut pins: Vec<&PinStatus> = status.pins.iter().filter(|one| one.in_force).collect();
+    pins.sort_by_key(|one| one.pin.until);
+    pins
+}
+
+/// Those that keep the release from a member that would take it.
+pub fn pins_of<'a>(status: &'a Status, rollout: &RolloutStatus) -> Vec<&'a PinStatus> {
+    if rollout.gates.pins.is_empty() || !matches!(rollout.ending, None | Some(Ending::Done)) {
+        return Vec::new();
+    }
+    let is_later = |id: RolloutId| {
+        let mut later = status.rollouts.iter().filter(|other| other.order >= rollout.order);
+        later.any(|other| other.rollout == id && other.component == rollout.component)
+    };
+    let skipping: BTreeSet<NodeId> =
+        rollout.votes.iter().filter(|vote| takes_no_part(vote)).map(|vote| vote.node).collect();
+    let runs_later = |node: &NodeId| {
+        let found = status.members.binary_search_by_key(node, |member| member.enrolment.node);
+        found.is_ok_and(|index| status.members[index].installed.iter().any(|one| is_later(one.rollout)))
+    };
+    let mut pins = pins_in_force(status);
+    pins.retain(|one| {
+        rollout.gates.pins.contains(&one.pin.register)
+            && !matches!(&one.pin.machines, Machines::One(node) if skipping.contains(node) || runs_later(node))
+    });
+    pins
+}
+
+/// Whether the machine has no use for the release.
+pub fn takes_no_part(vote: &VoteStatus) -> bool {
+    matches!(vote.state, Some(VoteState::Skip(SkipReason::NoComponent | SkipReason::Newer)))
+}
+
+/// A budget that is used up is no news while nobody else wants to begin.
+pub fn waits_for_budget(rollout: &RolloutStatus) -> bool {
+    let gates = &rollout.gates;
+    let is_wanted = rollout.ending.is_none() && rollout.tally.waiting > 0;
+    !gates.full.is_empty() && (is_wanted || matches!(gates.my_wait, Some(Wait::Lease { .. })))
+}
+
+/// Whether silent machines alone use up a budget, so that no trial's end makes room.
+pub fn lacks_budget(rollout: &RolloutStatus) -> bool {
+    rollout.hold == Hold::WaitingForHealth
+        && waits_for_budget(rollout)
+        && rollout.gates.full.iter().any(|budget| budget.silent.len() >= budget.machines as usize)
+}
+
+/// What a release is called if no pin should block it unnoticed.
+pub fn urgency(rollout: &RolloutStatus) -> Option<&'static str> {
+    match (rollout.gates.lane, rollout.kind) {
+        (Lane::Critical, _) => Some("critical release"),
+        (_, ComponentKind::SecurityPatch) => Some("security patch"),
+        _ => None,
+    }
+}
+
+/// The last ring that is open, else the first. `None` without rings.
+pub fn current_ring(rollout: &RolloutStatus) -> Option<&RingStatus> {
+    let mut rings = rollout.gates.rings.iter().filter(|ring| ring.first < ring.end);
+    rings.clone().rfind(|ring| ring.first < rollout.open).or_else(|| rings.next())
+}
+
+/// Its lane unless that is normal, and its place in a bundle: `critical`, `part 1 of 2`.
+pub fn marks(rollout: &RolloutStatus) -> Vec<String> {
+    let gates = &rollout.gates;
+    let lane = match gates.lane {
+        Lane::Normal => None,
+        Lane::Critical => Some("critical".to_owned()),
+        other => Some(format!("{} lane", other.as_str())),
+    };
+    let part = gates.bundle.iter().position(|part| part.component == rollout.component);
+    let audience =
+        (!rollout.select.is_everybody()).then(|| format!("for {}", audiences::describe(&rollout.select)));
+    audience
+        .into_iter()
+        .chain(lane)
+        .chain(part.map(|index| format!("part {} of {}", index + 1, gates.bundle.len())))
+        .collect()
+}
+
+/// Why this machine does not begin.
+pub fn describe_wait(wait: &Wait) -> &'static str {
+    match wait {
+        Wait::Window { .. } => "waits for its window",
+        Wait::Pin { .. } => "pinned",
+        Wait::Part { .. } => "waits for an earlier part of the bundle",
+        Wait::Lane { .. } => "waits for a release of a higher lane",
+        Wait::Lease { refused: true, .. } => "waits for a place in the budget",
+        Wait::Lease { refused: false, .. } => "waits for a lease",
+    }
+}
+
+/// `ahead` or `behind`.
+pub fn clock_direction(ahead_s: i64) -> &'static str {
+    if ahead_s < 0 { "behind" } else { "ahead" }
+}

@@ -1,0 +1,511 @@
+//! Explains waits for windows, rings, pins, bundles, budgets and lanes: what ends each, when, and what helps.
+
+use groundswell_api::rollouts::next_unapproved;
+use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, PinStatus, Wait, WindowStatus};
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::pin::Machines;
+use groundswell_release::audiences::name_for_commands;
+use groundswell_units::formatting::{count, span, truncated_list};
+
+use crate::describe::gates::{
+    PIN_ENDS_SOON_S, clock_direction, current_ring, pins_of, urgency, waits_for_budget,
+};
+use crate::describe::{describe_waiting, is_planned_wait};
+use crate::{NODES_SHOWN, Wording, rings, unpin_command};
+
+/// Pins, budgets or local times that get a sentence each.
+const SHOWN: usize = 4;
+
+/// Why the fleet waits.
+pub struct Reason {
+    pub(super) sentence: String,
+    /// Completes "An operator can".
+    pub(super) advice: String,
+    /// `None` if no time ends it.
+    pub ends_at: Option<u64>,
+}
+
+pub struct Gates<'a> {
+    pub status: &'a Status,
+    pub rollout: &'a RolloutStatus,
+    pub wording: &'a Wording,
+}
+
+impl Gates<'_> {
+    /// `None` for other holds.
+    pub fn reason(&self) -> Option<Reason> {
+        match self.rollout.hold {
+            Hold::Window => Some(self.window()),
+            Hold::Approval => self.approval(),
+            Hold::Soak => self.soak(),
+            Hold::Check | Hold::CheckFailed => self.check(),
+            Hold::NoGoodMachine => self.unproven_ring(),
+            Hold::Pinned => self.pinned(),
+            Hold::Bundle => Some(self.bundle()),
+            Hold::WaitingForHealth if waits_for_budget(self.rollout) => Some(self.budget()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn command(&self, verb: &str) -> String {
+        let Self { status, rollout, .. } = self;
+        format!("swell rollout {verb} {}", name_for_commands(status, rollout))
+    }
+
+    fn window(&self) -> Reason {
+        let gates = &self.rollout.gates;
+        let closed: Vec<&WindowStatus> = gates.windows.iter().filter(|window| !window.open).collect();
+        let ends_at = closed.iter().filter_map(|window| window.changes_at).min().or(gates.start);
+        let sentence = match gates.start {
+            Some(start) if ends_at == Some(start) => {
+                format!("It waits for its start on {}.", self.wording.time(start))
+            }
+            Some(start) => format!(
+                "It waits for its start on {}, and then for its window: {}.",
+                self.wording.date(start),
+                self.windows(&closed)
+            ),
+            None if closed.is_empty() => {
+                "It waits for machines whose window has only just opened.".to_owned()
+            }
+            None => {
+                format!("It waits for its window: {}. Trials that have begun go on.", self.windows(&closed))
+            }
+        };
+        let advice = format!(
+            "wait, or `{}` and release it with another plan; `promote` does not open a window",
+            self.command("abort")
+        );
+        Reason { sentence, advice, ends_at }
+    }
+
+    fn windows(&self, windows: &[&WindowStatus]) -> String {
+        let describe = |window: &&WindowStatus| {
+            let place = match &window.zones[..] {
+                [] if self.rollout.gates.windows.len() == 1 => String::new(),
+                [] => "in the other zones ".to_owned(),
+                [zone] => format!("in zone {zone} "),
+                zones => format!("in zones {} ", truncated_list(zones, NODES_SHOWN)),
+            };
+            let change = if window.open { "closes" } else { "opens" };
+            match window.changes_at {
+                None if window.open => format!("{place}it stays open"),
+                None => format!("{place}it does not open within 400 days"),
+                Some(at) => {
+                    let there = self.wording.time_elsewhere(at, window.offset_s);
+                    let there = there.map(|time| format!(", which is {time} in {}", window.time_zone));
+                    format!("{place}it {change} on {}{}", self.wording.time(at), there.unwrap_or_default())
+                }
+            }
+        };
+        let mut parts: Vec<String> = windows.iter().take(SHOWN).map(describe).collect();
+        parts.extend((windows.len() > SHOWN).then(|| format!("and {} more", windows.len() - SHOWN)));
+        parts.join("; ")
+    }
+
+    fn approval(&self) -> Option<Reason> {
+        let ring = next_unapproved(self.rollout)?;
+        let before = current_ring(self.rollout).filter(|before| before.first < ring.first);
+        let evidence = before
+            .map(|before| format!(" Ring {} has {}.", before.plan.name, rings::votes(self.rollout, before)));
+        Some(Reason {
+            sentence: format!(
+                "It waits until an operator approves ring {} ({}).{}",
+                ring.plan.name,
+                count(ring.end - ring.first, "machine"),
+                evidence.unwrap_or_default()
+            ),
+            advice: format!("approve it with `{}`, or abort it", self.command("approve")),
+            ends_at: None,
+        })
+    }
+
+    fn soak(&self) -> Option<Reason> {
+        let ring = current_ring(self.rollout)?;
+        Some(Reason {
+            sentence: format!(
+                "It waits while ring {} stays healthy: its {}.",
+                ring.plan.name,
+                rings::soak(ring, self.wording)?
+            ),
+            advice: format!("wait, abort it, or cut the soak short with `{}`", self.promote()),
+            ends_at: rings::soak_left_ms(ring).map(|left| self.wording.after(left)),
+        })
+    }
+
+    /// By itself `promote` does not go past an approval.
+    fn promote(&self) -> String {
+        let next = self
+            .rollout
+            .gates
+            .rings
+            .iter()
+            .find(|ring| ring.first < ring.end && ring.first >= self.rollout.open);
+        match next_unapproved(self.rollout).filter(|ring| Some(*ring) == next) {
+            Some(_) => format!("{}` and then `{}", self.command("approve"), self.command("promote")),
+            None => self.command("promote"),
+        }
+    }
+
+    fn check(&self) -> Option<Reason> {
+        let ring = current_ring(self.rollout)?;
+        let (name, check) = (&ring.plan.name, rings::check(ring, self.wording)?);
+        let (sentence, advice) = match self.rollout.hold {
+            Hold::CheckFailed => (
+                format!("It is held in ring {name}, whose {check}. A check is not repeated{}.", self.stall()),
+                format!(
+                    "`{}` and release a fix, or go on all the same with `{}`",
+                    self.command("abort"),
+                    self.promote()
+                ),
+            ),
+            _ => (
+                format!("It waits in ring {name}, whose {check}. It goes on when that has passed."),
+                format!("wait, abort it, or go on without the check with `{}`", self.promote()),
+            ),
+        };
+        Some(Reason { sentence, advice, ends_at: None })
+    }
+
+    fn stall(&self) -> String {
+        let stop =
+            |left| format!(", and the rollout stops on {}", self.wording.time(self.wording.after(left)));
+        self.rollout.hold_left_ms.map(stop).unwrap_or_default()
+    }
+
+    fn unproven_ring(&self) -> Option<Reason> {
+        let ring = current_ring(self.rollout)?;
+        Some(Reason {
+            sentence: format!(
+                "It is held because no machine of ring {} is healthy on it and heard from ({}), so the ring proves nothing. It goes on when one is; otherwise nothing more opens{}.",
+                ring.plan.name,
+                rings::votes(self.rollout, ring),
+                self.stall()
+            ),
+            advice: format!(
+                "bring a machine of ring {} back, abort it, or go on without that evidence with `{}`",
+                ring.plan.name,
+                self.promote()
+            ),
+            ends_at: None,
+        })
+    }
+
+    fn pinned(&self) -> Option<Reason> {
+        let mut pins = pins_of(self.status, self.rollout);
+        // A rollout goes on without single machines, unless it has no others.
+        let is_of_group = |one: &&PinStatus| !matches!(one.pin.machines, Machines::One(_));
+        if pins.iter().any(is_of_group) {
+            pins.retain(is_of_group);
+        }
+        let (sentence, ends_at) = match &pins[..] {
+            [] => return None,
+            [one] => (
+                format!(
+                    "It waits for pinned machines, whose pin ends on {}.",
+                    self.wording.time(one.pin.until)
+                ),
+                Some(one.pin.until),
+            ),
+            _ => ("It waits for pinned machines, and goes on when their pins have ended.".to_owned(), None),
+        };
+        let commands: Vec<String> = pins.iter().map(|one| unpin_command(&one.pin, self.wording)).collect();
+        let advice = format!("wait, abort it, or lift a pin with {}", truncated_list(&commands, SHOWN));
+        Some(Reason { sentence, advice, ends_at })
+    }
+
+    fn part(&self, part: &PartStatus) -> Option<&RolloutStatus> {
+        self.status.rollouts.iter().find(|other| Some(other.rollout) == part.rollout)
+    }
+
+    fn bundle(&self) -> Reason {
+        let parts = &self.rollout.gates.bundle;
+        let missing = parts.iter().filter(|part| part.rollout.is_none());
+        let missing: Vec<String> =
+            missing.map(|part| format!("{} (sequence {})", part.component, part.order.sequence)).collect();
+        if !missing.is_empty() {
+            let missing = truncated_list(&missing, NODES_SHOWN);
+            return Reason {
+                sentence: format!(
+                    "It does not begin until all of its bundle is here, which lacks {missing}{}.",
+                    self.stall()
+                ),
+                advice: "publish the whole bundle again with `swell release publish`, or abort it".to_owned(),
+                ends_at: None,
+            };
+        }
+        let Some(other) = parts.iter().filter(|part| part.awaited).find_map(|part| self.part(part)) else {
+            let sentence = "It waits for the other parts of its bundle.".to_owned();
+            return Reason {
+                sentence,
+                advice: "wait, or abort it, which stops all parts".to_owned(),
+                ends_at: None,
+            };
+        };
+        let theirs = Gates { rollout: other, ..*self };
+        Reason {
+            sentence: format!(
+                "It waits until {} {} of its bundle gets further, which has {} of {} open ({}).",
+                other.component,
+                other.version,
+                other.open.min(other.members),
+                other.members,
+                describe_waiting(other)
+            ),
+            advice: format!(
+                "see why with `{}`, or abort it, which stops all parts",
+                theirs.command("explain")
+            ),
+            ends_at: None,
+        }
+    }
+
+    fn budget(&self) -> Reason {
+        let is_any_silent = self.rollout.gates.full.iter().any(|budget| !budget.silent.is_empty());
+        let advice = match is_any_silent {
+            true => "bring the silent machines back, or remove those that are gone with `swell fleet retire`",
+            false => "wait, or pause other rollouts so that this one gets the next place",
+        };
+        Reason {
+            sentence: format!(
+                "It waits for its budget of unavailable machines: {} ready, and a place is free when a trial ends or a silent machine is back.",
+                match self.rollout.tally.waiting {
+                    0 | 1 => "1 machine is".to_owned(),
+                    several => format!("{several} machines are"),
+                }
+            ),
+            advice: format!("{advice}; `promote` does not lift a budget"),
+            ends_at: None,
+        }
+    }
+
+    fn full_budget(&self, budget: &FullBudget) -> String {
+        let of = budget.zone.as_ref().map_or_else(|| "the fleet".to_owned(), |zone| format!("zone {zone}"));
+        let trial = |node| {
+            let is_tried = |other: &&RolloutStatus| {
+                let mut votes = other.votes.iter().filter(|vote| vote.node == node);
+                other.ending.is_none() && votes.any(|vote| vote.state == Some(VoteState::Trying))
+            };
+            let releases = self.status.rollouts.iter().filter(is_tried);
+            let releases: Vec<String> =
+                releases.map(|one| format!("{} {}", one.component, one.version)).collect();
+            let with = if releases.is_empty() {
+                String::new()
+            } else {
+                format!(" with {}", truncated_list(&releases, 2))
+            };
+            format!("{} is on trial{with}", self.wording.machine(&node))
+        };
+        let silent = budget.silent.iter().map(|node| format!("{} is silent", self.wording.machine(node)));
+        let users: Vec<String> = silent.chain(budget.on_trial.iter().copied().map(trial)).collect();
+        let users = if users.is_empty() {
+            "leases are still held".to_owned()
+        } else {
+            truncated_list(&users, NODES_SHOWN)
+        };
+        format!("The budget of {of} ({} at a time) is used up: {users}.", count(budget.machines, "machine"))
+    }
+
+    /// Why this machine does not begin although its rank is open.
+    pub(super) fn own_wait(&self) -> Option<String> {
+        if self.rollout.gates.lacks_news {
+            return Some("This machine waits for fresh news from its jurors, and too few answer.".to_owned());
+        }
+        let why = match self.rollout.gates.my_wait.as_ref()? {
+            Wait::Window { opens_at: Some(at) } => format!("its window, which opens on {}", self.wording.time(*at)),
+            Wait::Window { opens_at: None } => {
+                "its window, which does not open within 400 days by this machine's clock".to_owned()
+            }
+            Wait::Pin { register } => match self.status.pins.iter().find(|one| one.pin.register == *register) {
+                Some(one) => format!(
+                    "a pin to end on {}, or for {}",
+                    self.wording.time(one.pin.until),
+                    unpin_command(&one.pin, self.wording)
+                ),
+                None => "a pin to end".to_owned(),
+            },
+            Wait::Part { component } => {
+                format!("{component}, an earlier part of its bundle, to run here: see `swell rollout explain {component}`")
+            }
+            Wait::Lane { rollout } => match self.status.rollouts.iter().find(|other| other.rollout == *rollout) {
+                Some(other) => format!(
+                    "the trial of {} {}, which is in the {} lane and goes first",
+                    other.component,
+                    other.version,
+                    other.gates.lane.as_str()
+                ),
+                None => "the trial of a release in a higher lane".to_owned(),
+            },
+            Wait::Lease { refused: true, .. } => {
+                "a place in the budget, which is free when another machine's trial ends or a silent one is back".to_owned()
+            }
+            Wait::Lease { refused: false, needed } => format!(
+                "a lease, which {} must grant, and too few have answered: `swell status` shows who is heard",
+                count(*needed, "elector")
+            ),
+        };
+        Some(format!("This machine waits for {why}."))
+    }
+
+    fn full_budgets(&self) -> Vec<String> {
+        let full = if waits_for_budget(self.rollout) { &self.rollout.gates.full[..] } else { &[] };
+        let mut lines: Vec<String> = full.iter().take(SHOWN).map(|budget| self.full_budget(budget)).collect();
+        lines.extend(
+            (full.len() > SHOWN).then(|| format!("So are those of {} more zones.", full.len() - SHOWN)),
+        );
+        lines
+    }
+
+    fn passed_over(&self) -> Option<String> {
+        let tally = &self.rollout.tally;
+        let groups = [
+            (tally.deferred, "for a window or a pin on a ring, which it comes back to"),
+            (
+                tally.pinned,
+                "with a pin of their own, which it can do without if another of their ring runs it",
+            ),
+        ];
+        let groups = groups.iter().filter(|(number, _)| *number > 0);
+        let groups: Vec<String> = groups.map(|(number, why)| format!("{number} {why}")).collect();
+        (!groups.is_empty())
+            .then(|| format!("Open nodes that wait and count as no failure: {}.", groups.join("; ")))
+    }
+
+    /// What else applies to the rollout.
+    pub(super) fn background(&self, reason: Option<&Reason>) -> Vec<String> {
+        let gates = &self.rollout.gates;
+        let mut lines = self.full_budgets();
+        lines.extend(gates.pause.iter().map(|(note, signers)| {
+            let keys: Vec<String> = signers.iter().map(ToString::to_string).collect();
+            format!("Paused by {}{}{note}.", keys.join(", "), if note.is_empty() { "" } else { ": " })
+        }));
+        lines.extend(self.pins());
+        if self.rollout.ending.is_some() {
+            lines.extend(self.parts().map(|text| format!("Bundle: {text}.")));
+            return lines;
+        }
+        lines.extend(gates.waiver.map(|waiver| {
+            format!(
+                "An operator has let the first {} go on without {}.",
+                count(waiver.open.min(self.rollout.members), "node"),
+                count(waiver.absent.count_ones(), "juror")
+            )
+        }));
+        lines.extend(self.passed_over());
+        lines.extend(rings::overview(self.rollout));
+        if let Some(ring) = next_unapproved(self.rollout).filter(|_| self.rollout.hold != Hold::Approval) {
+            lines.push(format!(
+                "Ring {} will need an approval, which `{}` can give in advance.",
+                ring.plan.name,
+                self.command("approve")
+            ));
+        }
+        lines.extend(
+            self.schedule()
+                .filter(|_| self.rollout.hold != Hold::Window)
+                .map(|text| format!("Window: {text}.")),
+        );
+        lines.extend(self.lane().map(|text| format!("Lane: {text}.")));
+        lines.extend(self.parts().map(|text| format!("Bundle: {text}.")));
+        if !gates.windows.is_empty() {
+            lines
+                .extend(wrong_clocks(self.status, self.wording).map(|text| format!("Wrong clocks: {text}.")));
+        }
+        lines.extend(self.expiry(reason));
+        lines
+    }
+
+    pub fn schedule(&self) -> Option<String> {
+        let windows: Vec<&WindowStatus> = self.rollout.gates.windows.iter().collect();
+        (!windows.is_empty()).then(|| self.windows(&windows))
+    }
+
+    pub fn lane(&self) -> Option<String> {
+        let gates = &self.rollout.gates;
+        let effect = match gates.lane {
+            Lane::Normal => return None,
+            Lane::Critical if gates.ignores_windows => {
+                "it overtakes other releases, and the policy lets it ignore its windows"
+            }
+            Lane::Critical => "it overtakes other releases",
+            Lane::High => "on each machine it goes before normal and low releases",
+            Lane::Low => "on each machine other releases go first",
+        };
+        Some(format!("{}; {effect}", gates.lane.as_str()))
+    }
+
+    pub fn parts(&self) -> Option<String> {
+        let part = |part: &PartStatus| match self.part(part) {
+            Some(one) => format!(
+                "{} {} ({}/{} open)",
+                one.component,
+                one.version,
+                one.open.min(one.members),
+                one.members
+            ),
+            None => format!("{} sequence {} (not here)", part.component, part.order.sequence),
+        };
+        let parts: Vec<String> = self.rollout.gates.bundle.iter().map(part).collect();
+        (!parts.is_empty())
+            .then(|| format!("{}; they go live in this order, and a stop takes all back", parts.join(", ")))
+    }
+
+    /// An urgent release lists all pins that block it, others the first to end.
+    pub fn pins(&self) -> Vec<String> {
+        let (pins, urgency) = (pins_of(self.status, self.rollout), urgency(self.rollout));
+        let lead = urgency.map_or_else(|| "Pinned".to_owned(), |what| format!("A pin blocks this {what}"));
+        let line = |one: &&PinStatus| {
+            let is_soon = one.pin.until < self.wording.now + PIN_ENDS_SOON_S;
+            let then = match urgency {
+                Some(_) => format!(" {} lifts it.", unpin_command(&one.pin, self.wording)),
+                None if is_soon => " That is within a day.".to_owned(),
+                None => String::new(),
+            };
+            format!("{lead}: {}.{then}", self.wording.pin(&one.pin))
+        };
+        let most = if urgency.is_some() { usize::MAX } else { SHOWN };
+        let mut lines: Vec<String> = pins.iter().take(most).map(line).collect();
+        lines.extend((pins.len() > most).then(|| format!("`swell pins` shows {} more.", pins.len() - most)));
+        lines
+    }
+
+    /// Only if it could come before the wait ends.
+    fn expiry(&self, reason: Option<&Reason>) -> Option<String> {
+        let (expires, reason) = (self.rollout.gates.expires, reason?);
+        let time = self.wording.time(expires);
+        let is_stall = !is_planned_wait(self.rollout) && !waits_for_budget(self.rollout);
+        let stops_first =
+            is_stall && self.rollout.hold_left_ms.is_some_and(|left| self.wording.after(left) < expires);
+        match reason.ends_at {
+            _ if expires <= self.wording.now => None,
+            Some(end) if end >= expires => Some(format!(
+                "The release expires before that, on {time}: build it again with a larger --expires-days."
+            )),
+            Some(end) if expires - end > PIN_ENDS_SOON_S => None,
+            None if stops_first => None,
+            _ => Some(format!("The release expires on {time}; nothing opens after that.")),
+        }
+    }
+}
+
+/// `None` if all clocks agree, or none are compared.
+pub fn wrong_clocks(status: &Status, wording: &Wording) -> Option<String> {
+    let clock = |(node, ahead_s): &(_, i64)| {
+        let name = if *node == status.node { "this machine".to_owned() } else { wording.machine(node) };
+        format!(
+            "{name} is {} {}",
+            span(ahead_s.unsigned_abs().saturating_mul(1000)),
+            clock_direction(*ahead_s)
+        )
+    };
+    let clocks: Vec<String> = status.clock.wrong.iter().map(clock).collect();
+    (!clocks.is_empty()).then(|| {
+        format!(
+            "{}; windows go by the fleet's median, but set the time there",
+            truncated_list(&clocks, NODES_SHOWN)
+        )
+    })
+}

@@ -1,0 +1,80 @@
+//! Explains a rollout that the fleet no longer tracks, from its record.
+
+use std::collections::BTreeMap;
+
+use groundswell_api::rollouts::{RolloutRecord, Stopper};
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::record::Ending;
+use groundswell_units::clock::unix_ms;
+use groundswell_units::formatting::{count, span, when};
+
+pub fn explain(record: &RolloutRecord) -> String {
+    let RolloutRecord { component, version, order, open, members, .. } = record;
+    let how = match record.ending {
+        Some(Ending::Done) => "was done".to_owned(),
+        Some(Ending::Superseded) => "was superseded by a later release".to_owned(),
+        Some(Ending::Stopped) => {
+            let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
+            format!("was stopped: {why}{}", stoppers(record))
+        }
+        None => "was in progress when this agent last heard of it".to_owned(),
+    };
+    let members = count(*members, "member");
+    format!(
+        "{component} {version} (sequence {}) {how}. {open} of {members} were open.{}\nTime: {}.\n\
+         The fleet no longer tracks it; this is from the agent's history.",
+        order.sequence,
+        found_worse(record),
+        times(record)
+    )
+}
+
+/// Further lines for an explanation.
+pub fn found_worse(record: &RolloutRecord) -> String {
+    record.found_worse.iter().map(|what| format!("\nMeasured at that time: {what}.")).collect()
+}
+
+pub fn times(record: &RolloutRecord) -> String {
+    let now = unix_ms() / 1000;
+    let at = |ms: u64| when(ms / 1000, now);
+    match (record.began_unix_ms, record.ended_unix_ms) {
+        (Some(began), Some(ended)) => {
+            format!("began {}, took {}", at(began), span(ended.saturating_sub(began)))
+        }
+        (Some(began), None) => format!("began {}", at(began)),
+        (None, Some(ended)) => format!("ended {}", at(ended)),
+        (None, None) => "not known: it ended before this agent kept records".to_owned(),
+    }
+}
+
+/// The jurors or operators who stopped it, as a suffix for the reason.
+pub fn stoppers(record: &RolloutRecord) -> String {
+    let names: Vec<String> = record
+        .stopped_by
+        .iter()
+        .map(|stopper| match stopper {
+            Stopper::Juror(node) => format!("juror {}", node.short()),
+            Stopper::Operator(key) => format!("operator key {}", key.short()),
+        })
+        .collect();
+    if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }
+}
+
+/// Display names by rollout id.
+pub fn release_names(status: &Status, history: &[RolloutRecord]) -> BTreeMap<RolloutId, String> {
+    let past =
+        history.iter().map(|record| (record.rollout, format!("{} {}", record.component, record.version)));
+    let rollouts = status
+        .rollouts
+        .iter()
+        .map(|rollout| (rollout.rollout, format!("{} {}", rollout.component, rollout.version)));
+    let slots = status.components.iter().flat_map(|component| {
+        let installed = &component.installed;
+        [&installed.active, &installed.previous, &installed.anchor, &installed.trial]
+            .into_iter()
+            .flatten()
+            .map(|slot| (slot.rollout, format!("{} {}", component.component, slot.version)))
+    });
+    past.chain(slots).chain(rollouts).collect()
+}

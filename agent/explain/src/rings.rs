@@ -1,0 +1,98 @@
+//! Describes rings: how each has fared, and what stands between one and the next.
+
+use groundswell_api::rollouts::describe_ring;
+use groundswell_api::rollouts::lacks_approval;
+use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::gates::{RingState, RingStatus};
+use groundswell_units::formatting::{count, seconds};
+
+use crate::Wording;
+
+/// `staging (passed), production (needs approval)`.
+pub(super) fn overview(rollout: &RolloutStatus) -> Option<String> {
+    let ring = |ring: &RingStatus| format!("{} ({})", ring.plan.name, describe_ring(ring));
+    let rings: Vec<String> = rollout.gates.rings.iter().map(ring).collect();
+    (!rings.is_empty()).then(|| format!("Rings: {}.", rings.join(", ")))
+}
+
+/// `3 of 4 machines healthy, 1 failed`.
+pub fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> String {
+    let (mut healthy, mut trying, mut failed, mut skip) = (0, 0, 0, 0);
+    for vote in rollout.votes.iter().filter(|vote| (ring.first..ring.end).contains(&vote.rank)) {
+        match vote.state {
+            Some(VoteState::Healthy) => healthy += 1,
+            Some(VoteState::Trying) => trying += 1,
+            Some(VoteState::Failed(_)) => failed += 1,
+            Some(VoteState::Skip(_)) => skip += 1,
+            Some(VoteState::Staged) | None => {}
+        }
+    }
+    let others = [(trying, "on trial"), (failed, "failed"), (skip, "skipped")];
+    let others: String = others
+        .iter()
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, what)| format!(", {number} {what}"))
+        .collect();
+    format!("{healthy} of {} healthy{others}", count(ring.end - ring.first, "machine"))
+}
+
+/// `None` if the ring has no check.
+pub fn check(ring: &RingStatus, wording: &Wording) -> Option<String> {
+    let check = ring.plan.check.as_ref()?;
+    let command = format!("`{}`", check.command.join(" "));
+    let on = ring.checked_by.map(|node| format!(" on {}", wording.machine(&node))).unwrap_or_default();
+    Some(match &ring.check {
+        Some(result) => {
+            let note = result.note.trim_end_matches('.');
+            let note = if note.is_empty() { String::new() } else { format!(" ({note})") };
+            format!("check {command} {}{on}{note}", if result.passed { "passed" } else { "failed" })
+        }
+        None if ring.checked_by.is_some() && ring.state != RingState::Passed => {
+            format!("check {command} runs{on}, for at most {}", seconds(check.timeout_s))
+        }
+        None => format!("check {command} has not run"),
+    })
+}
+
+/// `None` if the ring has no soak.
+pub fn soak(ring: &RingStatus, wording: &Wording) -> Option<String> {
+    let soak = format!("soak of {}", seconds(ring.plan.soak_s));
+    (ring.plan.soak_s > 0).then(|| match soak_left_ms(ring) {
+        Some(left) => format!("{soak} ends {}", wording.time(wording.after(left))),
+        None if has_soaked(ring) => format!("{soak} is over"),
+        None => format!("{soak} has not begun"),
+    })
+}
+
+pub(super) fn soak_left_ms(ring: &RingStatus) -> Option<u64> {
+    ring.soak_left_ms.filter(|left| *left > 0 && ring.state == RingState::Complete)
+}
+
+fn has_soaked(ring: &RingStatus) -> bool {
+    ring.state == RingState::Passed || ring.state == RingState::Complete && soak_left_ms(ring).is_none()
+}
+
+/// The soaks, checks and approvals that jurors would wait for before they open this many ranks.
+pub fn gates_before(rollout: &RolloutStatus, open: u32) -> Vec<String> {
+    let mut gates = Vec::new();
+    for ring in rollout.gates.rings.iter().filter(|ring| ring.first < ring.end.min(open)) {
+        let name = &ring.plan.name;
+        if lacks_approval(ring) {
+            gates.push(format!("the approval of ring {name}"));
+        }
+        // Nothing follows the last ring, so it neither soaks nor runs a check.
+        if ring.end >= open.min(rollout.members) || ring.state == RingState::Passed {
+            continue;
+        }
+        if ring.plan.soak_s > 0 && !has_soaked(ring) {
+            gates.push(format!("the soak of ring {name}"));
+        }
+        match &ring.check {
+            Some(result) if !result.passed => gates.push(format!("the failed check of ring {name}")),
+            None if ring.plan.check.is_some() => gates.push(format!("the check of ring {name}")),
+            _ => {}
+        }
+    }
+    gates
+}

@@ -1,0 +1,322 @@
+//! One entry of the audit log, and the events and documents that become one.
+
+use std::collections::BTreeMap;
+
+use data_encoding::BASE64;
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_explain::describe::{describe_event, rollout_of, without_output};
+use groundswell_explain::past::stoppers;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement, VoteState};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::compare::Verdict;
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::{Event, SignedBy};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::wire::codec;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    Policy,
+    Census,
+    Release,
+    Command,
+    Pin,
+    /// A feature flag was killed, or that was lifted.
+    Flag,
+    /// A service was given secrets.
+    Secret,
+    /// More machines were opened.
+    Wave,
+    /// This machine's verdict on its trial, or as a juror to stop.
+    Vote,
+    Check,
+    Comparison,
+    Done,
+    Stopped,
+    Superseded,
+    Switch,
+    /// Something else was done to a service on this machine.
+    Service,
+    Alarm,
+    /// The agent started.
+    Start,
+    /// Entries are missing here.
+    Gap,
+    /// Written by a later agent.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl Kind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Policy => "policy",
+            Self::Census => "census",
+            Self::Release => "release",
+            Self::Command => "command",
+            Self::Pin => "pin",
+            Self::Flag => "flag",
+            Self::Secret => "secret",
+            Self::Wave => "wave",
+            Self::Vote => "vote",
+            Self::Check => "check",
+            Self::Comparison => "comparison",
+            Self::Done => "done",
+            Self::Stopped => "stopped",
+            Self::Superseded => "superseded",
+            Self::Switch => "switch",
+            Self::Service => "service",
+            Self::Alarm => "alarm",
+            Self::Start => "start",
+            Self::Gap => "gap",
+            Self::Other => "other",
+        }
+    }
+
+    /// Whether it is how a rollout ended.
+    pub fn is_verdict(self) -> bool {
+        matches!(self, Self::Done | Self::Stopped | Self::Superseded)
+    }
+}
+
+/// Fields may be added; none is renamed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Entry {
+    /// From 1. It gives the order, since clocks jump.
+    pub number: u64,
+    /// When this agent learned of it.
+    pub unix_ms: u64,
+    /// It was found at a start, and happened at an unknown time before `unix_ms`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub late: bool,
+    pub kind: Kind,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub component: Option<ComponentName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<RolloutId>,
+    /// In sentences.
+    pub what: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub signed_by: Vec<SignedBy>,
+    /// For a release: it brings an earlier version back.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rolls_back: bool,
+    /// For a verdict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<Outcome>,
+    /// The same for all reports of one matter, which is recorded once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<Digest>,
+    /// What people signed, in the codec's form, as Base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub document: Option<String>,
+    /// Whose key signs the entry.
+    pub node: Option<NodeId>,
+    /// The hash of the entry before.
+    pub previous: Option<Digest>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outcome {
+    pub began_unix_ms: Option<u64>,
+    pub members: u32,
+    pub open: u32,
+    /// Machines by their vote.
+    pub votes: BTreeMap<String, u32>,
+}
+
+fn key_of(parts: &[&[u8]]) -> Option<Digest> {
+    Some(Digest::of_parts("groundswell history key", parts))
+}
+
+pub(super) fn encode_document(signed: &SignedFact) -> String {
+    BASE64.encode(&codec::encode(signed))
+}
+
+/// Follows the words of an approval.
+pub fn ring_sentence(ring: &str) -> String {
+    format!(" That is ring {ring}.")
+}
+
+impl Entry {
+    pub fn new(kind: Kind, what: String) -> Self {
+        Self { kind, what, unix_ms: groundswell_units::clock::unix_ms(), ..Self::default() }
+    }
+
+    /// `None` unless people signed it. A census can have megabytes, so only its id is kept.
+    ///
+    /// Verifying compares the words with those in old logs, so they never change for a document that an old agent took.
+    pub fn of_document(fact: &Fact, signed_by: Vec<SignedBy>) -> Option<Self> {
+        let entry = match &fact.statement {
+            Statement::Policy(policy) => {
+                Self::new(Kind::Policy, describe_event(&Event::Policy { version: policy.version }))
+            }
+            Statement::Census(census) => {
+                let members = u32::try_from(census.members.len()).unwrap_or(u32::MAX);
+                Self::new(Kind::Census, describe_event(&Event::Census { version: census.version, members }))
+            }
+            Statement::Manifest(manifest) => {
+                let (component, version) = (&manifest.component, &manifest.version);
+                let how = if manifest.rolls_back { "Rollback to" } else { "Release of" };
+                let note =
+                    if manifest.note.is_empty() { String::new() } else { format!(": {}", manifest.note) };
+                let what =
+                    format!("{how} {component} {version} (sequence {}){note}.", manifest.order.sequence);
+                Self {
+                    component: Some(component.clone()),
+                    version: Some(version.clone()),
+                    rollout: Some(RolloutId(fact.id)),
+                    rolls_back: manifest.rolls_back,
+                    ..Self::new(Kind::Release, what)
+                }
+            }
+            Statement::Command(command) => {
+                let (rollout, instruction, note) =
+                    (command.rollout, command.instruction, command.note.clone());
+                let what = describe_event(&Event::Commanded { rollout, instruction, note });
+                Self { rollout: Some(rollout), ..Self::new(Kind::Command, what) }
+            }
+            Statement::Pin(pin) => {
+                let what = describe_event(&Event::Pinned { pin: pin.as_ref().clone() });
+                Self { component: pin.component.clone(), ..Self::new(Kind::Pin, what) }
+            }
+            Statement::Kill(kill) => Self::new(
+                Kind::Flag,
+                describe_event(&Event::Killed { kill: Box::new(kill.as_ref().clone()) }),
+            ),
+            _ => return None,
+        };
+        let document = (entry.kind != Kind::Census).then(|| encode_document(&fact.signed));
+        Some(Self { signed_by, key: Some(fact.id), document, ..entry })
+    }
+
+    /// A whole census that names `node`, once for each key. So the log of a retired machine can still be verified.
+    pub fn of_membership(fact: &Fact, signed_by: Vec<SignedBy>, node: NodeId) -> Option<Self> {
+        let Statement::Census(census) = &fact.statement else { return None };
+        census.member(&node)?;
+        let what = format!("Census {} names this machine, {}.", census.version, node.short());
+        let document = Some(encode_document(&fact.signed));
+        Some(Self {
+            signed_by,
+            key: key_of(&[b"member", &node.0]),
+            document,
+            ..Self::new(Kind::Census, what)
+        })
+    }
+
+    /// `None` for events that are not recorded. Others' votes are counted in the verdict, so that the log does not grow
+    /// with the fleet.
+    pub fn of_event(event: &Event, own: NodeId) -> Option<Self> {
+        let (mut component, mut version, mut key) = (None, None, None);
+        let kind = match event {
+            // These come without their documents if those were retired at once.
+            Event::Rollout { rollout, component: name, version: released, .. } => {
+                (component, version, key) = (Some(name.clone()), Some(released.clone()), Some(rollout.0));
+                Kind::Release
+            }
+            Event::Commanded { .. } => Kind::Command,
+            Event::Pinned { .. } => Kind::Pin,
+            Event::Killed { .. } => Kind::Flag,
+            Event::Opened { rollout, to, .. } => {
+                key = key_of(&[b"wave", &rollout.0.0, &to.to_le_bytes()]);
+                Kind::Wave
+            }
+            Event::Vote {
+                rollout,
+                node,
+                state: state @ (VoteState::Healthy | VoteState::Failed(_)),
+                attempt,
+                ..
+            } if *node == own => {
+                key = key_of(&[b"vote", &rollout.0.0, &[*attempt], &codec::encode(state)]);
+                Kind::Vote
+            }
+            Event::StopBallot { .. } => Kind::Vote,
+            Event::Checked { .. } => Kind::Check,
+            Event::Compared { verdict: Verdict::Worse, .. } => Kind::Comparison,
+            Event::Switched { component: name, .. } => {
+                component = Some(name.clone());
+                Kind::Switch
+            }
+            Event::Service {
+                step: ServiceStep::Traffic | ServiceStep::Scale | ServiceStep::Switch, ..
+            } => {
+                return None;
+            }
+            Event::Service { component: name, step, .. } => {
+                component = Some(name.clone());
+                if *step == ServiceStep::Secret { Kind::Secret } else { Kind::Service }
+            }
+            Event::Conflict { what } => {
+                key = key_of(&[b"conflict", what.as_bytes()]);
+                Kind::Alarm
+            }
+            Event::Cloned | Event::Clock { .. } | Event::StopTakenBack { .. } => Kind::Alarm,
+            _ => return None,
+        };
+        Some(Self {
+            component,
+            version,
+            rollout: rollout_of(event),
+            key,
+            ..Self::new(kind, without_output(&describe_event(event)))
+        })
+    }
+
+    /// `None` while the rollout is in progress.
+    pub fn of_verdict(record: &RolloutRecord) -> Option<Self> {
+        let RolloutRecord { open, members, .. } = *record;
+        let (kind, mut what) = match record.ending? {
+            Ending::Done => (Kind::Done, format!("Done, with {open} of {members} machines open.")),
+            Ending::Superseded => {
+                (Kind::Superseded, format!("Superseded, with {open} of {members} machines open."))
+            }
+            Ending::Stopped => {
+                let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
+                (
+                    Kind::Stopped,
+                    format!("Stopped, with {open} of {members} machines open: {why}{}.", stoppers(record)),
+                )
+            }
+        };
+        let failed = record.votes.iter().filter(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
+        what.extend(failed.take(6).map(|vote| format!(" Failed on {}: {}.", vote.node.short(), vote.note)));
+        what.extend(record.found_worse.iter().map(|found| format!(" Measured: {found}.")));
+        let entry = Self::new(kind, what);
+        Some(Self {
+            unix_ms: record.ended_unix_ms.unwrap_or(entry.unix_ms),
+            late: record.ended_unix_ms.is_none(),
+            component: Some(record.component.clone()),
+            version: Some(record.version.clone()),
+            rollout: Some(record.rollout),
+            outcome: Some(Outcome {
+                began_unix_ms: record.began_unix_ms,
+                members,
+                open,
+                votes: record.counts.clone(),
+            }),
+            key: key_of(&[kind.as_str().as_bytes(), &record.rollout.0.0]),
+            ..entry
+        })
+    }
+
+    pub(super) fn signed_document(&self) -> Option<Result<SignedFact, String>> {
+        let bytes = BASE64.decode(self.document.as_ref()?.as_bytes()).map_err(|error| error.to_string());
+        Some(bytes.and_then(|bytes| codec::decode(&bytes).map_err(|error| error.to_string())))
+    }
+
+    /// `web 1.2.0`, as far as it is known.
+    pub fn subject(&self) -> String {
+        let parts = self.component.iter().map(ComponentName::as_str).chain(self.version.as_deref());
+        parts.collect::<Vec<_>>().join(" ")
+    }
+}

@@ -1,0 +1,248 @@
+//! Detects rollouts that started or ended since the previous node status.
+//!
+//! It compares states rather than counting events, so anything missed in a crash is found at the next start.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_api::rollouts::{RingApproval, RolloutRecord, Stopper};
+use groundswell_explain::describe::gates::{describe_pin, pins_of, utc};
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+
+/// Tracks which rollouts are already recorded.
+#[derive(Debug)]
+pub struct HistoryTracker {
+    /// The latest state of each rollout in progress.
+    live: BTreeMap<RolloutId, RolloutRecord>,
+    ended: BTreeSet<RolloutId>,
+    /// Operators' keys behind a stop that was not recorded yet.
+    operators: BTreeMap<RolloutId, Vec<PublicKey>>,
+    /// The last comparison that found a rollout worse. The status may no longer have it when the rollout ends.
+    worse: BTreeMap<RolloutId, String>,
+    /// Approvals that were not recorded yet: the ring's position, the keys and the note.
+    approved: BTreeMap<RolloutId, Vec<(u32, Vec<PublicKey>, String)>>,
+    next_number: u64,
+}
+
+impl HistoryTracker {
+    /// Resumes from the last stored record of each rollout.
+    pub fn new(recorded: Vec<RolloutRecord>) -> Self {
+        let next_number = recorded.iter().map(|record| record.number).max().unwrap_or(0) + 1;
+        let (ended, live): (Vec<_>, Vec<_>) =
+            recorded.into_iter().partition(|record| record.ending.is_some());
+        Self {
+            live: live.into_iter().map(|record| (record.rollout, record)).collect(),
+            ended: ended.into_iter().map(|record| record.rollout).collect(),
+            operators: BTreeMap::new(),
+            worse: BTreeMap::new(),
+            approved: BTreeMap::new(),
+            next_number,
+        }
+    }
+
+    /// Takes another agent's records, the newest first. Returns those to write: ended ones that are new here.
+    pub fn adopt(&mut self, mut records: Vec<RolloutRecord>) -> Vec<RolloutRecord> {
+        records.retain(|record| {
+            record.ending.is_some()
+                && !self.live.contains_key(&record.rollout)
+                && self.ended.insert(record.rollout)
+        });
+        records.reverse();
+        for record in &mut records {
+            record.number = self.next_number;
+            self.next_number += 1;
+        }
+        records
+    }
+
+    /// Notes whose keys signed the command that stops a rollout.
+    pub fn stopped_by(&mut self, rollout: RolloutId, keys: Vec<PublicKey>) {
+        self.operators.insert(rollout, keys);
+    }
+
+    /// Notes who approved the ring at this position.
+    pub fn approved(&mut self, rollout: RolloutId, ring: u32, keys: Vec<PublicKey>, note: String) {
+        if !self.ended.contains(&rollout) {
+            self.approved.entry(rollout).or_default().push((ring, keys, note));
+        }
+    }
+
+    /// Notes the sentence of a comparison that found the release worse.
+    pub fn found_worse(&mut self, rollout: RolloutId, what: String) {
+        if !self.ended.contains(&rollout) {
+            self.worse.insert(rollout, what);
+        }
+    }
+
+    /// Returns the new records to write. Set `starting` at agent startup, when the times of rollouts new to this
+    /// history are unknown.
+    pub fn update(&mut self, status: &Status, unix_ms: u64, starting: bool) -> Vec<RolloutRecord> {
+        let mut records = Vec::new();
+        for rollout in status.rollouts.iter().filter(|rollout| !self.ended.contains(&rollout.rollout)) {
+            let before = self.live.get(&rollout.rollout);
+            let began = match before {
+                Some(before) => before.began_unix_ms,
+                None => (!starting).then_some(unix_ms),
+            };
+            let mut record = RolloutRecord { began_unix_ms: began, ..RolloutRecord::of(rollout) };
+            let is_new = before.is_none();
+            record.approvals = before.map(|before| before.approvals.clone()).unwrap_or_default();
+            let known = record.approvals.len();
+            for (index, keys, note) in self.approved.remove(&rollout.rollout).unwrap_or_default() {
+                let Some(ring) = rollout.gates.rings.get(index as usize).map(|ring| ring.plan.name.clone())
+                else {
+                    continue;
+                };
+                if record.approvals.iter().all(|earlier| (&earlier.ring, &earlier.keys) != (&ring, &keys)) {
+                    record.approvals.push(RingApproval { ring, keys, note, unix_ms });
+                }
+            }
+            if record.ending.is_some() {
+                record.pins = pins(status, rollout);
+                record.ended_unix_ms = (!is_new || !starting).then_some(unix_ms);
+                records.push(record);
+            } else {
+                if is_new || record.approvals.len() > known {
+                    records.push(record.clone());
+                }
+                self.live.insert(record.rollout, record);
+            }
+        }
+        records.extend(self.retired_records(status, unix_ms));
+        for record in &mut records {
+            if record.ending.is_some() {
+                self.live.remove(&record.rollout);
+                self.ended.insert(record.rollout);
+                let keys = self.operators.remove(&record.rollout).unwrap_or_default();
+                record.stopped_by.extend(keys.into_iter().map(Stopper::Operator));
+                let worse = self.worse.remove(&record.rollout);
+                if record.found_worse.is_empty() && record.ending == Some(Ending::Stopped) {
+                    record.found_worse.extend(worse);
+                }
+            }
+            record.number = self.next_number;
+            self.next_number += 1;
+        }
+        records
+    }
+
+    /// Final records for rollouts that the node has retired, from their last known state.
+    fn retired_records(&self, status: &Status, unix_ms: u64) -> Vec<RolloutRecord> {
+        let kept: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
+        let gone = self.live.values().filter(|record| !kept.contains(&record.rollout));
+        gone.map(|record| {
+            let ending = status.ended.iter().find(|ended| ended.rollout == record.rollout);
+            let ending = ending.map_or(Ending::Superseded, |ended| ended.ending);
+            RolloutRecord { ending: Some(ending), ended_unix_ms: Some(unix_ms), ..record.clone() }
+        })
+        .collect()
+    }
+}
+
+const PINS_MAX: usize = 8;
+
+/// For [`RolloutRecord::pins`].
+fn pins(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
+    let pins = pins_of(status, rollout).into_iter().take(PINS_MAX).map(|one| &one.pin);
+    pins.map(|pin| {
+        format!("{} until {}: {}", describe_pin(pin, PublicKey::short), utc(pin.until), pin.reason)
+    })
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::facts::{Failure, StopReason, VoteState};
+    use groundswell_release::sample::{node, opened, rollout, status};
+
+    use super::*;
+
+    #[test]
+    fn a_rollout_is_recorded_when_it_begins_and_when_it_ends_and_never_again() {
+        let mut tracker = HistoryTracker::new(Vec::new());
+        let begun = rollout("web", 1);
+        let news = tracker.update(&status(vec![begun.clone()]), 1_000, false);
+        assert_eq!(news.len(), 1);
+        assert_eq!((news[0].began_unix_ms, news[0].ending), (Some(1_000), None));
+        assert!(tracker.update(&status(vec![begun.clone()]), 2_000, false).is_empty());
+
+        let failed = VoteState::Failed(Failure::Recovered);
+        let mut stopped = opened(begun, 2, &[VoteState::Healthy, failed]);
+        stopped.ending = Some(Ending::Stopped);
+        stopped.ballots[3].stop = Some(StopReason::Evidence);
+        tracker.stopped_by(stopped.rollout, vec![node(77)]);
+        let news = tracker.update(&status(vec![stopped.clone()]), 3_000, false);
+        assert_eq!(news.len(), 1);
+        let record = &news[0];
+        assert_eq!((record.began_unix_ms, record.ended_unix_ms), (Some(1_000), Some(3_000)));
+        assert_eq!(record.stopped_by, [Stopper::Juror(node(3)), Stopper::Operator(node(77))]);
+        assert_eq!((record.counts["healthy"], record.counts["failed"]), (1, 1));
+        assert_eq!(record.number, 2);
+        assert!(tracker.update(&status(vec![stopped]), 4_000, false).is_empty());
+    }
+
+    #[test]
+    fn an_approval_is_recorded_once_and_outlasts_a_restart() {
+        let mut web = rollout("web", 1);
+        web.gates.rings = vec![groundswell_release::sample::ring("production", 0, 12)];
+        let mut tracker = HistoryTracker::new(Vec::new());
+        tracker.update(&status(vec![web.clone()]), 1_000, false);
+        tracker.approved(web.rollout, 0, vec![node(77)], "change 7".to_owned());
+        let mut tracker = HistoryTracker::new(tracker.update(&status(vec![web.clone()]), 2_000, false));
+        tracker.approved(web.rollout, 0, vec![node(77)], "change 7".to_owned());
+        web.ending = Some(Ending::Done);
+        let approval = RingApproval {
+            ring: "production".into(),
+            keys: vec![node(77)],
+            note: "change 7".into(),
+            unix_ms: 2_000,
+        };
+        assert_eq!(tracker.update(&status(vec![web]), 3_000, true)[0].approvals, [approval]);
+    }
+
+    #[test]
+    fn a_stop_is_recorded_with_the_comparison_behind_it() {
+        let mut tracker = HistoryTracker::new(Vec::new());
+        let mut all = vec![rollout("web", 1), rollout("db", 1), rollout("api", 1)];
+        for one in &mut all {
+            tracker.found_worse(one.rollout, "cpu is higher".to_owned());
+            one.ending = Some(Ending::Stopped);
+        }
+        all[1].measured = Some(groundswell_release::sample::summary(3, 9));
+        all[2].ending = Some(Ending::Done);
+        let news = tracker.update(&status(all), 1_000, false);
+        assert_eq!(news[0].found_worse, ["cpu is higher"]);
+        assert!(news[1].found_worse[0].contains("240:1"), "the status has newer numbers");
+        assert!(news[2].found_worse.is_empty());
+    }
+
+    #[test]
+    fn rollout_retired_between_updates_is_recorded_with_its_last_state() {
+        let (older, newer) = (rollout("web", 1), rollout("web", 2));
+        let mut tracker = HistoryTracker::new(Vec::new());
+        tracker.update(&status(vec![older.clone(), newer.clone()]), 1_000, false);
+        let mut done = newer;
+        done.ending = Some(Ending::Done);
+        let news = tracker.update(&status(vec![done]), 2_000, false);
+        let endings: Vec<_> = news.iter().map(|record| (record.version.as_str(), record.ending)).collect();
+        assert_eq!(endings, [("1.2.0", Some(Ending::Done)), ("1.1.0", Some(Ending::Superseded))]);
+    }
+
+    #[test]
+    fn ending_missed_in_a_crash_is_recorded_at_the_next_start() {
+        let mut first = HistoryTracker::new(Vec::new());
+        let begun = first.update(&status(vec![rollout("web", 1)]), 1_000, false);
+        let mut done = rollout("web", 1);
+        done.ending = Some(Ending::Done);
+        let mut second = HistoryTracker::new(begun);
+        let news = second.update(&status(vec![done.clone()]), 9_000, true);
+        assert_eq!((news[0].began_unix_ms, news[0].ended_unix_ms), (Some(1_000), Some(9_000)));
+        assert_eq!(news[0].number, 2);
+
+        let mut upgraded = HistoryTracker::new(Vec::new());
+        let news = upgraded.update(&status(vec![done]), 9_000, true);
+        assert_eq!((news[0].began_unix_ms, news[0].ended_unix_ms), (None, None), "nobody knows when");
+    }
+}

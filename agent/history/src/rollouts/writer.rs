@@ -1,0 +1,80 @@
+//! Writes history records on a separate thread, so that the agent's loop never waits for the disk.
+
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use groundswell_api::rollouts::RolloutRecord;
+
+use super::file::HistoryFile;
+
+/// Batches that wait for the disk.
+const QUEUE_MAX: usize = 256;
+/// Delay before retrying a failed write.
+const RETRY_EVERY: Duration = Duration::from_secs(10);
+
+/// The thread that writes. Dropping it lets the thread finish what is queued.
+#[derive(Debug)]
+pub struct HistoryWriter {
+    queue: SyncSender<Vec<RolloutRecord>>,
+    thread: JoinHandle<()>,
+}
+
+impl HistoryWriter {
+    /// Starts the thread and returns the existing records. An unreadable file is logged and still appended to. Fails
+    /// only if the thread cannot be spawned.
+    pub fn start(path: PathBuf) -> std::io::Result<(Self, Vec<RolloutRecord>)> {
+        let (file, recorded) = match HistoryFile::open(&path) {
+            Ok((file, recorded)) => (file, recorded),
+            Err(error) => {
+                tracing::warn!(path = %path.display(), "The history of rollouts cannot be read: {error}.");
+                (HistoryFile::unread(path), Vec::new())
+            }
+        };
+        let (queue, queued) = sync_channel(QUEUE_MAX);
+        let thread = std::thread::Builder::new()
+            .name("history".to_owned())
+            .spawn(move || write_loop(file, &queued))?;
+        Ok((Self { queue, thread }, recorded))
+    }
+
+    /// Queues records without blocking; drops them if the queue is full.
+    pub fn write(&self, records: Vec<RolloutRecord>) {
+        if !records.is_empty() && self.queue.try_send(records).is_err() {
+            tracing::warn!("The history of rollouts is not written: the write queue is full.");
+        }
+    }
+
+    /// Blocks until the queued records are written or the write has failed.
+    pub fn finish(self) {
+        drop(self.queue);
+        if self.thread.join().is_err() {
+            tracing::error!("BUG: the history's thread ended early.");
+        }
+    }
+}
+
+fn write_loop(mut file: HistoryFile, queued: &Receiver<Vec<RolloutRecord>>) {
+    let mut waiting: Vec<RolloutRecord> = Vec::new();
+    loop {
+        let pause = if waiting.is_empty() { Duration::MAX } else { RETRY_EVERY };
+        let ended = match queued.recv_timeout(pause) {
+            Ok(records) => {
+                waiting.extend(records);
+                false
+            }
+            Err(RecvTimeoutError::Timeout) => false,
+            Err(RecvTimeoutError::Disconnected) => true,
+        };
+        if !waiting.is_empty() {
+            match file.append(&waiting) {
+                Ok(()) => waiting.clear(),
+                Err(error) => tracing::warn!("The history of rollouts cannot be written: {error}."),
+            }
+        }
+        if ended {
+            return;
+        }
+    }
+}

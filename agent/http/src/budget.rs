@@ -1,0 +1,126 @@
+//! Bounds the memory that all requests and answers of a listener hold together.
+//!
+//! A limit on each, times a limit on their number, is more than a machine has. So large ones share a budget. Small ones
+//! never wait for it, since the number of connections bounds them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use hyper::body::Bytes;
+use tokio::time::{Instant, sleep};
+
+const RETRY_EVERY: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Debug)]
+pub struct Budget {
+    /// Bytes left: of the whole, then of this part of it.
+    pools: Vec<Arc<AtomicUsize>>,
+    /// Bytes of each share that are not counted.
+    small: usize,
+}
+
+impl Budget {
+    pub fn new(bytes: usize, small: usize) -> Self {
+        Self { pools: Vec::new(), small }.part(bytes)
+    }
+
+    /// For one client, which then cannot take more than `bytes` of the whole.
+    pub fn part(&self, bytes: usize) -> Self {
+        let mut part = self.clone();
+        part.pools.push(Arc::new(bytes.into()));
+        part
+    }
+
+    pub fn share(&self) -> Share {
+        Share { budget: self.clone(), bytes: 0 }
+    }
+}
+
+/// What one request or answer holds. Dropping it gives that back.
+#[derive(Debug)]
+pub struct Share {
+    budget: Budget,
+    bytes: usize,
+}
+
+fn give_back(pools: &[Arc<AtomicUsize>], bytes: usize) {
+    for pool in pools {
+        pool.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Share {
+    /// Returns whether there was room for `more` bytes.
+    #[must_use]
+    pub fn try_grow(&mut self, more: usize) -> bool {
+        let (Budget { pools, small }, after) = (&self.budget, self.bytes.saturating_add(more));
+        let counted = after.saturating_sub(*small) - self.bytes.saturating_sub(*small);
+        for (index, pool) in pools.iter().enumerate() {
+            if pool
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(counted))
+                .is_err()
+            {
+                give_back(&pools[..index], counted);
+                return false;
+            }
+        }
+        self.bytes = after;
+        true
+    }
+
+    /// Waits only so long for room, since those that hold it may be waiting too.
+    #[must_use]
+    pub async fn grow(&mut self, more: usize, patience: Duration) -> bool {
+        let deadline = Instant::now() + patience;
+        while !self.try_grow(more) {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            sleep(RETRY_EVERY).await;
+        }
+        true
+    }
+
+    /// The share then lasts until the last copy of the bytes is dropped.
+    pub fn holding(self, bytes: Vec<u8>) -> Bytes {
+        struct Held(Vec<u8>, #[expect(dead_code, reason = "it is only dropped")] Share);
+        impl AsRef<[u8]> for Held {
+            fn as_ref(&self) -> &[u8] {
+                &self.0
+            }
+        }
+        Bytes::from_owner(Held(bytes, self))
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        give_back(&self.budget.pools, self.bytes.saturating_sub(self.budget.small));
+    }
+}
+
+/// Has the kernel end a connection whose client takes nothing of an answer for that long, which frees the answer.
+#[cfg(target_os = "linux")]
+pub fn end_when_unread(stream: &tokio::net::TcpStream, after: Duration) {
+    let milliseconds = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
+    // It fails only on a connection that has ended.
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(stream, milliseconds);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_shares_wait_for_room_and_small_ones_never_do() {
+        let all = Budget::new(100, 10);
+        let (mut first, mut second) = (all.part(60).share(), all.share());
+        assert!(first.try_grow(70) && !first.try_grow(1), "one client gets only its part");
+        assert!(second.try_grow(50) && all.share().try_grow(10));
+        let bytes = first.holding(vec![1]).slice(..1);
+        assert!(!second.grow(1, Duration::from_secs(1)).await);
+        drop(bytes);
+        assert!(second.try_grow(60) && !second.try_grow(1));
+    }
+}

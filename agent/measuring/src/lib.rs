@@ -1,0 +1,93 @@
+//! Samples each component's running version. The core judges the samples; the component's worker scales by them.
+//!
+//! | module | job |
+//! |---|---|
+//! | `task` | one task for each component: its rounds, and what follows from them |
+//! | `source` | keeps a slow source from delaying a round |
+//! | `machine`, `sockets` | one scan of processes and sockets for all components |
+//! | `usage`, `cgroup` | memory, CPU, connections and disk |
+//! | `kernel_files` | reads /proc and /sys |
+//! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
+//! | `custom` | commands and PromQL queries |
+//! | `model` | a model's requests, drift and GPUs |
+//! | `served` | requests and errors of the last 90 days, for the error budget |
+
+#![cfg(target_os = "linux")]
+
+mod cgroup;
+mod custom;
+mod endpoint;
+pub mod kernel_files;
+mod machine;
+mod model;
+mod served;
+mod sockets;
+mod source;
+mod task;
+mod usage;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::measure::{Metric, Value, Wanted};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{Definition, LoadKind, Port};
+use groundswell_running::service::runner::Program;
+use tokio::time::Instant;
+
+pub use cgroup::container_memory;
+pub use custom::read_number;
+pub use machine::Machine;
+pub use model::ModelLog;
+pub use task::{Channels, Owner, run};
+
+/// What the core says about a component.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Demand {
+    pub wanted: Option<Wanted>,
+    /// The wanted metrics that a plan cannot do without.
+    pub required: Vec<Metric>,
+    pub is_on_trial: bool,
+    /// The trial has failed and cannot be undone, so only another release ends it.
+    pub is_stuck: bool,
+}
+
+impl Demand {
+    /// Whether maintenance could be mistaken for a fault of a release.
+    pub fn is_being_judged(&self) -> bool {
+        self.is_on_trial && !self.is_stuck
+    }
+}
+
+/// The version to measure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    /// Rises with each switch and restart. Nothing is carried from one number to the next.
+    pub generation: u64,
+    pub tree: Digest,
+    pub version: String,
+    pub definition: Definition,
+    pub is_released: bool,
+    pub is_agent: bool,
+    /// Folder, user and environment of commands.
+    pub program: Program,
+    /// The program that stands for its container, if it has one.
+    pub container: Option<Program>,
+    pub ports: Vec<Port>,
+    /// For each of `ports`, the one that reaches only this version.
+    pub own_ports: Vec<Port>,
+    /// Where HTTP probes go.
+    pub probed_ports: Vec<u16>,
+    pub state_folders: Vec<PathBuf>,
+    /// For settings: the service that is measured in their place, and its restarts before them.
+    pub reader: Option<(ComponentName, u32)>,
+}
+
+/// The load of all instances together, as far as it is known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Load {
+    pub generation: u64,
+    pub at: Instant,
+    pub totals: BTreeMap<LoadKind, Value>,
+}

@@ -1,0 +1,378 @@
+//! The task that measures one component, round by round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::measure::{Measurement, Metric, Missing, Sample, Value};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{LoadKind, Scaling};
+use groundswell_running::health::{ProbeCounts, ProbeLog};
+use groundswell_running::service::Overview;
+use groundswell_running::service::runner::InstanceState;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::custom::{run_command, run_query};
+use crate::endpoint::{EndpointReader, Request};
+use crate::model::{self, ModelLog};
+use crate::served::ServedLog;
+use crate::source::{Findings, Outcome, Source, failure};
+use crate::usage::{self, Usage, share};
+use crate::{Demand, Load, Machine, Subject};
+
+const EVERY: Duration = Duration::from_secs(5);
+const EVERY_MIN: Duration = Duration::from_millis(100);
+/// How long a round waits for a source, if half its period is more.
+const PATIENCE_MAX: Duration = Duration::from_secs(1);
+/// Read along whenever the endpoint is.
+const OF_EVERY_ENDPOINT: [Metric; 3] = [Metric::ErrorRatio, Metric::Latency(950), Metric::Requests];
+
+/// The component that is measured.
+pub trait Owner: Send + Sync {
+    /// The instances of another component, which is measured in place of settings that it reads.
+    fn overview_of(&self, reader: &ComponentName) -> Option<watch::Receiver<Overview>>;
+    /// Hands a round to the core.
+    fn report(&self, tree: Digest, measurement: Measurement) -> BoxFuture<'_, ()>;
+    /// Why metrics are missing, a sentence each.
+    fn show_missing(&self, sentences: Vec<String>);
+}
+
+pub struct Channels {
+    pub component: ComponentName,
+    /// The component's folder for the agent's files.
+    pub directory: PathBuf,
+    pub machine: Arc<Machine>,
+    /// `None` during a switch. The task ends when the sender is dropped.
+    pub subject: watch::Receiver<Option<Arc<Subject>>>,
+    pub demand: watch::Receiver<Demand>,
+    pub overview: watch::Receiver<Overview>,
+    pub probes: ProbeLog,
+    pub model: ModelLog,
+    pub owner: Box<dyn Owner>,
+    pub load: watch::Sender<Option<Load>>,
+}
+
+/// What to measure in a round.
+#[derive(Debug, PartialEq, Eq)]
+struct Needs {
+    metrics: BTreeSet<Metric>,
+    /// Somebody has asked for these by name, and is told why one is missing.
+    required: BTreeSet<Metric>,
+    every: Duration,
+    served_over_s: Option<u32>,
+}
+
+impl Needs {
+    fn of(subject: &Subject, demand: &Demand) -> Self {
+        let (wanted, scaling) = (demand.wanted.as_ref(), subject.definition.scaling.as_ref());
+        let mut required: BTreeSet<Metric> = demand.required.iter().cloned().collect();
+        let targets = scaling.map(Scaling::targets).unwrap_or_default();
+        required.extend(targets.iter().filter_map(|(kind, _)| metric_of(*kind, scaling)));
+        let mut metrics = required.clone();
+        metrics.extend(wanted.iter().flat_map(|wanted| wanted.metrics.iter().cloned()));
+        if subject.definition.metrics.is_some() || metrics.iter().any(Metric::is_from_endpoint) {
+            metrics.extend(OF_EVERY_ENDPOINT);
+        }
+        let mut every = wanted.map_or(EVERY, |wanted| Duration::from_millis(wanted.every.0));
+        if let Some(scaling) = scaling {
+            let half = scaling.up_after().min(scaling.down_after()) / 2;
+            every = every.min(Duration::from_secs(half.as_secs().clamp(1, EVERY.as_secs())));
+        }
+        let served_over_s = wanted.and_then(|wanted| wanted.served_over_s);
+        Self { metrics, required, every: every.max(EVERY_MIN), served_over_s }
+    }
+}
+
+/// CPU and memory come as totals, without a metric.
+fn metric_of(kind: LoadKind, scaling: Option<&Scaling>) -> Option<Metric> {
+    match kind {
+        LoadKind::Requests => Some(Metric::Requests),
+        LoadKind::Queue => scaling?.queue().cloned(),
+        LoadKind::Cpu | LoadKind::Memory => None,
+    }
+}
+
+/// All that is remembered of one generation of the subject.
+struct Session {
+    generation: u64,
+    usage: Source<Usage>,
+    disk: Source<()>,
+    gpus: Source<()>,
+    endpoint: Source<EndpointReader>,
+    custom: BTreeMap<Metric, Source<()>>,
+    /// When the last round was due, and what it measured.
+    last: Option<(Instant, BTreeSet<Metric>)>,
+    /// Kills commands.
+    stop: (CancellationToken, DropGuard),
+}
+
+pub async fn run(mut channels: Channels) {
+    let mut served = ServedLog::open(channels.directory.join("served")).await;
+    let (mut session, mut logged): (Option<Session>, _) = (None, BTreeMap::new());
+    let (mut subjects, mut demands) = (channels.subject.clone(), channels.demand.clone());
+    loop {
+        let Some(subject) = subjects.borrow_and_update().clone() else {
+            session = None;
+            channels.show(Vec::new());
+            match subjects.changed().await {
+                Ok(()) => continue,
+                Err(_) => break,
+            }
+        };
+        session.take_if(|session| session.generation != subject.generation);
+        let session = session.get_or_insert_with(|| {
+            // They may be of the version before.
+            let earlier = channels.probes.take();
+            served.add(earlier.failed, earlier.failed + earlier.passed);
+            Session::new(subject.generation)
+        });
+        let needs = Needs::of(&subject, &demands.borrow_and_update());
+        // A counter says nothing before its second reading, so the first is taken at once.
+        let due = match &session.last {
+            Some((at, metrics)) if needs.metrics.is_subset(metrics) => {
+                channels.machine.next_round(*at, needs.every)
+            }
+            _ => Instant::now(),
+        };
+        tokio::select! {
+            biased;
+            changed = subjects.changed() => if changed.is_ok() { continue } else { break },
+            Ok(()) = demands.changed() => continue,
+            () = sleep_until(due) => {}
+        }
+        session.last = Some((Instant::now(), needs.metrics.clone()));
+        let is_over =
+            |now: &Option<Arc<Subject>>| now.as_ref().is_none_or(|now| now.generation != subject.generation);
+        let mut findings = tokio::select! {
+            biased;
+            () = async { drop(subjects.wait_for(is_over).await) } => continue,
+            findings = session.measure(&channels, &subject, &needs, due) => findings,
+        };
+        let probes = channels.probes.take();
+        findings.samples.extend(probe_samples(&probes));
+        match findings.samples.iter().find(|(metric, _)| *metric == Metric::ErrorRatio) {
+            Some((_, Ok(Sample::Share { bad, count }))) => served.add(*bad, *count),
+            _ => served.add(probes.failed, probes.failed + probes.passed),
+        }
+        let loads = without_negative_queue(&subject, findings.clone());
+        channels.explain(&subject, &needs, &loads, &mut logged);
+        channels.publish_load(&subject, &loads);
+        let measurement = Measurement {
+            samples: samples(findings, &needs),
+            served: needs.served_over_s.map(|over_s| served.served(over_s)),
+        };
+        channels.owner.report(subject.tree, measurement).await;
+        served.save_if_due(needs.served_over_s).await;
+    }
+    drop(session);
+    served.close().await;
+}
+
+impl Session {
+    fn new(generation: u64) -> Self {
+        let stop = CancellationToken::new();
+        Self {
+            generation,
+            usage: Source::default(),
+            disk: Source::default(),
+            gpus: Source::default(),
+            endpoint: Source::default(),
+            custom: BTreeMap::new(),
+            last: None,
+            stop: (stop.clone(), stop.drop_guard()),
+        }
+    }
+
+    async fn measure(
+        &mut self,
+        channels: &Channels,
+        subject: &Arc<Subject>,
+        needs: &Needs,
+        due: Instant,
+    ) -> Findings {
+        let (patience, machine) = ((needs.every / 2).min(PATIENCE_MAX), &channels.machine);
+        let reader = subject.reader.as_ref().and_then(|(name, _)| channels.owner.overview_of(name));
+        let overview = reader.as_ref().unwrap_or(&channels.overview).borrow().clone();
+        let restarts = overview
+            .status()
+            .restarts
+            .saturating_sub(subject.reader.as_ref().map_or(0, |(_, before)| *before));
+        let usage = self.usage.sample(patience, |usage| {
+            usage.read(Arc::clone(machine), Arc::clone(subject), overview.clone(), due)
+        });
+        let folders = subject.state_folders.clone();
+        let disk = self.disk.sample(patience, |()| async move {
+            let outcome = tokio::task::spawn_blocking(move || usage::disk(&folders)).await;
+            ((), outcome.map(|outcome| Findings::one(Metric::Disk, outcome)).unwrap_or_default())
+        });
+        let endpoint = read_endpoint(&mut self.endpoint, machine, subject, needs, &overview, patience);
+        self.custom.retain(|metric, _| needs.metrics.contains(metric));
+        for metric in &needs.metrics {
+            if matches!(metric, Metric::Command { .. } | Metric::Query { .. }) {
+                self.custom.entry(metric.clone()).or_default();
+            }
+        }
+        let custom = join_all(self.custom.iter_mut().map(|(metric, source)| {
+            let (metric, subject, machine) = (metric.clone(), Arc::clone(subject), Arc::clone(machine));
+            let (component, directory) = (channels.component.clone(), channels.directory.clone());
+            let stop = self.stop.0.clone();
+            source.sample(patience, |()| async move {
+                let outcome = match &metric {
+                    Metric::Command { command, .. } => run_command(command, &subject, directory, &stop).await,
+                    Metric::Query { query, .. } => {
+                        run_query(query, &machine, component.as_str(), &subject.version).await
+                    }
+                    _ => Ok(Sample::Missing(Missing::NotMeasured)),
+                };
+                ((), Findings::one(metric, outcome))
+            })
+        }));
+        let gpus = async {
+            let read = |()| async { ((), model::read_gpus().await) };
+            if model::uses_gpus(&subject.definition) {
+                self.gpus.sample(patience, read).await
+            } else {
+                Findings::default()
+            }
+        };
+        let (mut all, disk, endpoint, custom, gpus) = tokio::join!(usage, disk, endpoint, custom, gpus);
+        let of_model = model::has_proxy(subject).then(|| channels.model.take(&needs.metrics));
+        let more = [disk, endpoint, gpus].into_iter().chain(custom).chain(of_model);
+        all.samples.extend(more.flat_map(|findings| findings.samples));
+        let restarts = match subject.definition.has_process() {
+            true => Ok(Sample::Level(share(restarts.into(), 1))),
+            false => Err(failure(Missing::NoProcess, "no process of it runs")),
+        };
+        all.samples.push((Metric::Restarts, restarts));
+        all
+    }
+}
+
+async fn read_endpoint(
+    source: &mut Source<EndpointReader>,
+    machine: &Machine,
+    subject: &Arc<Subject>,
+    needs: &Needs,
+    overview: &Overview,
+    patience: Duration,
+) -> Findings {
+    let is_read = |metric: &&Metric| metric.is_from_endpoint() && !model::supplies(subject, metric);
+    let metrics: Vec<Metric> = needs.metrics.iter().filter(is_read).cloned().collect();
+    if metrics.is_empty() {
+        *source = Source::default();
+        return Findings::default();
+    }
+    let is_up = overview.serving().any(|instance| instance.status.borrow().state == InstanceState::Running);
+    if !is_up && (subject.definition.has_process() || subject.definition.metrics.is_none()) {
+        // Whatever answers on its ports now is somebody else.
+        return Findings::failed(metrics, &failure(Missing::NoProcess, "no process of it runs"));
+    }
+    if overview.has_two_versions() && subject.own_ports == subject.ports {
+        // Either version may answer. The counters keep what happens meanwhile.
+        return source.unchanged();
+    }
+    let request = Request {
+        subject: Arc::clone(subject),
+        metrics,
+        is_required: needs.required.iter().any(|metric| is_read(&metric)),
+        pids: overview.serving().filter_map(|instance| instance.status.borrow().pid).collect(),
+        listeners: machine.latest_scan().map(|scan| scan.sockets.listeners.clone()).unwrap_or_default(),
+    };
+    source.sample(patience, |reader| reader.read(request)).await
+}
+
+/// Exporters say -1 when they do not know the length. A rule still gets the number as it is.
+fn without_negative_queue(subject: &Subject, mut findings: Findings) -> Findings {
+    let queue = subject.definition.scaling.as_ref().and_then(Scaling::queue);
+    for (metric, outcome) in &mut findings.samples {
+        if queue == Some(&*metric) && matches!(outcome, Ok(Sample::Level(length)) if *length < 0) {
+            *outcome = Err(failure(Missing::NotANumber, "it is below 0, which is no length of a queue"));
+        }
+    }
+    findings
+}
+
+fn probe_samples(counts: &ProbeCounts) -> [(Metric, Outcome); 2] {
+    let none = |kinds| failure(Missing::NoProbe, format!("no {kinds} runs: add one to the plan"));
+    let sum = Value::try_from(counts.time.as_micros()).unwrap_or(Value::MAX);
+    let latency = counts.has_request_probe.then_some(Sample::Mean { sum, count: counts.passed });
+    let failed = counts.has_probe.then(|| Sample::Level(share(counts.failed_in_a_row.into(), 1)));
+    [
+        (Metric::ProbeLatency, latency.ok_or_else(|| none("http, tcp or exec probe"))),
+        (Metric::FailedProbes, failed.ok_or_else(|| none("probe"))),
+    ]
+}
+
+/// One for each metric that was found or is needed.
+fn samples(findings: Findings, needs: &Needs) -> Vec<(Metric, Sample)> {
+    let mut all: BTreeMap<Metric, Sample> =
+        needs.metrics.iter().map(|metric| (metric.clone(), Sample::Missing(Missing::NotMeasured))).collect();
+    for (metric, outcome) in findings.samples {
+        all.insert(metric, outcome.unwrap_or_else(|failure| Sample::Missing(failure.missing)));
+    }
+    all.into_iter().collect()
+}
+
+impl Channels {
+    /// Shows why metrics that somebody asked for are missing, and logs each reason when it arises.
+    fn explain(
+        &self,
+        subject: &Subject,
+        needs: &Needs,
+        findings: &Findings,
+        logged: &mut BTreeMap<Metric, Missing>,
+    ) {
+        let mut by_reason: BTreeMap<&str, (Vec<String>, bool, bool)> = BTreeMap::new();
+        for (metric, outcome) in &findings.samples {
+            let Err(failure) = outcome else {
+                logged.remove(metric);
+                continue;
+            };
+            // An endpoint may well have other metrics than those of HTTP.
+            let is_configured = subject.definition.metrics.is_some()
+                && metric.is_from_endpoint()
+                && !matches!(failure.missing, Missing::NotExposed | Missing::NoProcess);
+            let is_passing = matches!(failure.missing, Missing::NotMeasured | Missing::TooFewRequests);
+            let is_shown = !is_passing && (is_configured || needs.required.contains(metric));
+            let is_new = logged.insert(metric.clone(), failure.missing) != Some(failure.missing);
+            let (names, shown, new) = by_reason.entry(&failure.why).or_default();
+            names.push(metric.to_string());
+            (*shown, *new) = (*shown || is_shown, *new || is_new);
+        }
+        logged.retain(|metric, _| findings.samples.iter().any(|(found, _)| found == metric));
+        let mut sentences = Vec::new();
+        for (why, (names, is_shown, is_new)) in by_reason {
+            let sentence = format!("{} cannot be measured: {why}", names.join(", "));
+            match (is_new, is_shown) {
+                (true, true) => tracing::warn!(component = %self.component, "{sentence}."),
+                (true, false) => tracing::debug!(component = %self.component, "{sentence}."),
+                (false, _) => {}
+            }
+            sentences.extend(is_shown.then_some(sentence));
+        }
+        self.show(sentences);
+    }
+
+    fn show(&self, sentences: Vec<String>) {
+        self.owner.show_missing(sentences);
+    }
+
+    fn publish_load(&mut self, subject: &Subject, findings: &Findings) {
+        let Some(scaling) = &subject.definition.scaling else { return };
+        let mut totals: BTreeMap<LoadKind, Value> = findings.totals.iter().copied().collect();
+        for kind in [LoadKind::Requests, LoadKind::Queue] {
+            let wanted = metric_of(kind, Some(scaling));
+            if let Some((_, Ok(Sample::Level(value)))) =
+                findings.samples.iter().find(|(metric, _)| Some(metric) == wanted.as_ref())
+            {
+                totals.insert(kind, *value);
+            }
+        }
+        self.load.send_replace(Some(Load { generation: subject.generation, at: Instant::now(), totals }));
+    }
+}

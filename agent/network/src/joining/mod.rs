@@ -1,0 +1,29 @@
+//! Joining a fleet with a token.
+//!
+//! A new machine runs an ordinary agent that has no documents yet. It sends its request to any agent that it can find
+//! (`asking`). That one lists it for `swell fleet admit` (`hearing`), and answers with the fleet's documents once a
+//! census has the machine. Agents that are waiting themselves hear requests too, which is how a fleet is founded.
+
+mod answer;
+pub mod asking;
+pub mod hearing;
+pub mod identity;
+
+use std::sync::Arc;
+
+use groundswell_protocol::identity::NodeId;
+use groundswell_release::bundle::FleetBundle;
+
+/// The fleet's newest documents; `None` until this machine has any.
+pub type Documents = tokio::sync::watch::Receiver<Option<Arc<FleetBundle>>>;
+
+/// Members that collect all requests, since in a large fleet the operator's agent has links to only a few.
+pub fn collectors(documents: &Documents) -> Vec<NodeId> {
+    documents
+        .borrow()
+        .iter()
+        .filter_map(|bundle| bundle.census())
+        .flat_map(|census| census.electors())
+        .take(3)
+        .collect()
+}

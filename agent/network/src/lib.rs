@@ -1,0 +1,15 @@
+//! How agents reach each other. The core decides what is sent; this crate sends it.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`link`] | frames and streams between nodes; hides libp2p |
+//! | [`transfer`] | moves pieces; the core chooses which, and from whom |
+//! | [`streams`] | gives the transfer the link's streams |
+//! | [`courtesy`] | limits uploads to the bandwidth that other programs leave |
+//! | [`joining`] | asks to be admitted, and hears who else does |
+
+pub mod courtesy;
+pub mod joining;
+pub mod link;
+pub mod streams;
+pub mod transfer;

@@ -1,0 +1,217 @@
+//! Tracks established connections and resolves duplicates. No IO: the caller supplies the time and acts on the result.
+//!
+//! A pair of nodes should have one connection. A second arises in three ways:
+//! - One is relayed and one is direct. The direct one stays.
+//! - Both dialled simultaneously. Both keep the one dialled by the smaller key, and close the other after in-flight
+//!   data has arrived.
+//! - The peer restarted before its old connection timed out. Its subscriptions and streams are stale, so all its
+//!   connections are closed and the link starts again.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use groundswell_api::network::RouteKind;
+use groundswell_protocol::identity::NodeId;
+use libp2p::swarm::ConnectionId;
+
+use super::gate::Direction;
+
+/// Two connections opened within this time count as simultaneous dials.
+const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Connection {
+    pub(super) id: ConnectionId,
+    pub(super) direction: Direction,
+    pub(super) kind: RouteKind,
+    pub(super) since: Instant,
+    /// Time of the last ping reply; initially `since`.
+    pub(super) last_pong: Instant,
+    /// The peer's IP address, for inbound connections.
+    pub(super) inbound_ip: Option<IpAddr>,
+}
+
+/// What a new connection means.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum OpenOutcome {
+    /// The first one to this node.
+    NewLink,
+    /// Simultaneous dials: close this connection shortly.
+    Duplicate(ConnectionId),
+    /// The older ones are dead: close all.
+    Restarted,
+}
+
+/// What the end of a connection means.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum CloseOutcome {
+    /// Another one to this node remains, or it was never in the table.
+    Remains,
+    /// It was the last one; the link lasted this long.
+    Last(Duration),
+}
+
+pub(super) struct Connections {
+    own: NodeId,
+    by_node: BTreeMap<NodeId, Vec<Connection>>,
+}
+
+impl Connections {
+    pub(super) fn new(own: NodeId) -> Self {
+        Self { own, by_node: BTreeMap::new() }
+    }
+
+    pub(super) fn opened(&mut self, node: NodeId, connection: Connection) -> OpenOutcome {
+        let present = self.by_node.entry(node).or_default();
+        let opened = match present.first() {
+            None => OpenOutcome::NewLink,
+            Some(first) if first.kind.is_relayed() && !connection.kind.is_relayed() => {
+                OpenOutcome::Duplicate(first.id)
+            }
+            Some(first) if connection.since.duration_since(first.since) > SIMULTANEOUS_WINDOW => {
+                OpenOutcome::Restarted
+            }
+            Some(first) if connection.kind.is_relayed() && !first.kind.is_relayed() => {
+                OpenOutcome::Duplicate(connection.id)
+            }
+            Some(first) => {
+                let keeps = if self.own < node { Direction::Outbound } else { Direction::Inbound };
+                let surplus = if first.direction == keeps { connection.id } else { first.id };
+                OpenOutcome::Duplicate(surplus)
+            }
+        };
+        present.push(connection);
+        opened
+    }
+
+    pub(super) fn closed(&mut self, node: NodeId, id: ConnectionId, now: Instant) -> CloseOutcome {
+        let Some(present) = self.by_node.get_mut(&node) else { return CloseOutcome::Remains };
+        let Some(position) = present.iter().position(|connection| connection.id == id) else {
+            return CloseOutcome::Remains;
+        };
+        let connection = present.remove(position);
+        if present.is_empty() {
+            self.by_node.remove(&node);
+            return CloseOutcome::Last(now.duration_since(connection.since));
+        }
+        CloseOutcome::Remains
+    }
+
+    pub(super) fn is_linked(&self, node: &NodeId) -> bool {
+        self.by_node.contains_key(node)
+    }
+
+    pub(super) fn is_direct(&self, node: &NodeId) -> bool {
+        self.by_node
+            .get(node)
+            .is_some_and(|present| present.iter().any(|connection| !connection.kind.is_relayed()))
+    }
+
+    /// Whether `id` is one of several to its node.
+    pub(super) fn is_one_of_several(&self, node: &NodeId, id: ConnectionId) -> bool {
+        self.by_node
+            .get(node)
+            .is_some_and(|present| present.len() > 1 && present.iter().any(|connection| connection.id == id))
+    }
+
+    /// The peer's IP address, if the connection is inbound.
+    pub(super) fn inbound_ip(&self, node: &NodeId, id: ConnectionId) -> Option<IpAddr> {
+        self.by_node.get(node)?.iter().find(|connection| connection.id == id)?.inbound_ip
+    }
+
+    pub(super) fn record_pong(&mut self, node: &NodeId, id: ConnectionId, now: Instant) {
+        let present = self.by_node.get_mut(node).into_iter().flatten();
+        present.filter(|connection| connection.id == id).for_each(|connection| connection.last_pong = now);
+    }
+
+    /// Call after this process was paused, when no reply could have been received.
+    pub(super) fn reset_ping_timers(&mut self, now: Instant) {
+        self.by_node.values_mut().flatten().for_each(|connection| connection.last_pong = now);
+    }
+
+    /// Connections without a ping reply for at least `least`.
+    pub(super) fn unanswered(&self, now: Instant, least: Duration) -> Vec<ConnectionId> {
+        let all = self.by_node.values().flatten();
+        all.filter(|connection| now.duration_since(connection.last_pong) >= least)
+            .map(|connection| connection.id)
+            .collect()
+    }
+
+    /// Linked nodes.
+    pub(super) fn count(&self) -> usize {
+        self.by_node.len()
+    }
+
+    /// Linked nodes with their connections, in key order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&NodeId, &[Connection])> {
+        self.by_node.iter().map(|(node, present)| (node, present.as_slice()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::identity::PublicKey;
+
+    use super::*;
+
+    const SMALL: NodeId = PublicKey([1; 32]);
+    const LARGE: NodeId = PublicKey([2; 32]);
+
+    fn connection(id: usize, direction: Direction, since: Instant) -> Connection {
+        Connection {
+            id: ConnectionId::new_unchecked(id),
+            direction,
+            since,
+            last_pong: since,
+            inbound_ip: None,
+            kind: RouteKind::Tcp,
+        }
+    }
+
+    #[test]
+    fn both_ends_keep_the_same_connection_after_simultaneous_dials() {
+        let now = Instant::now();
+        // Connection 1 is the call of the smaller key, connection 2 that of the larger.
+        for order in [[1, 2], [2, 1]] {
+            let at_small = |id| connection(id, [Direction::Outbound, Direction::Inbound][id - 1], now);
+            let at_large = |id| connection(id, [Direction::Inbound, Direction::Outbound][id - 1], now);
+            let (mut small, mut large) = (Connections::new(SMALL), Connections::new(LARGE));
+            assert_eq!(small.opened(LARGE, at_small(order[0])), OpenOutcome::NewLink);
+            assert_eq!(large.opened(SMALL, at_large(order[0])), OpenOutcome::NewLink);
+            let surplus = OpenOutcome::Duplicate(ConnectionId::new_unchecked(2));
+            assert_eq!(small.opened(LARGE, at_small(order[1])), surplus);
+            assert_eq!(large.opened(SMALL, at_large(order[1])), surplus);
+        }
+    }
+
+    #[test]
+    fn connection_times_out_unless_ping_timers_were_reset() {
+        let (begin, most) = (Instant::now(), Duration::from_secs(28));
+        let mut table = Connections::new(SMALL);
+        table.opened(LARGE, connection(1, Direction::Outbound, begin));
+        table.record_pong(&LARGE, ConnectionId::new_unchecked(1), begin + Duration::from_secs(20));
+        assert!(table.unanswered(begin + most, most).is_empty());
+        let late = begin + Duration::from_secs(48);
+        assert_eq!(table.unanswered(late, most), [ConnectionId::new_unchecked(1)]);
+        table.reset_ping_timers(late);
+        assert!(table.unanswered(late, most).is_empty());
+    }
+
+    #[test]
+    fn a_late_second_connection_is_a_restart() {
+        let now = Instant::now();
+        let mut table = Connections::new(SMALL);
+        assert_eq!(table.opened(LARGE, connection(1, Direction::Outbound, now)), OpenOutcome::NewLink);
+        let later = now + Duration::from_secs(30);
+        assert_eq!(table.opened(LARGE, connection(2, Direction::Inbound, later)), OpenOutcome::Restarted);
+        assert_eq!(table.closed(LARGE, ConnectionId::new_unchecked(1), later), CloseOutcome::Remains);
+        let end = later + Duration::from_secs(2);
+        assert_eq!(
+            table.closed(LARGE, ConnectionId::new_unchecked(2), end),
+            CloseOutcome::Last(Duration::from_secs(2))
+        );
+        assert_eq!(table.closed(LARGE, ConnectionId::new_unchecked(2), end), CloseOutcome::Remains);
+        assert!(!table.is_linked(&LARGE));
+    }
+}

@@ -1,0 +1,198 @@
+//! Admission control: which keys may connect.
+//!
+//! The gate is the first behaviour, so a refused connection closes before any protocol reads from it. [`Gate::allows`]
+//! decides by key and direction only; the swarm task closes connections that are no longer allowed.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use groundswell_config::addresses::node_of;
+use groundswell_protocol::identity::NodeId;
+use libp2p::core::Endpoint;
+use libp2p::core::transport::PortUse;
+use libp2p::swarm::{
+    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent,
+    ToSwarm, dummy,
+};
+use libp2p::{Multiaddr, PeerId};
+
+use super::strangers::JoinHandler;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Inbound,
+    Outbound,
+}
+
+/// The keys that may have a link.
+pub(super) struct Gate {
+    own: NodeId,
+    bootstrap: BTreeSet<NodeId>,
+    members: Option<Arc<BTreeSet<NodeId>>>,
+    pub(super) join_handler: Option<Arc<dyn JoinHandler>>,
+}
+
+impl Gate {
+    /// Until a census is known, only bootstrap peers pass.
+    pub(super) fn new(own: NodeId, bootstrap: BTreeSet<NodeId>) -> Self {
+        Self { own, bootstrap, members: None, join_handler: None }
+    }
+
+    /// From now on, admits census members, and bootstrap peers on outbound connections.
+    pub(super) fn admit(&mut self, members: Arc<BTreeSet<NodeId>>) {
+        self.members = Some(members);
+    }
+
+    /// Whether a link to `node` may exist.
+    pub(super) fn allows(&self, node: &NodeId, direction: Direction) -> bool {
+        if *node == self.own {
+            return false;
+        }
+        let is_bootstrap = self.bootstrap.contains(node);
+        match &self.members {
+            None => is_bootstrap,
+            Some(members) => {
+                members.contains(node)
+                    || match direction {
+                        Direction::Outbound => is_bootstrap,
+                        Direction::Inbound => self.is_guest(node),
+                    }
+            }
+        }
+    }
+
+    pub(super) fn is_guest(&self, node: &NodeId) -> bool {
+        !self.is_member(node) && self.join_handler.as_ref().is_some_and(|handler| handler.is_guest(node))
+    }
+
+    pub(super) fn members(&self) -> Option<&BTreeSet<NodeId>> {
+        self.members.as_deref()
+    }
+
+    pub(super) fn has_census(&self) -> bool {
+        self.members.is_some()
+    }
+
+    pub(super) fn is_member(&self, node: &NodeId) -> bool {
+        self.members.as_ref().is_some_and(|members| members.contains(node))
+    }
+
+    /// Whether `linked` includes every other member, or before a census every bootstrap peer.
+    pub(super) fn is_complete<'a>(&self, linked: impl Iterator<Item = &'a NodeId>) -> bool {
+        let expected = self.members.as_deref().unwrap_or(&self.bootstrap);
+        let others = expected.len() - usize::from(expected.contains(&self.own));
+        linked.filter(|node| expected.contains(node)).count() >= others
+    }
+
+    fn check(&self, peer: &PeerId, direction: Direction) -> Result<(), ConnectionDenied> {
+        match node_of(peer) {
+            Some(node) if self.allows(&node, direction) => Ok(()),
+            node => Err(ConnectionDenied::new(NotAdmitted { node })),
+        }
+    }
+}
+
+/// The gate refused a peer.
+#[derive(Debug)]
+pub(super) struct NotAdmitted {
+    /// `None` if the key is not ed25519.
+    pub(super) node: Option<NodeId>,
+}
+
+impl fmt::Display for NotAdmitted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.node {
+            Some(node) => write!(f, "node {} is not in the census and not a bootstrap peer", node.short()),
+            None => f.write_str("the peer's key is not an ed25519 key"),
+        }
+    }
+}
+
+impl std::error::Error for NotAdmitted {}
+
+impl NetworkBehaviour for Gate {
+    type ConnectionHandler = dummy::ConnectionHandler;
+    type ToSwarm = Infallible;
+
+    fn handle_established_inbound_connection(
+        &mut self,
+        _: ConnectionId,
+        peer: PeerId,
+        _: &Multiaddr,
+        _: &Multiaddr,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.check(&peer, Direction::Inbound).map(|()| dummy::ConnectionHandler)
+    }
+
+    fn handle_pending_outbound_connection(
+        &mut self,
+        _: ConnectionId,
+        peer: Option<PeerId>,
+        _: &[Multiaddr],
+        _: Endpoint,
+    ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
+        if let Some(peer) = peer {
+            self.check(&peer, Direction::Outbound)?;
+        }
+        Ok(Vec::new())
+    }
+
+    fn handle_established_outbound_connection(
+        &mut self,
+        _: ConnectionId,
+        peer: PeerId,
+        _: &Multiaddr,
+        _: Endpoint,
+        _: PortUse,
+    ) -> Result<THandler<Self>, ConnectionDenied> {
+        self.check(&peer, Direction::Outbound).map(|()| dummy::ConnectionHandler)
+    }
+
+    fn on_swarm_event(&mut self, _: FromSwarm<'_>) {}
+
+    fn on_connection_handler_event(&mut self, _: PeerId, _: ConnectionId, event: THandlerOutEvent<Self>) {
+        match event {}
+    }
+
+    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
+        Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::identity::PublicKey;
+
+    use super::*;
+
+    const OWN: NodeId = PublicKey([0; 32]);
+    const BOOTSTRAP: NodeId = PublicKey([1; 32]);
+    const MEMBER: NodeId = PublicKey([2; 32]);
+
+    #[test]
+    fn before_a_census_only_bootstrap_peers_pass() {
+        let gate = Gate::new(OWN, [BOOTSTRAP, OWN].into());
+        assert!(gate.allows(&BOOTSTRAP, Direction::Inbound) && gate.allows(&BOOTSTRAP, Direction::Outbound));
+        assert!(!gate.allows(&MEMBER, Direction::Inbound) && !gate.allows(&OWN, Direction::Outbound));
+    }
+
+    #[test]
+    fn the_mesh_is_complete_when_every_other_member_is_linked() {
+        let mut gate = Gate::new(OWN, [BOOTSTRAP].into());
+        assert!(!gate.is_complete([].iter()) && gate.is_complete([BOOTSTRAP].iter()));
+        gate.admit(Arc::new([MEMBER, OWN].into()));
+        assert!(!gate.is_complete([BOOTSTRAP].iter()) && gate.is_complete([BOOTSTRAP, MEMBER].iter()));
+    }
+
+    #[test]
+    fn with_a_census_members_pass_and_bootstrap_peers_only_outbound() {
+        let mut gate = Gate::new(OWN, [BOOTSTRAP].into());
+        gate.admit(Arc::new([MEMBER, OWN].into()));
+        assert!(gate.allows(&MEMBER, Direction::Inbound) && gate.allows(&MEMBER, Direction::Outbound));
+        assert!(gate.allows(&BOOTSTRAP, Direction::Outbound) && !gate.allows(&BOOTSTRAP, Direction::Inbound));
+        assert!(!gate.allows(&OWN, Direction::Inbound));
+    }
+}

@@ -1,0 +1,335 @@
+//! Peer-to-peer networking: gossip, direct frames and piece streams over libp2p.
+//!
+//! [`Link::start`] opens the listening sockets and runs a swarm in its own task. The driver gets a [`Link`] for
+//! sending, a channel of [`LinkEvent`]s, and a channel of incoming piece streams.
+//!
+//! # Modules
+//! - Setup: `settings`, `start`, `transport`, `dns`, `behaviour`, `topics`, `identity`, `listeners`.
+//! - Admission: `gate` refuses unknown keys before reading from them; `handshake_limit` bounds handshakes.
+//!   `strangers` hears their join requests.
+//! - Discovery: `address_book`, `peer_cache` (on disk), `dial_limits`, `announcing` (our own addresses), `peers` and
+//!   `query_schedule` (peer exchange).
+//! - Data: `streams` opens substreams for `frames`, `pieces` and `peers`; `receive_budget` bounds memory.
+//! - Queues: `outgoing` to a peer, `unpublished` to a topic, `backlog` to the driver.
+//! - Reporting: `notices` and `route` for the operator, `traffic` for metrics.
+//! - `swarm` is the event loop that ties these together, using `connections` and `starvation`.
+//!
+//! # Guarantees
+//! - The interface uses node ids and byte frames. The only libp2p type in it is the address in the settings.
+//! - The link and the driver never block each other. Every queue is bounded; overflow is dropped and counted in
+//!   [`Traffic`].
+//! - Delivery is best effort. Lost frames are not resent; the core's sync ensures that facts arrive.
+//! - Input is untrusted. The link bounds its size and identifies the peer; the core validates it. No safety property
+//!   depends on this module.
+
+mod address_book;
+mod announcing;
+mod backlog;
+mod behaviour;
+mod connections;
+mod dial_limits;
+mod dns;
+mod frames;
+mod gate;
+mod handshake_limit;
+mod identity;
+mod listeners;
+mod notices;
+mod outgoing;
+mod peer_cache;
+mod peers;
+mod pieces;
+mod query_schedule;
+mod receive_budget;
+mod route;
+mod settings;
+mod start;
+mod starvation;
+mod strangers;
+mod streams;
+mod swarm;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod traffic;
+mod transport;
+mod unpublished;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::network::{Notice, Route};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::version::AgentVersion;
+use libp2p::metrics::Registry;
+use libp2p::{Multiaddr, StreamProtocol};
+use tokio::sync::{Semaphore, mpsc, watch};
+
+pub use pieces::{IncomingPieces, PieceStream};
+pub use settings::{
+    ADDRESSES_MAX, CONFIGURED_ADDRESSES_MAX, CONNECTIONS_TARGET, DIRECT_FRAME_BYTES_MAX,
+    GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings, MEMORY_BYTES_MAX, usual_owners,
+};
+pub use strangers::{JoinHandler, send_join_request};
+pub use traffic::Traffic;
+
+use outgoing::QueuedFrame;
+use topics::Audience;
+use traffic::TrafficCounters;
+
+/// How long [`Link::open_pieces`] waits for a link to a node that is known but not linked.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const CALLS: StreamProtocol = StreamProtocol::new("/groundswell/calls/1");
+
+/// Identifies a gossiped frame when reporting its validation result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GossipToken {
+    /// BLAKE3 of the frame.
+    message: [u8; 32],
+    /// The peer that forwarded it.
+    from: NodeId,
+}
+
+/// How a frame arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Via {
+    /// `from` is only the forwarding peer. The frame is forwarded only if [`Link::report_validation`] accepts it within
+    /// 8 s.
+    Gossip(GossipToken),
+    /// On the sender's own stream.
+    Direct,
+}
+
+/// The core's validation result for a gossiped frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GossipValidation {
+    /// Valid and new: forward it.
+    Accept,
+    /// Not useful: do not forward it.
+    Ignore,
+    /// Invalid: do not forward it. The sender is at fault.
+    Reject,
+}
+
+/// An event for the driver.
+#[derive(Debug, PartialEq, Eq)]
+pub enum LinkEvent {
+    /// The first connection to an admitted node is established.
+    Up { node: NodeId },
+    /// A linked node reported its agent version.
+    PeerVersion { node: NodeId, version: AgentVersion },
+    /// The last connection to a node closed. Queued frames from it may still follow.
+    Down { node: NodeId },
+    /// A frame, not empty, of at most [`GOSSIP_FRAME_BYTES_MAX`] or [`DIRECT_FRAME_BYTES_MAX`] bytes.
+    Frame {
+        /// The admitted node whose connection it came over.
+        from: NodeId,
+        via: Via,
+        /// Unverified.
+        bytes: Vec<u8>,
+    },
+    /// This node can be reached at one more address.
+    Listening { address: String },
+    /// A peer was refused, or violated the protocol.
+    Refused {
+        /// `None` if the key is not ed25519.
+        peer: Option<NodeId>,
+        /// The reason, for the log.
+        why: String,
+    },
+}
+
+/// A request from the driver to the swarm task.
+enum LinkCommand {
+    Send {
+        to: NodeId,
+        frame: QueuedFrame,
+    },
+    Broadcast(Audience, QueuedFrame),
+    ReportValidation(GossipToken, GossipValidation),
+    LearnAddresses {
+        node: NodeId,
+        addresses: Vec<Multiaddr>,
+    },
+    /// Dial this node now unless it is linked.
+    Connect(NodeId),
+    Close,
+}
+
+/// The handle of a running link. Clones are cheap; when the last one is dropped the link closes.
+#[derive(Clone)]
+pub struct Link {
+    shared: Arc<SharedLink>,
+}
+
+struct SharedLink {
+    own: NodeId,
+    commands: mpsc::Sender<LinkCommand>,
+    members: watch::Sender<Option<Arc<BTreeSet<NodeId>>>>,
+    linked: watch::Receiver<Arc<BTreeMap<NodeId, Route>>>,
+    discovered: watch::Receiver<Vec<SocketAddr>>,
+    addresses: watch::Receiver<Arc<Vec<String>>>,
+    notices: watch::Receiver<Arc<Vec<Notice>>>,
+    streams: libp2p_stream::Control,
+    /// One permit per byte of outgoing frames.
+    send_budget: Arc<Semaphore>,
+    counters: Arc<TrafficCounters>,
+    registry: Registry,
+}
+
+impl Link {
+    /// Opens the listening sockets and starts the link's task on the current tokio runtime. Returns when
+    /// every listener has its address.
+    ///
+    /// # Errors
+    /// A [`LinkError`] that names the address and what to do; nothing is left running.
+    pub async fn start(
+        settings: LinkSettings,
+    ) -> Result<(Self, mpsc::Receiver<LinkEvent>, IncomingPieces), LinkError> {
+        start::start(settings).await
+    }
+
+    /// The node whose seed the link was started with.
+    pub fn own_node(&self) -> NodeId {
+        self.shared.own
+    }
+
+    /// Sends a frame to one node without blocking: best effort, in order while the link lasts. An unlinked node with a
+    /// known address is dialled, and the frame waits up to 5 s. A frame that is empty, too large or overflows a queue
+    /// is dropped and counted in [`Traffic::frames_dropped`].
+    pub fn send(&self, to: NodeId, frame: Vec<u8>) {
+        let queued = Some(frame)
+            .filter(|frame| !frame.is_empty() && frame.len() <= DIRECT_FRAME_BYTES_MAX)
+            .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
+        let sent = queued
+            .is_some_and(|frame| self.shared.commands.try_send(LinkCommand::Send { to, frame }).is_ok());
+        if !sent {
+            self.shared.counters.frames_dropped.add_one();
+        }
+    }
+
+    /// Gossips a frame to the fleet, holding it for up to a minute if no peer is subscribed. A frame that is empty,
+    /// exceeds [`GOSSIP_FRAME_BYTES_MAX`] or overflows a queue is dropped and counted in [`Traffic::gossip_dropped`].
+    /// Duplicates within a minute are suppressed.
+    pub fn broadcast(&self, frame: Vec<u8>) {
+        self.broadcast_to(AgentVersion::FIRST, frame);
+    }
+
+    /// Like [`Self::broadcast`], but only to agents that can read frames meant for version `agents`.
+    pub fn broadcast_to(&self, agents: AgentVersion, frame: Vec<u8>) {
+        let queued = Some(frame)
+            .filter(|frame| !frame.is_empty() && frame.len() <= GOSSIP_FRAME_BYTES_MAX)
+            .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
+        let sent = queued.is_some_and(|frame| {
+            let command = LinkCommand::Broadcast(Audience::of(agents), frame);
+            self.shared.commands.try_send(command).is_ok()
+        });
+        if !sent {
+            self.shared.counters.gossip_dropped.add_one();
+        }
+    }
+
+    /// Only an accepted frame is forwarded.
+    pub fn report_validation(&self, token: GossipToken, verdict: GossipValidation) {
+        self.command(LinkCommand::ReportValidation(token, verdict));
+    }
+
+    /// Replaces the set of admitted nodes (the census members) and closes links to those removed. Until the first call
+    /// only bootstrap peers are admitted.
+    pub fn admit(&self, members: BTreeSet<NodeId>) {
+        self.shared.members.send_replace(Some(Arc::new(members)));
+    }
+
+    /// Sets a node's addresses from its signed beacon, replacing learned ones. Keeps at most [`ADDRESSES_MAX`] usable
+    /// addresses.
+    pub fn learn_addresses(&self, node: NodeId, addresses: &[String]) {
+        let addresses: Vec<_> =
+            addresses.iter().take(2 * ADDRESSES_MAX).filter_map(|text| text.parse().ok()).collect();
+        if !addresses.is_empty() {
+            self.command(LinkCommand::LearnAddresses { node, addresses });
+        }
+    }
+
+    /// Opens a stream for pieces to one node, dialling it when it is not linked and an address is known.
+    ///
+    /// # Errors
+    /// `NotConnected` if there is no link within 5 s, `ConnectionRefused` if the peer is at its stream limit,
+    /// `TimedOut` or `ConnectionReset` if it went away.
+    pub async fn open_pieces(&self, to: NodeId) -> io::Result<PieceStream> {
+        self.open(to, pieces::PROTOCOL).await
+    }
+
+    /// Like [`Self::open_pieces`], for a call. `Unsupported` if the peer's agent is too old.
+    pub async fn open_call(&self, to: NodeId) -> io::Result<PieceStream> {
+        self.open(to, CALLS).await
+    }
+
+    /// The streams that peers open for calls. `None` if they were taken already.
+    pub fn accept_calls(&self) -> Option<IncomingPieces> {
+        let (taken, incoming) = mpsc::channel(settings::INCOMING_PIECES_MAX);
+        tokio::spawn(pieces::accept(self.shared.streams.clone().accept(CALLS).ok()?, taken));
+        Some(incoming)
+    }
+
+    async fn open(&self, to: NodeId, protocol: StreamProtocol) -> io::Result<PieceStream> {
+        let mut linked = self.shared.linked.clone();
+        if !linked.borrow_and_update().contains_key(&to) {
+            self.command(LinkCommand::Connect(to));
+            let up =
+                tokio::time::timeout(CONNECT_TIMEOUT, linked.wait_for(|linked| linked.contains_key(&to)))
+                    .await;
+            if !matches!(up, Ok(Ok(_))) {
+                let why = format!("no link to node {} within {} s", to.short(), CONNECT_TIMEOUT.as_secs());
+                return Err(io::Error::new(io::ErrorKind::NotConnected, why));
+            }
+        }
+        let mut streams = self.shared.streams.clone();
+        streams::open(&mut streams, to, protocol).await.map(PieceStream::new)
+    }
+
+    /// The linked nodes, in key order.
+    pub fn connected(&self) -> Vec<NodeId> {
+        self.shared.linked.borrow().keys().copied().collect()
+    }
+
+    /// How each linked node is reached.
+    pub fn routes(&self) -> Vec<Route> {
+        self.shared.linked.borrow().values().copied().collect()
+    }
+
+    /// Where programs in the local network listen that may be agents, of any fleet.
+    pub fn discovered(&self) -> Vec<SocketAddr> {
+        self.shared.discovered.borrow().clone()
+    }
+
+    /// Where this node can be found, for its beacon: at most [`ADDRESSES_MAX`], loopback addresses only
+    /// when there are no others.
+    pub fn own_addresses(&self) -> Vec<String> {
+        self.shared.addresses.borrow().to_vec()
+    }
+
+    /// What is wrong with the network now, and what to do about it.
+    pub fn notices(&self) -> Vec<Notice> {
+        self.shared.notices.borrow().to_vec()
+    }
+
+    /// Counters since the link started.
+    pub fn traffic(&self) -> Traffic {
+        self.shared.counters.snapshot(&self.shared.registry)
+    }
+
+    /// Ends all links. Without this, peers over QUIC would notice the end of the process only by its silence.
+    pub async fn close(&self) {
+        self.command(LinkCommand::Close);
+        let _ = tokio::time::timeout(Duration::from_secs(1), self.shared.commands.closed()).await;
+    }
+
+    fn command(&self, command: LinkCommand) {
+        if self.shared.commands.try_send(command).is_err() {
+            self.shared.counters.commands_dropped.add_one();
+        }
+    }
+}

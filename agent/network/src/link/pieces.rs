@@ -1,0 +1,86 @@
+//! Piece streams: substreams of `/groundswell/pieces/1`, handed on as plain readers and writers.
+//!
+//! The `transfer` module defines their content. This file only bounds the streams waiting to be picked up, and refuses
+//! further ones.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures::StreamExt as _;
+use groundswell_config::addresses::node_of;
+use groundswell_protocol::identity::NodeId;
+use libp2p::{Stream, StreamProtocol};
+use libp2p_stream::IncomingStreams;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
+
+use super::streams;
+
+pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/pieces/1");
+
+/// Streams that peers have opened to ask for pieces, with the key of the peer.
+pub type IncomingPieces = mpsc::Receiver<(NodeId, PieceStream)>;
+
+/// A stream of piece traffic with one peer. Closing it or dropping it ends only this stream.
+pub struct PieceStream(Compat<Stream>);
+
+impl PieceStream {
+    pub(super) fn new(stream: Stream) -> Self {
+        Self(stream.compat())
+    }
+}
+
+impl std::fmt::Debug for PieceStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PieceStream")
+    }
+}
+
+impl AsyncRead for PieceStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for PieceStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
+
+/// Accepts, greets and forwards incoming streams until the link shuts down.
+pub(super) async fn accept(mut incoming: IncomingStreams, taken: mpsc::Sender<(NodeId, PieceStream)>) {
+    let mut greetings = JoinSet::new();
+    loop {
+        tokio::select! {
+            Some((peer, stream)) = incoming.next() => {
+                let Some(node) = node_of(&peer) else { continue };
+                // If the queue is full, drop the stream; the peer sees it end without a greeting.
+                let Ok(permit) = taken.clone().try_reserve_owned() else { continue };
+                greetings.spawn(async move {
+                    let mut stream = stream;
+                    if streams::greet(&mut stream).await.is_ok() {
+                        permit.send((node, PieceStream::new(stream)));
+                    }
+                });
+            }
+            Some(_) = greetings.join_next() => {}
+            else => return,
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! How a linked node is reached.
+
+use groundswell_api::network::RouteKind;
+use groundswell_config::addresses::node_of;
+use libp2p::core::ConnectedPoint;
+use libp2p::multiaddr::Protocol;
+
+pub(super) fn kind_of(point: &ConnectedPoint) -> RouteKind {
+    let (ConnectedPoint::Dialer { address, .. } | ConnectedPoint::Listener { local_addr: address, .. }) =
+        point;
+    let first_peer =
+        address.iter().find_map(|part| if let Protocol::P2p(peer) = part { node_of(&peer) } else { None });
+    match first_peer {
+        Some(via) if point.is_relayed() => RouteKind::Relay { via },
+        _ if address.iter().any(|part| part == Protocol::QuicV1) => RouteKind::Quic,
+        _ => RouteKind::Tcp,
+    }
+}

@@ -1,0 +1,143 @@
+//! Starts a link: validates the settings, builds the swarm, opens the listeners and spawns the task.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use groundswell_config::addresses::{node_of, parse_bootstrap};
+use libp2p::metrics::Registry;
+use libp2p::{Swarm, relay, swarm};
+use tokio::sync::{Semaphore, mpsc, watch};
+
+use super::address_book::AddressBook;
+use super::behaviour::Behaviour;
+use super::gate::Gate;
+use super::identity::keypair;
+use super::listeners::Listeners;
+use super::peer_cache::{self, PeerCache};
+use super::settings::{
+    COMMANDS_MAX, CONFIGURED_ADDRESSES_MAX, EVENTS_MAX, INCOMING_PIECES_MAX, LinkError, LinkSettings,
+    OUTGOING_BYTES_MAX,
+};
+use super::strangers::Screening;
+use super::swarm::{Channels, Random, SwarmTask, SwarmTaskSetup};
+use super::topics::Topics;
+use super::traffic::TrafficCounters;
+use super::{IncomingPieces, Link, LinkEvent, SharedLink, frames, peers, pieces, transport};
+
+/// Effectively disabled: idle links stay open.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+pub(super) async fn start(
+    settings: LinkSettings,
+) -> Result<(Link, mpsc::Receiver<LinkEvent>, IncomingPieces), LinkError> {
+    check_counts(&settings)?;
+    let bootstrap = parse_bootstrap(&settings.bootstrap)?;
+    let keypair = keypair(settings.seed);
+    let own = node_of(&keypair.public().to_peer_id()).expect("BUG: an ed25519 key is a node's");
+    let random = Random::new().map_err(|error| LinkError::Setup(format!("no randomness: {error}")))?;
+
+    let mut registry = Registry::default();
+    let topics = Topics::new(&settings.fleet);
+    let mut gate = Gate::new(own, bootstrap.iter().map(|(node, _)| *node).collect());
+    gate.join_handler.clone_from(&settings.join_handler);
+    let (members, admitted) = watch::channel(None);
+    let screening = Screening::new(settings.join_handler.clone(), admitted.clone());
+    let (circuits, relayed) = relay::client::new(keypair.public().to_peer_id());
+    let behaviour = Behaviour::new(&keypair, gate, &topics, &settings, relayed, &mut registry)?;
+    let mut swarm = Swarm::new(
+        transport::build(&keypair, circuits, screening, &mut registry)?,
+        behaviour,
+        keypair.public().to_peer_id(),
+        swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT).with_smart_dial(),
+    );
+    let (listeners, early_events) = Listeners::open(&mut swarm, &settings.listen).await?;
+
+    let now = Instant::now();
+    let mut book = AddressBook::new(own);
+    for (node, address) in bootstrap {
+        book.add_bootstrap(node, address, now);
+    }
+    for (node, addresses) in settings.peer_cache.as_deref().map(peer_cache::read).unwrap_or_default() {
+        book.add_cached(node, addresses.into_iter(), now);
+    }
+    let streams = swarm.behaviour().streams.new_control();
+    let counters = Arc::new(TrafficCounters::default());
+    let (commands, from_driver) = mpsc::channel(COMMANDS_MAX);
+    let (events, to_driver) = mpsc::channel(EVENTS_MAX);
+
+    let (linked_sender, linked) = watch::channel(Arc::default());
+    let (addresses_sender, addresses) = watch::channel(Arc::default());
+    let (notices_sender, notices) = watch::channel(Arc::default());
+    let (discovered_sender, discovered) = watch::channel(Vec::new());
+    let (inbound, from_readers) = mpsc::channel(1);
+    let (exchange_sender, exchange_events) = mpsc::channel(1);
+    let (pieces_taken, incoming_pieces) = mpsc::channel(INCOMING_PIECES_MAX);
+
+    let mut task = SwarmTask::new(SwarmTaskSetup {
+        swarm,
+        own,
+        fleet: topics.fleet().to_owned(),
+        topics,
+        target: settings.connections_target,
+        book,
+        peer_cache: settings.peer_cache.map(|path| PeerCache::new(path, now)),
+        listeners,
+        random,
+        counters: Arc::clone(&counters),
+        channels: Channels {
+            commands: from_driver,
+            admitted,
+            inbound: from_readers,
+            exchange_events,
+            exchange_sender: exchange_sender.clone(),
+            events,
+            linked: linked_sender,
+            addresses: addresses_sender,
+            notices: notices_sender,
+            discovered: discovered_sender,
+        },
+    });
+    task.set_announced(&settings.announce);
+    for event in early_events {
+        task.on_swarm_event(event);
+    }
+    let registered = "BUG: each protocol is accepted once";
+    task.spawn_helper(frames::accept(
+        streams.clone().accept(frames::PROTOCOL).expect(registered),
+        inbound,
+        Arc::clone(&counters),
+    ));
+    task.spawn_helper(peers::accept(
+        streams.clone().accept(peers::PROTOCOL).expect(registered),
+        exchange_sender,
+    ));
+    task.spawn_helper(pieces::accept(
+        streams.clone().accept(pieces::PROTOCOL).expect(registered),
+        pieces_taken,
+    ));
+    tokio::spawn(task.run());
+
+    let shared = SharedLink {
+        own,
+        commands,
+        members,
+        linked,
+        addresses,
+        notices,
+        discovered,
+        streams,
+        send_budget: Arc::new(Semaphore::new(OUTGOING_BYTES_MAX)),
+        counters,
+        registry,
+    };
+    Ok((Link { shared: Arc::new(shared) }, to_driver, incoming_pieces))
+}
+
+fn check_counts(settings: &LinkSettings) -> Result<(), LinkError> {
+    let lists =
+        [("listen", &settings.listen), ("announce", &settings.announce), ("bootstrap", &settings.bootstrap)];
+    match lists.into_iter().find(|(_, list)| list.len() > CONFIGURED_ADDRESSES_MAX) {
+        Some((what, list)) => Err(LinkError::TooManyAddresses { what, count: list.len() }),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,566 @@
+//! The task that owns the libp2p swarm: executes driver commands, reports events and maintains links.
+//!
+//! It waits only in the select loop of [`SwarmTask::run`]. The decisions are made by the IO-free tables in sibling
+//! modules.
+
+mod diagnostics;
+mod discovery;
+mod gossip;
+mod peer_exchange;
+mod relaying;
+mod upkeep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use groundswell_api::network::{Notice, NoticeKind, Route};
+use groundswell_config::addresses::{node_of, peer_of};
+use groundswell_protocol::identity::NodeId;
+use libp2p::core::ConnectedPoint;
+use libp2p::multiaddr::Protocol;
+use libp2p::swarm::{ConnectionId, Swarm, SwarmEvent};
+use libp2p::{Multiaddr, PeerId, gossipsub, identify, ping, relay};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+
+use self::relaying::{Relaying, is_circuit};
+use super::address_book::{AddressBook, AddressSource};
+use super::announcing::{self, ObservedAddresses};
+use super::backlog::Backlog;
+use super::behaviour::{self, Behaviour, BehaviourEvent};
+use super::connections::{CloseOutcome, Connection, Connections, OpenOutcome};
+use super::frames::{self, Inbound};
+use super::gate::Direction;
+use super::listeners::Listeners;
+use super::notices::Notices;
+use super::outgoing::{QueuedFrame, SendQueues};
+use super::peer_cache::PeerCache;
+use super::peers::PeerExchangeEvent;
+use super::query_schedule::QuerySchedule;
+use super::settings::{ADDRESSES_MAX, ip_of};
+use super::starvation::Starvation;
+use super::topics::Topics;
+use super::traffic::TrafficCounters;
+use super::unpublished::Unpublished;
+use super::{LinkCommand, LinkEvent, Via};
+use crate::link::route::kind_of;
+
+/// A link that lasts this long counts as stable; a shorter one was probably refused by the peer.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+/// How long a duplicate connection stays open, so that in-flight data arrives.
+const LINGER: Duration = Duration::from_secs(2);
+/// For the last packets, which nothing acknowledges. Less than a peer waits before it dials again.
+const CLOSE_TIME: Duration = Duration::from_millis(120);
+/// The ends of the channels that the task holds.
+pub(super) struct Channels {
+    pub(super) commands: mpsc::Receiver<LinkCommand>,
+    pub(super) admitted: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
+    pub(super) inbound: mpsc::Receiver<Inbound>,
+    pub(super) exchange_events: mpsc::Receiver<PeerExchangeEvent>,
+    /// For the tasks that query peers.
+    pub(super) exchange_sender: mpsc::Sender<PeerExchangeEvent>,
+    pub(super) events: mpsc::Sender<LinkEvent>,
+    pub(super) linked: watch::Sender<Arc<BTreeMap<NodeId, Route>>>,
+    pub(super) discovered: watch::Sender<Vec<SocketAddr>>,
+    pub(super) addresses: watch::Sender<Arc<Vec<String>>>,
+    pub(super) notices: watch::Sender<Arc<Vec<Notice>>>,
+}
+
+/// Random numbers for jitter: SplitMix64 from a seed of the system. Nothing secret comes from it.
+pub(super) struct Random(u64);
+
+impl Random {
+    pub(super) fn new() -> Result<Self, getrandom::Error> {
+        getrandom::u64().map(Self)
+    }
+
+    /// An index below `bound`, which is not 0.
+    fn below(&mut self, bound: usize) -> usize {
+        usize::try_from(self.next() % bound as u64).expect("BUG: it is below a usize")
+    }
+
+    fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        mixed ^ (mixed >> 31)
+    }
+}
+
+pub(super) struct SwarmTask {
+    swarm: Swarm<Behaviour>,
+    own: NodeId,
+    fleet: String,
+    topics: Topics,
+    target: usize,
+    random: Random,
+    counters: Arc<TrafficCounters>,
+    channels: Channels,
+    book: AddressBook,
+    connections: Connections,
+    queries: QuerySchedule,
+    dialling: BTreeSet<NodeId>,
+    relaying: Relaying,
+    /// By mDNS, whether members or not.
+    discovered: BTreeSet<(NodeId, Multiaddr)>,
+    /// Nodes that this node dialled for one exchange, not to be meshed with.
+    on_demand: BTreeSet<NodeId>,
+    duplicates: BTreeMap<ConnectionId, (NodeId, Instant)>,
+    /// Consecutive links that each peer closed immediately.
+    rejections: BTreeMap<NodeId, u32>,
+    notices: Notices,
+    peer_cache: Option<PeerCache>,
+    outgoing: SendQueues,
+    /// By audience, in the order of `Audience::ALL`.
+    unpublished: [Unpublished; 2],
+    backlog: Backlog,
+    listeners: Listeners,
+    listening: BTreeSet<Multiaddr>,
+    observed: ObservedAddresses,
+    announced: Vec<String>,
+    helpers: JoinSet<()>,
+    upkeep_at: Instant,
+    last_upkeep: Instant,
+    started: Instant,
+    starvation: Starvation,
+    diagnostics_due: Instant,
+    /// When the newest census arrived, unless the agent started with it.
+    census_changed_at: Option<Instant>,
+}
+
+pub(super) struct SwarmTaskSetup {
+    pub(super) swarm: Swarm<Behaviour>,
+    pub(super) own: NodeId,
+    /// The shortened fleet id used in topics and identify.
+    pub(super) fleet: String,
+    pub(super) topics: Topics,
+    pub(super) target: usize,
+    pub(super) book: AddressBook,
+    pub(super) peer_cache: Option<PeerCache>,
+    pub(super) listeners: Listeners,
+    pub(super) random: Random,
+    pub(super) counters: Arc<TrafficCounters>,
+    pub(super) channels: Channels,
+}
+
+impl SwarmTask {
+    pub(super) fn new(setup: SwarmTaskSetup) -> Self {
+        let SwarmTaskSetup {
+            swarm,
+            own,
+            fleet,
+            topics,
+            target,
+            book,
+            peer_cache: neighbours,
+            listeners,
+            random,
+            ..
+        } = setup;
+        let (counters, channels, now) = (setup.counters, setup.channels, Instant::now());
+        Self {
+            swarm,
+            own,
+            fleet,
+            topics,
+            target,
+            random,
+            counters,
+            book,
+            connections: Connections::new(own),
+            queries: QuerySchedule::new(now),
+            dialling: BTreeSet::new(),
+            relaying: Relaying::default(),
+            discovered: BTreeSet::new(),
+            on_demand: BTreeSet::new(),
+            duplicates: BTreeMap::new(),
+            rejections: BTreeMap::new(),
+            notices: Notices::new(channels.notices.clone()),
+            peer_cache: neighbours,
+            outgoing: SendQueues::default(),
+            unpublished: Default::default(),
+            backlog: Backlog::default(),
+            listeners,
+            listening: BTreeSet::new(),
+            observed: ObservedAddresses::default(),
+            announced: Vec::new(),
+            helpers: JoinSet::new(),
+            upkeep_at: now,
+            last_upkeep: now,
+            starvation: Starvation::default(),
+            diagnostics_due: now,
+            census_changed_at: None,
+            started: now,
+            channels,
+        }
+    }
+
+    /// Advertises these addresses; if empty, the listen addresses.
+    pub(super) fn set_announced(&mut self, addresses: &[Multiaddr]) {
+        self.announced = addresses.iter().take(ADDRESSES_MAX).map(ToString::to_string).collect();
+        self.publish_addresses();
+    }
+
+    /// Runs a task that ends with this one.
+    pub(super) fn spawn_helper(&mut self, helper: impl Future<Output = ()> + Send + 'static) {
+        self.helpers.spawn(helper);
+    }
+
+    /// Runs until the driver drops the link or its events.
+    pub(super) async fn run(mut self) {
+        let events = self.channels.events.clone();
+        loop {
+            let upkeep = tokio::time::sleep_until(self.upkeep_at.into());
+            tokio::select! {
+                event = self.swarm.select_next_some() => self.on_swarm_event(event),
+                command = self.channels.commands.recv() => match command {
+                    Some(LinkCommand::Close) => return self.close().await,
+                    None => return,
+                    Some(command) => self.on_command(command),
+                },
+                Some(inbound) = self.channels.inbound.recv(), if self.backlog.accepts_direct() => self.on_inbound(inbound),
+                Some(introduction) = self.channels.exchange_events.recv() => self.on_peer_exchange(introduction),
+                Ok(()) = self.channels.admitted.changed() => self.on_admitted(),
+                permit = events.reserve(), if !self.backlog.is_empty() => match permit {
+                    Ok(permit) => if let Some(event) = self.backlog.pop() { permit.send(event) },
+                    Err(_) => return,
+                },
+                Some(_) = self.helpers.join_next() => {}
+                () = upkeep => self.upkeep(),
+            }
+        }
+    }
+
+    /// Closes every connection in order, and those that peers open meanwhile.
+    async fn close(&mut self) {
+        let closing = async {
+            loop {
+                for peer in self.swarm.connected_peers().copied().collect::<Vec<_>>() {
+                    let _ = self.swarm.disconnect_peer_id(peer);
+                }
+                self.swarm.select_next_some().await;
+            }
+        };
+        let _ = tokio::time::timeout(CLOSE_TIME, closing).await;
+    }
+
+    fn on_command(&mut self, command: LinkCommand) {
+        // Members arrive on a separate channel. Apply them first to preserve the driver's order.
+        if self.channels.admitted.has_changed().unwrap_or(false) {
+            self.on_admitted();
+        }
+        match command {
+            LinkCommand::Send { to, frame } => self.send(to, frame),
+            LinkCommand::Broadcast(audience, frame) => {
+                let frame = frame.into_frame();
+                if !self.publish(audience, &frame, false) {
+                    let dropped = self.unpublished[audience as usize].push(frame, Instant::now());
+                    self.count_gossip_dropped(dropped);
+                }
+            }
+            LinkCommand::ReportValidation(token, verdict) => self.report_validation(token, verdict),
+            LinkCommand::LearnAddresses { node, addresses } => {
+                self.book.learn(node, addresses.into_iter(), AddressSource::Beacon, Instant::now());
+                self.upkeep_soon();
+            }
+            LinkCommand::Close => {}
+            LinkCommand::Connect(node) => {
+                self.dial_on_demand(node);
+            }
+        }
+    }
+
+    fn send(&mut self, to: NodeId, frame: QueuedFrame) {
+        let linked = self.connections.is_linked(&to);
+        let reachable = linked || self.dialling.contains(&to) || self.dial_on_demand(to);
+        if !reachable || !self.outgoing.push(to, frame, Instant::now()) {
+            self.counters.frames_dropped.add_one();
+        } else if linked {
+            self.start_writer(to);
+        } else {
+            self.upkeep_soon();
+        }
+    }
+
+    fn start_writer(&mut self, to: NodeId) {
+        if let Some(queue) = self.outgoing.unpark(&to) {
+            let control = self.swarm.behaviour().streams.new_control();
+            self.spawn_helper(frames::write_frames(to, control, queue, Arc::clone(&self.counters)));
+        }
+    }
+
+    fn on_inbound(&mut self, inbound: Inbound) {
+        match inbound {
+            Inbound::Frame { from, bytes } => {
+                // A link that has just been closed may have left a frame behind.
+                if self.may_link(&from) {
+                    self.report(LinkEvent::Frame { from, via: Via::Direct, bytes });
+                }
+            }
+            Inbound::Misbehaved { node, why } => self.on_protocol_violation(node, why),
+        }
+    }
+
+    fn on_protocol_violation(&mut self, node: NodeId, why: String) {
+        self.counters.peers_misbehaved.add_one();
+        self.report_refused(Some(node), why);
+        self.disconnect(node);
+    }
+
+    fn on_admitted(&mut self) {
+        let Some(members) = self.channels.admitted.borrow_and_update().clone() else { return };
+        self.swarm.behaviour_mut().gate.admit(members);
+        self.census_changed_at = (self.started.elapsed() > Duration::from_secs(1)).then(Instant::now);
+        let gate = &self.swarm.behaviour().gate;
+        self.book.retain_admitted(|node| gate.allows(node, Direction::Outbound));
+        self.close_disallowed();
+        self.learn_discovered();
+        self.book.retry_all(Instant::now());
+        self.queries.restart(Instant::now());
+        self.upkeep_soon();
+    }
+
+    /// A member may have been retired, and a guest's token may have expired.
+    fn close_disallowed(&mut self) {
+        let gate = &self.swarm.behaviour().gate;
+        let disallowed: Vec<_> = self
+            .connections
+            .iter()
+            .flat_map(|(node, connections)| connections.iter().map(move |connection| (node, connection)))
+            .filter(|(node, connection)| !gate.allows(node, connection.direction))
+            .map(|(_, connection)| connection.id)
+            .collect();
+        for connection in disallowed {
+            self.swarm.close_connection(connection);
+        }
+    }
+
+    pub(super) fn on_swarm_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
+        match event {
+            SwarmEvent::Behaviour(event) => self.on_behaviour_event(event),
+            SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
+                self.on_connected(&peer_id, connection_id, &endpoint);
+            }
+            SwarmEvent::ConnectionClosed { peer_id, connection_id, endpoint, cause, .. } => {
+                if let Some(cause) = &cause {
+                    tracing::debug!(peer = %peer_id, %cause, "connection ended");
+                }
+                // No cause means that this node closed it.
+                self.on_closed(&peer_id, connection_id, endpoint.is_dialer() && cause.is_some());
+            }
+            SwarmEvent::OutgoingConnectionError { connection_id, error, .. }
+                if self.relaying.end_dial(connection_id) =>
+            {
+                tracing::debug!(%error, "no link through a relay");
+                self.upkeep_soon();
+            }
+            SwarmEvent::NewListenAddr { address, .. } | SwarmEvent::ExpiredListenAddr { address, .. }
+                if is_circuit(&address) => {}
+            SwarmEvent::ExternalAddrConfirmed { address } if is_circuit(&address) => {
+                self.swarm.remove_external_address(&address);
+            }
+            SwarmEvent::ListenerClosed { listener_id, addresses, .. } if addresses.iter().all(is_circuit) => {
+                self.relaying.on_listener_closed(listener_id, Instant::now());
+            }
+            SwarmEvent::OutgoingConnectionError { peer_id, error, .. } => {
+                self.on_dial_failed(peer_id, &error);
+            }
+            SwarmEvent::IncomingConnectionError { error, send_back_addr, .. } => {
+                self.on_inbound_failed(&error, &send_back_addr);
+            }
+            SwarmEvent::NewListenAddr { address, .. } => self.add_listen_address(&address),
+            SwarmEvent::ExpiredListenAddr { address, .. } => {
+                self.listening.remove(&address);
+                self.publish_addresses();
+            }
+            SwarmEvent::ListenerClosed { addresses, reason, .. } => {
+                tracing::warn!(?addresses, ?reason, "a listener closed: peers cannot reach this node there");
+                for address in addresses {
+                    self.listening.remove(&address);
+                }
+                self.publish_addresses();
+            }
+            _ => {}
+        }
+    }
+
+    fn on_behaviour_event(&mut self, event: BehaviourEvent) {
+        match event {
+            BehaviourEvent::Gossip(gossipsub::Event::Message { propagation_source, message_id, message }) => {
+                self.on_gossip(&propagation_source, &message_id, message.data);
+            }
+            BehaviourEvent::Gossip(gossipsub::Event::Subscribed { .. }) => self.publish_waiting(),
+            BehaviourEvent::Identify(identify::Event::Received { connection_id, peer_id, info }) => {
+                if let Some(node) = node_of(&peer_id) {
+                    self.on_identified(node, connection_id, info);
+                }
+            }
+            BehaviourEvent::Mdns(event) => self.on_discovery(&event),
+            BehaviourEvent::Ping(ping::Event { connection, result: Ok(_), peer }) => {
+                if let Some(node) = node_of(&peer) {
+                    self.connections.record_pong(&node, connection, Instant::now());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a peer's version, fleet and addresses, and the address it observes for this node.
+    fn on_identified(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
+        if self.is_guest(&node) {
+            return;
+        }
+        if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) && self.connections.is_direct(&node) {
+            self.relaying.add_relay(node, Instant::now());
+            self.upkeep_soon();
+        }
+        let version = behaviour::version_of(&info.agent_version);
+        self.report(LinkEvent::PeerVersion { node, version });
+        self.check_peer_fleet(node, behaviour::fleet_of(&info.protocol_version));
+        self.book.learn(node, info.listen_addrs.into_iter(), AddressSource::SelfReported, Instant::now());
+        if let Some(ip) = self.connections.inbound_ip(&node, connection) {
+            self.book.record_inbound(&node, ip);
+        }
+        let seen = ip_of(&info.observed_addr);
+        let own = seen.filter(|ip| self.listening.iter().any(|address| ip_of(address) == Some(*ip)));
+        if own.is_some_and(|ip| self.observed.add(ip)) {
+            self.publish_addresses();
+        }
+    }
+
+    fn on_connected(&mut self, peer: &PeerId, id: ConnectionId, endpoint: &ConnectedPoint) {
+        let Some(node) = node_of(peer) else { return };
+        let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
+        let now = Instant::now();
+        let mut inbound_ip = None;
+        let kind = kind_of(endpoint);
+        if kind.is_relayed() {
+            self.relaying.end_dial(id);
+        } else if direction == Direction::Outbound {
+            self.dialling.remove(&node);
+            self.book.record_success(&node, endpoint.get_remote_address().clone());
+        } else {
+            inbound_ip = ip_of(endpoint.get_remote_address());
+        }
+        tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
+        match self
+            .connections
+            .opened(node, Connection { id, kind, direction, since: now, last_pong: now, inbound_ip })
+        {
+            // The core only answers a guest: it neither syncs with one nor fetches from it.
+            OpenOutcome::NewLink if self.is_guest(&node) => self.publish_linked(),
+            OpenOutcome::NewLink => {
+                self.report(LinkEvent::Up { node });
+                self.notices.clear(NoticeKind::Silent, Some(node));
+                self.publish_linked();
+                self.start_writer(node);
+                self.queries.linked(node, now);
+            }
+            OpenOutcome::Duplicate(surplus) => {
+                self.duplicates.insert(surplus, (node, now + LINGER));
+            }
+            // While starved, simultaneous dials look like a restart. After a real one the old connection times out.
+            OpenOutcome::Restarted if self.starvation.is_starved() => {}
+            OpenOutcome::Restarted => {
+                tracing::debug!(node = %node.short(), "the peer restarted: reconnecting");
+                self.disconnect(node);
+            }
+        }
+        self.upkeep_soon();
+    }
+
+    fn on_closed(&mut self, peer: &PeerId, id: ConnectionId, closed_by_dialled_peer: bool) {
+        let Some(node) = node_of(peer) else { return };
+        self.duplicates.remove(&id);
+        let now = Instant::now();
+        if let CloseOutcome::Last(lasted) = self.connections.closed(node, id, now) {
+            if lasted >= STABLE_AFTER {
+                self.book.record_link_lost(&node, now, self.random.next());
+            } else if closed_by_dialled_peer {
+                self.on_rejected_by(node);
+            }
+            self.outgoing.remove(&node);
+            self.on_demand.remove(&node);
+            self.queries.unlinked(&node);
+            self.report(LinkEvent::Down { node });
+        }
+        self.publish_linked();
+        self.upkeep_soon();
+    }
+
+    fn add_listen_address(&mut self, address: &Multiaddr) {
+        let unqualified: Multiaddr =
+            address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
+        self.report(LinkEvent::Listening { address: unqualified.to_string() });
+        self.listening.insert(unqualified);
+        self.publish_addresses();
+    }
+
+    fn disconnect(&mut self, node: NodeId) {
+        // An error only means that it is already disconnected.
+        let _ = self.swarm.disconnect_peer_id(peer_of(node));
+    }
+
+    fn may_link(&self, node: &NodeId) -> bool {
+        let gate = &self.swarm.behaviour().gate;
+        gate.allows(node, Direction::Outbound) || gate.is_guest(node)
+    }
+
+    fn is_guest(&self, node: &NodeId) -> bool {
+        self.swarm.behaviour().gate.is_guest(node)
+    }
+
+    /// The links that count towards the target. Guests and relayed links must not keep a node from finding others.
+    fn direct_links(&self) -> usize {
+        self.connections
+            .iter()
+            .filter(|(node, _)| self.connections.is_direct(node) && !self.is_guest(node))
+            .count()
+    }
+
+    fn report_refused(&mut self, peer: Option<NodeId>, why: String) {
+        tracing::debug!(peer = peer.map(|node| node.short()), why, "refused a peer");
+        self.report(LinkEvent::Refused { peer, why });
+    }
+
+    /// Queues an event. Only `Listening` and `Refused` can be dropped here, and refusals are counted anyway.
+    fn report(&mut self, event: LinkEvent) {
+        let _ = self.backlog.push(event);
+    }
+
+    fn publish_linked(&self) {
+        let route = |(node, connections): (&NodeId, &[Connection])| {
+            let best = connections.iter().min_by_key(|connection| connection.kind.is_relayed())?;
+            Some((
+                *node,
+                Route { node: *node, kind: best.kind, outbound: best.direction == Direction::Outbound },
+            ))
+        };
+        let linked: BTreeMap<NodeId, Route> = self.connections.iter().filter_map(route).collect();
+        if let Some(handler) = &self.swarm.behaviour().gate.join_handler {
+            handler.set_linked_guests(&linked.keys().copied().filter(|node| self.is_guest(node)).collect());
+        }
+        self.channels.linked.send_replace(Arc::new(linked));
+    }
+
+    /// Publishes this node's addresses to the driver (for the beacon) and to peers (through identify).
+    fn publish_addresses(&mut self) {
+        let addresses = if self.announced.is_empty() {
+            announcing::advertised_addresses(&self.listening, &self.observed)
+        } else {
+            self.announced.clone()
+        };
+        let advertised: BTreeSet<Multiaddr> = addresses.iter().filter_map(|text| text.parse().ok()).collect();
+        let before: Vec<_> = self.swarm.external_addresses().cloned().collect();
+        for gone in before.iter().filter(|address| !advertised.contains(address)) {
+            self.swarm.remove_external_address(gone);
+        }
+        for new in advertised.into_iter().filter(|address| !before.contains(address)) {
+            self.swarm.add_external_address(new);
+        }
+        self.channels.addresses.send_replace(Arc::new(addresses));
+    }
+}

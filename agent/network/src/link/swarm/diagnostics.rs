@@ -1,0 +1,234 @@
+//! Diagnoses connection problems and raises notices for the operator.
+
+use std::error::Error as _;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use groundswell_api::network::{Notice, NoticeKind};
+use groundswell_config::addresses::{Transport, node_of, transport_of};
+use groundswell_protocol::identity::NodeId;
+use libp2p::core::transport::TransportError;
+use libp2p::swarm::{ConnectionDenied, DialError, ListenError};
+use libp2p::{Multiaddr, PeerId};
+
+use super::super::connections::Connection;
+use super::super::gate::NotAdmitted;
+use super::super::listeners::clock_is_plausible;
+use super::super::settings::ip_of;
+use super::{STABLE_AFTER, SwarmTask};
+
+/// A bootstrap peer is reported after this long without an answer. A fleet that starts together needs a few seconds.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Consecutive immediate closes that mean a peer is rejecting this node.
+const REJECTIONS_MIN: u32 = 2;
+const CENSUS_SPREADS_WITHIN: Duration = Duration::from_secs(15);
+
+impl SwarmTask {
+    /// Updates the notices and retries postponed listeners.
+    pub(super) fn run_diagnostics(&mut self, now: Instant) {
+        if now < self.diagnostics_due {
+            return;
+        }
+        self.diagnostics_due = now + CHECK_INTERVAL;
+        if clock_is_plausible() {
+            self.notices.clear(NoticeKind::Clock, None);
+        } else {
+            let date = jiff::Timestamp::now().strftime("%Y-%m-%d").to_string();
+            let what = format!("this machine's clock says {date}, so QUIC refuses every peer");
+            let todo = "set the clock, or give the machine a time server; until then links go over TCP alone";
+            self.raise(NoticeKind::Clock, None, what, todo.to_owned(), now);
+            self.listeners.enable_tcp_fallback(&mut self.swarm);
+        }
+        self.open_postponed(now);
+        self.clear_resolved_notices(now);
+        let silent: Vec<_> = self
+            .book
+            .unreachable_bootstrap_peers(now, UNREACHABLE_AFTER)
+            .filter(|(node, ..)| !self.connections.is_linked(node))
+            .map(|(node, addresses, why)| (*node, addresses.to_vec(), why.to_owned()))
+            .collect();
+        for (node, addresses, why) in silent {
+            let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+            let what = format!("nobody answers at {} ({why})", addresses.join(" or "));
+            let todo = "check that the agent there runs, that its address in `bootstrap` is right, and that firewalls let \
+                        its port through, UDP or TCP";
+            self.raise(NoticeKind::Silent, Some(node), what, todo.to_owned(), now);
+        }
+        self.notices.expire(now);
+    }
+
+    fn open_postponed(&mut self, now: Instant) {
+        if self.listeners.postponed().is_empty() {
+            return;
+        }
+        self.listeners.retry(&mut self.swarm);
+        let waiting: Vec<String> = self.listeners.postponed().iter().map(ToString::to_string).collect();
+        if waiting.is_empty() || !clock_is_plausible() {
+            self.notices.clear(NoticeKind::Listen, None);
+            return;
+        }
+        let what = format!(
+            "peers cannot reach this node at {}: the machine has no such address",
+            waiting.join(", ")
+        );
+        let todo = "correct `listen`, or wait: it is tried again every few seconds".to_owned();
+        self.raise(NoticeKind::Listen, None, what, todo, now);
+    }
+
+    fn raise(&mut self, kind: NoticeKind, node: Option<NodeId>, what: String, todo: String, now: Instant) {
+        self.notices.raise(Notice { kind, node, what, todo }, now);
+    }
+
+    /// Clears rejection notices for peers that now have a stable link.
+    fn clear_resolved_notices(&mut self, now: Instant) {
+        let lasts = |connections: &[Connection]| {
+            connections.iter().any(|one| now.duration_since(one.since) >= STABLE_AFTER)
+        };
+        for (node, _) in self.connections.iter().filter(|(_, connections)| lasts(connections)) {
+            self.rejections.remove(node);
+            for kind in [NoticeKind::TurnedAway, NoticeKind::Stranger] {
+                self.notices.clear(kind, Some(*node));
+            }
+        }
+    }
+
+    /// A dialled peer closed the link immediately.
+    pub(super) fn on_rejected_by(&mut self, node: NodeId) {
+        let times = self.rejections.entry(node).or_default();
+        *times = times.saturating_add(1);
+        let is_member = self.swarm.behaviour().gate.is_member(&self.own);
+        // Machines that were admitted together learn of it one after the other.
+        let is_new_census = self.census_changed_at.is_some_and(|at| at.elapsed() < CENSUS_SPREADS_WITHIN);
+        // A peer at its connection limit does this too; a member then finds other peers.
+        if *times < REJECTIONS_MIN || (is_member && (self.connections.count() > 0 || is_new_census)) {
+            return;
+        }
+        let (own, fleet) = (self.own, &self.fleet);
+        let what = format!("node {} ends every link with this one at once", node.short());
+        let todo = if is_member {
+            format!(
+                "compare `swell status` on both machines: the fleet (here {fleet}) and the census must be the same; if \
+                 that one has an older census, it will have this one soon"
+            )
+        } else {
+            format!(
+                "this node is not in the census of fleet {fleet}: if that is the right fleet, enrol it where the fleet's \
+                 keys are, with `swell fleet enrol {own} --socket SOCKET`, the socket of an agent that is in it; if not, give it \
+                 the bundle of the right one"
+            )
+        };
+        self.raise(NoticeKind::TurnedAway, Some(node), what, todo, Instant::now());
+    }
+
+    /// Raises a notice if the peer reports a different fleet.
+    pub(super) fn check_peer_fleet(&mut self, node: NodeId, fleet: Option<&str>) {
+        match fleet {
+            Some(theirs) if theirs != self.fleet => {
+                let what =
+                    format!("node {} belongs to fleet {theirs}, this one to {}", node.short(), self.fleet);
+                let todo = "one of the two has the bundle of another fleet: give it the right one and a data directory \
+                            of its own";
+                self.raise(NoticeKind::OtherFleet, Some(node), what, todo.to_owned(), Instant::now());
+            }
+            _ => self.notices.clear(NoticeKind::OtherFleet, Some(node)),
+        }
+    }
+
+    pub(super) fn on_dial_failed(&mut self, peer: Option<PeerId>, error: &DialError) {
+        let Some(node) = peer.as_ref().and_then(node_of) else { return };
+        if matches!(error, DialError::DialPeerConditionFalse(_)) {
+            return;
+        }
+        self.dialling.remove(&node);
+        self.on_demand.remove(&node);
+        tracing::debug!(node = %node.short(), %error, "dial failed");
+        let now = Instant::now();
+        self.book.record_failure(&node, describe_dial_error(error), now);
+        match error {
+            DialError::WrongPeerId { obtained, address } => {
+                self.counters.peers_refused.add_one();
+                self.book.record_wrong_peer(&node, address, now);
+                let why = format!("another key than that of node {} answered at {address}", node.short());
+                self.report_refused(node_of(obtained), why);
+            }
+            DialError::LocalPeerId { address } => self.book.record_wrong_peer(&node, address, now),
+            DialError::Denied { cause } => self.on_denied(cause, None),
+            _ => {}
+        }
+        self.upkeep_soon();
+    }
+
+    pub(super) fn on_inbound_failed(&mut self, error: &ListenError, from: &Multiaddr) {
+        match error {
+            ListenError::Denied { cause } => self.on_denied(cause, Some(from)),
+            ListenError::Transport(TransportError::Other(error)) => {
+                let why = root_cause(error);
+                tracing::debug!(%from, why, "an inbound connection failed");
+                if transport_of(from) == Some(Transport::Quic) && is_certificate_error(&why) {
+                    self.listeners.enable_tcp_fallback(&mut self.swarm);
+                }
+            }
+            _ => tracing::debug!(%from, %error, "an inbound connection failed"),
+        }
+    }
+
+    /// A behaviour denied a connection. `from` is the remote address of an inbound one.
+    pub(super) fn on_denied(&mut self, cause: &ConnectionDenied, from: Option<&Multiaddr>) {
+        let Some(refusal) = cause.downcast_ref::<NotAdmitted>() else {
+            tracing::debug!(%cause, "a connection was denied");
+            return;
+        };
+        self.counters.peers_refused.add_one();
+        self.report_refused(refusal.node, refusal.to_string());
+        // Before a census is known, every non-bootstrap peer is refused, so raise no notice.
+        if let (Some(node), Some(from), true) = (refusal.node, from, self.swarm.behaviour().gate.has_census())
+        {
+            let host = ip_of(from).map_or_else(|| from.to_string(), |ip: IpAddr| ip.to_string());
+            let what =
+                format!("node {} at {host} was turned away: it is not in this fleet's census", node.short());
+            let todo = format!(
+                "if it is yours, enrol it where the fleet's keys are, with `swell fleet enrol {node} --socket SOCKET`, the \
+                 socket of this agent or of another one; if it is of another fleet, correct its `bootstrap`"
+            );
+            self.raise(NoticeKind::Stranger, Some(node), what, todo, Instant::now());
+        }
+    }
+}
+
+/// Whether QUIC rejected a certificate, which means that one of the two clocks is wrong.
+fn is_certificate_error(why: &str) -> bool {
+    why.contains("certificate") || why.contains("cryptographic handshake failed")
+}
+
+/// Lists each distinct reason once.
+fn describe_dial_error(error: &DialError) -> String {
+    let DialError::Transport(errors) = error else {
+        return match error {
+            DialError::WrongPeerId { .. } => "another node answers there".to_owned(),
+            DialError::LocalPeerId { .. } => "that is this node itself".to_owned(),
+            _ => error.to_string(),
+        };
+    };
+    let mut reasons: Vec<String> = Vec::new();
+    for (_, error) in errors {
+        let reason = match error {
+            TransportError::MultiaddrNotSupported(address) => format!("{address} cannot be dialled"),
+            TransportError::Other(error) => root_cause(error),
+        };
+        let reason = reason.trim_end_matches('.').to_owned();
+        if !reasons.contains(&reason) {
+            reasons.push(reason);
+        }
+    }
+    reasons.join("; ")
+}
+
+/// The root cause, without libp2p's wrappers.
+fn root_cause(error: &std::io::Error) -> String {
+    let mut deepest: &dyn std::error::Error = error;
+    while let Some(source) = deepest.source() {
+        deepest = source;
+    }
+    if error.source().is_none() { error.to_string() } else { deepest.to_string() }
+}

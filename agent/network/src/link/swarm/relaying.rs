@@ -1,0 +1,147 @@
+//! Links through a third member, between two that cannot dial each other (libp2p's circuit relay).
+//!
+//! A node holds a reservation with every direct peer that relays. So any common neighbour will do, and no node needs to
+//! know whether it is behind NAT. Direct dials go on, and replace a relayed link when they succeed.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use groundswell_config::addresses::peer_of;
+use groundswell_protocol::identity::NodeId;
+use libp2p::Multiaddr;
+use libp2p::core::transport::ListenerId;
+use libp2p::multiaddr::Protocol;
+use libp2p::swarm::ConnectionId;
+use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
+
+use super::SwarmTask;
+
+/// How long direct dials have to themselves. The node with the greater key waits a little more, to avoid two circuits.
+const DIRECT_FIRST: Duration = Duration::from_millis(2_500);
+const HEAD_START: Duration = Duration::from_millis(700);
+const NEXT_RELAY_AFTER: Duration = Duration::from_millis(250);
+/// The pause grows to this once every relay was tried, since the node is probably down.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const WANTED_FOR: Duration = Duration::from_secs(15);
+const WANTED_MAX: usize = 256;
+const DIALS_MAX: usize = 8;
+const RESERVE_EVERY: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub(super) struct Relaying {
+    /// Direct peers that relay.
+    relays: BTreeMap<NodeId, Reservation>,
+    wanted: BTreeMap<NodeId, Wanted>,
+    dials: BTreeMap<ConnectionId, NodeId>,
+}
+
+enum Reservation {
+    Held(ListenerId),
+    Due(Instant),
+}
+
+/// A member without a link.
+struct Wanted {
+    until: Instant,
+    due: Instant,
+    tries: usize,
+}
+
+impl Relaying {
+    pub(super) fn add_relay(&mut self, node: NodeId, now: Instant) {
+        if self.relays.contains_key(&node) {
+            return;
+        }
+        self.relays.insert(node, Reservation::Due(now));
+        for wanted in self.wanted.values_mut() {
+            (wanted.tries, wanted.due) = (0, wanted.due.min(now + DIRECT_FIRST));
+        }
+    }
+
+    /// Returns whether it was a dial through a relay.
+    pub(super) fn end_dial(&mut self, connection: ConnectionId) -> bool {
+        self.dials.remove(&connection).is_some()
+    }
+
+    pub(super) fn on_listener_closed(&mut self, listener: ListenerId, now: Instant) {
+        for reservation in
+            self.relays.values_mut().filter(|one| matches!(one, Reservation::Held(id) if *id == listener))
+        {
+            *reservation = Reservation::Due(now + RESERVE_EVERY);
+        }
+    }
+
+    /// Asks for a relayed link unless a direct one comes up soon.
+    pub(super) fn want(&mut self, own: NodeId, node: NodeId, now: Instant) {
+        if node != own && (self.wanted.len() < WANTED_MAX || self.wanted.contains_key(&node)) {
+            let due = now + DIRECT_FIRST + if own < node { Duration::ZERO } else { HEAD_START };
+            self.wanted.entry(node).or_insert(Wanted { until: now, due, tries: 0 }).until = now + WANTED_FOR;
+        }
+    }
+}
+
+impl SwarmTask {
+    /// Returns when the next dial is due.
+    pub(super) fn maintain_relays(&mut self, now: Instant) -> Option<Instant> {
+        self.reserve(now);
+        let gate = &self.swarm.behaviour().gate;
+        for member in gate.members().filter(|members| members.len() <= self.target + 1).into_iter().flatten()
+        {
+            self.relaying.want(self.own, *member, now);
+        }
+        let Relaying { relays, wanted, dials } = &mut self.relaying;
+        wanted.retain(|node, wanted| {
+            now < wanted.until && gate.is_member(node) && !self.connections.is_linked(node)
+        });
+        // On an overloaded machine direct dials are merely slow, and a circuit would add to the load.
+        if relays.is_empty() || self.starvation.is_starved() && !self.dialling.is_empty() {
+            return None;
+        }
+        for (node, wanted) in wanted.iter_mut().filter(|(_, wanted)| wanted.due <= now) {
+            if dials.len() >= DIALS_MAX || dials.values().any(|dialled| dialled == node) {
+                continue;
+            }
+            // Each pair begins with another relay, to spread the load.
+            let relay =
+                relays.keys().nth((usize::from(node.0[0] ^ self.own.0[0]) + wanted.tries) % relays.len())?;
+            let options = DialOpts::peer_id(peer_of(*node))
+                .condition(PeerCondition::Disconnected)
+                .addresses(vec![circuit(*relay)])
+                .build();
+            let id = options.connection_id();
+            if self.swarm.dial(options).is_ok() {
+                dials.insert(id, *node);
+            }
+            wanted.tries += 1;
+            wanted.due = now
+                + (NEXT_RELAY_AFTER * (1 << wanted.tries.saturating_sub(relays.len()).min(8))).min(PAUSE_MAX);
+        }
+        wanted.values().map(|wanted| wanted.due).filter(|due| *due > now).min()
+    }
+
+    fn reserve(&mut self, now: Instant) {
+        self.relaying.relays.retain(|relay, reservation| {
+            let is_direct = self.connections.is_direct(relay);
+            match *reservation {
+                Reservation::Held(listener) if !is_direct => drop(self.swarm.remove_listener(listener)),
+                Reservation::Due(due) if is_direct && due <= now => {
+                    *reservation = self
+                        .swarm
+                        .listen_on(circuit(*relay))
+                        .map_or(Reservation::Due(now + RESERVE_EVERY), Reservation::Held);
+                }
+                _ => {}
+            }
+            is_direct
+        });
+    }
+}
+
+/// The library wants an address of the relay, but uses the link that exists. This one cannot be dialled.
+fn circuit(relay: NodeId) -> Multiaddr {
+    Multiaddr::from_iter([Protocol::Memory(0), Protocol::P2p(peer_of(relay)), Protocol::P2pCircuit])
+}
+
+pub(super) fn is_circuit(address: &Multiaddr) -> bool {
+    address.iter().any(|part| part == Protocol::P2pCircuit)
+}

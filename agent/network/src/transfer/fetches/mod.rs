@@ -1,0 +1,496 @@
+//! The fetching side: queues wanted blobs, drives their downloads and writes the pieces to the store.
+
+mod active;
+mod queue;
+mod servable;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::network::Offence;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::time::{Span, Time};
+use groundswell_protocol::transfer::download::{Action, Download, DownloadEvent};
+use groundswell_protocol::transfer::locality::INITIAL_SITE_PEERS_MAX;
+use groundswell_protocol::transfer::shortage::ShortageWatch;
+use groundswell_protocol::transfer::wire::{Answer, Ask};
+use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PIECE_BYTES, PieceHashesError, PieceSet, piece_count};
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_storage::store::blobs::{PartialBlob, StoreError};
+
+use super::disk::{DiskOutcome, JOBS_MAX, Prepared};
+use super::engine::EngineContext;
+use super::sessions::outgoing;
+use super::stats::DownloadProgress;
+use super::stream::Streams;
+use super::{FetchError, TransferEvent, TransferLimits, WANTS_MAX, Want};
+use active::ActiveBlobs;
+use queue::{FIRST_BYTES_WAIT, NEXT_BYTES_WAIT, Queue};
+
+/// Holders remembered for a queued blob.
+const HOLDERS_MAX: usize = 64;
+
+/// Under a cap, the data in flight must arrive within this time: half a peer's initial timeout.
+const CAPPED_WINDOW: Duration = Duration::from_secs(5);
+
+/// How many blobs are remembered as fetched in this run.
+const FETCHED_MAX: usize = 4096;
+
+/// A wanted blob.
+struct Fetch {
+    /// Distinguishes this fetch from an earlier one of the same blob.
+    number: u64,
+    bytes: u64,
+    lane: Lane,
+    holders: Vec<(NodeId, bool)>,
+    /// Survives requeueing.
+    shortage: ShortageWatch,
+    state: FetchState,
+}
+
+impl Fetch {
+    /// Resets the fetch so that it restarts later with `holders`.
+    fn reset(&mut self, mut holders: Vec<(NodeId, bool)>) {
+        holders.truncate(HOLDERS_MAX);
+        self.holders = holders;
+        self.state = FetchState::Waiting;
+    }
+}
+
+enum FetchState {
+    Waiting,
+    /// Loading what an earlier run left on disk.
+    Preparing,
+    Running(Box<Running>),
+}
+
+struct Running {
+    download: Download,
+    partial: Arc<PartialBlob>,
+    written: PieceSet,
+    writing: usize,
+    finishing: bool,
+    /// Bytes held, and when that last changed.
+    last_progress: (u64, Time),
+}
+
+pub(super) struct Fetches {
+    me: NodeId,
+    at_once_max: usize,
+    at_once: usize,
+    requests_max: usize,
+    shortage_grace: Span,
+    /// The other live members of this node's site, sorted.
+    site: Vec<NodeId>,
+    fetches: BTreeMap<Digest, Fetch>,
+    queue: Queue,
+    /// As last published.
+    leading: Lane,
+    active: ActiveBlobs,
+    last_number: u64,
+    entropy: u64,
+    fetched: BTreeSet<Digest>,
+    fetched_order: VecDeque<Digest>,
+}
+
+impl Fetches {
+    pub(super) fn new(me: NodeId, limits: &TransferLimits) -> Self {
+        let mut fetches = Self {
+            me,
+            at_once_max: limits.fetches_at_once.clamp(1, JOBS_MAX / 2),
+            at_once: 1,
+            requests_max: usize::MAX,
+            shortage_grace: Span(limits.shortage_grace_ms),
+            site: Vec::new(),
+            fetches: BTreeMap::new(),
+            queue: Queue::default(),
+            leading: Lane::Low,
+            active: ActiveBlobs::default(),
+            last_number: 0,
+            // It only breaks ties, so the node's key will do as a fallback.
+            entropy: getrandom::u64().unwrap_or(u64::from_le_bytes(std::array::from_fn(|at| me.0[at]))),
+            fetched: BTreeSet::new(),
+            fetched_order: VecDeque::new(),
+        };
+        fetches.set_download_cap(limits.caps.download_bytes_per_second);
+        fetches
+    }
+
+    /// Applies to downloads started from now on.
+    pub(super) fn set_site(&mut self, mut site: Vec<NodeId>) {
+        site.sort_unstable();
+        self.site = site;
+    }
+
+    /// Limits requests to what arrives within [`CAPPED_WINDOW`], for downloads started from now on.
+    pub(super) fn set_download_cap(&mut self, bytes_per_second: Option<u64>) {
+        let window = bytes_per_second.map_or(usize::MAX, |rate| {
+            let pieces = rate.saturating_mul(CAPPED_WINDOW.as_secs()) / u64::from(PIECE_BYTES);
+            usize::try_from(pieces).unwrap_or(usize::MAX).max(1)
+        });
+        self.at_once = self.at_once_max.min(window);
+        self.requests_max = window / self.at_once;
+    }
+
+    fn running(&self, blob: &Digest) -> Option<&Running> {
+        match &self.fetches.get(blob)?.state {
+            FetchState::Running(running) => Some(running),
+            FetchState::Waiting | FetchState::Preparing => None,
+        }
+    }
+
+    /// Whether this run fetched the blob.
+    pub(super) fn has_fetched(&self, blob: &Digest) -> bool {
+        self.fetched.contains(blob)
+    }
+
+    pub(super) fn want<S: Streams>(
+        &mut self,
+        wants: Vec<Want>,
+        holders: &[NodeId],
+        lane: Lane,
+        context: &mut EngineContext<S>,
+    ) {
+        let (mut new, mut is_raised) = (Vec::new(), false);
+        for want in wants {
+            if self.fetches.contains_key(&want.blob) {
+                is_raised |= self.raise_lane(want.blob, lane);
+                self.add_holders(want.blob, holders, true, context);
+            } else if context.sources.store.is_complete(&want.blob) {
+                context.report(TransferEvent::Stored { blob: want.blob });
+            } else if want.bytes > BLOB_BYTES_MAX {
+                let why = StoreError::from(PieceHashesError::TooLarge(want.bytes)).into();
+                context.report(TransferEvent::Failed { blob: want.blob, why });
+            } else if self.fetches.len() >= WANTS_MAX {
+                context.report(TransferEvent::Failed { blob: want.blob, why: FetchError::TooMany });
+            } else {
+                let holders = holders.iter().take(HOLDERS_MAX).map(|holder| (*holder, true)).collect();
+                let number = self.next_number();
+                let shortage = ShortageWatch::new(self.shortage_grace);
+                let fetch =
+                    Fetch { number, bytes: want.bytes, lane, holders, shortage, state: FetchState::Waiting };
+                self.fetches.insert(want.blob, fetch);
+                new.push(want.blob);
+            }
+        }
+        if (is_raised || !new.is_empty()) && !holders.is_empty() {
+            self.queue.lead(lane, context.clock.now() + FIRST_BYTES_WAIT);
+        }
+        self.shuffle(&mut new);
+        self.queue.of(lane).extend(new);
+        self.start_queued(context);
+    }
+
+    /// Adds possible holders of a wanted blob. `hinted` if the caller named them.
+    pub(super) fn add_holders<S: Streams>(
+        &mut self,
+        blob: Digest,
+        holders: &[NodeId],
+        hinted: bool,
+        context: &mut EngineContext<S>,
+    ) {
+        let Some(fetch) = self.fetches.get_mut(&blob) else { return };
+        if let FetchState::Running(_) = fetch.state {
+            for peer in holders {
+                self.handle(blob, DownloadEvent::PeerFound { peer: *peer, hinted }, context);
+            }
+            return;
+        }
+        for holder in holders {
+            if fetch.holders.len() < HOLDERS_MAX && !fetch.holders.iter().any(|(known, _)| known == holder) {
+                fetch.holders.push((*holder, hinted));
+            }
+        }
+    }
+
+    pub(super) fn cancel<S: Streams>(&mut self, blobs: &[Digest], context: &mut EngineContext<S>) {
+        self.queue.remove(&blobs.iter().collect());
+        for &blob in blobs {
+            for peer in self.running(&blob).iter().flat_map(|running| running.download.known_peers()) {
+                context.ask(peer, outgoing(&Ask::Forget { blob }), false);
+            }
+            self.remove(blob, context);
+        }
+    }
+
+    /// Ends fetches of blobs that reached the store another way. Peers would be told that they are still missing.
+    pub(super) fn end_stored<S: Streams>(&mut self, blobs: &[Digest], context: &mut EngineContext<S>) {
+        let is_stored =
+            |blob: &Digest| self.fetches.contains_key(blob) && context.sources.store.is_complete(blob);
+        let stored: Vec<Digest> = blobs.iter().copied().filter(is_stored).collect();
+        self.cancel(&stored, context);
+        for blob in stored {
+            context.report(TransferEvent::Stored { blob });
+        }
+    }
+
+    /// Returns true for payload of a blob that is not being fetched, which is normal just after a cancellation.
+    pub(super) fn on_answer<S: Streams>(
+        &mut self,
+        peer: NodeId,
+        answer: Answer,
+        context: &mut EngineContext<S>,
+    ) -> bool {
+        let (blob, payload) = (answer.blob(), answer.payload_bytes());
+        if payload > 0 {
+            let near = self.site.binary_search(&peer).is_ok();
+            context.stats.count_download(payload, near);
+        }
+        if let (Answer::Have(have), Some(fetch)) = (&answer, self.fetches.get(&blob))
+            && have.bytes != fetch.bytes
+        {
+            context.stats.count_offence(Offence::Size);
+        }
+        if matches!(self.fetches.get(&blob), Some(Fetch { state: FetchState::Running(_), .. })) {
+            self.handle(blob, DownloadEvent::Answered { peer, answer }, context);
+            return false;
+        }
+        if payload > 0 {
+            context.stats.count_wasted(payload);
+        }
+        payload > 0
+    }
+
+    pub(super) fn on_lease_message<S: Streams>(
+        &mut self,
+        peer: NodeId,
+        blob: Digest,
+        ask: Ask,
+        context: &mut EngineContext<S>,
+    ) {
+        self.handle(blob, DownloadEvent::LeaseMessage { peer, ask }, context);
+    }
+
+    /// Replies directly if the blob is complete, since no download is left to do so.
+    pub(super) fn on_lease_request<S: Streams>(
+        &mut self,
+        peer: NodeId,
+        blob: Digest,
+        ask: Ask,
+        is_complete: bool,
+        context: &mut EngineContext<S>,
+    ) {
+        if !is_complete {
+            return self.on_lease_message(peer, blob, ask, context);
+        }
+        let is_near = self.site.binary_search(&peer).is_ok();
+        if let Some(brings) = ask.lease_reply_when_complete(self.me).filter(|_| is_near) {
+            context.ask(peer, outgoing(&brings), true);
+        }
+    }
+
+    /// Part of an answer arrived.
+    pub(super) fn on_alive<S: Streams>(&mut self, peer: NodeId, context: &mut EngineContext<S>) {
+        for blob in self.active.all() {
+            self.handle(blob, DownloadEvent::Alive { peer }, context);
+        }
+    }
+
+    /// Our stream to a peer could not be opened, or ended.
+    pub(super) fn on_disconnect<S: Streams>(&mut self, peer: NodeId, context: &mut EngineContext<S>) {
+        for blob in self.active.all() {
+            self.handle(blob, DownloadEvent::Lost { peer }, context);
+        }
+    }
+
+    /// Wakes the downloads whose deadline has passed.
+    pub(super) fn wake<S: Streams>(&mut self, context: &mut EngineContext<S>) {
+        for blob in self.active.due(context.clock.now()) {
+            self.handle(blob, DownloadEvent::Wake, context);
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.active.next_deadline()
+    }
+
+    /// Starts the download from what an earlier run left on disk.
+    pub(super) fn on_prepared<S: Streams>(
+        &mut self,
+        blob: Digest,
+        number: u64,
+        outcome: Result<Box<Prepared>, StoreError>,
+        context: &mut EngineContext<S>,
+    ) {
+        let seed = self.next_number() ^ self.entropy;
+        let Some(fetch) = self.fetches.get_mut(&blob).filter(|fetch| fetch.number == number) else { return };
+        let prepared = match outcome {
+            Ok(prepared) => *prepared,
+            Err(why) => return self.fail(blob, why, context),
+        };
+        let (held, hashes) = (prepared.held, prepared.hashes);
+        let download = Download::new(self.me, blob, fetch.bytes, held.clone(), hashes, seed)
+            .with_requests_max(self.requests_max)
+            .with_site(context.clock.now(), &self.site);
+        let near = download.initial_site_peers(INITIAL_SITE_PEERS_MAX);
+        let last_progress = (download.held_bytes(), context.clock.now());
+        let running = Running {
+            download,
+            partial: Arc::new(prepared.partial),
+            written: held,
+            writing: 0,
+            finishing: false,
+            last_progress,
+        };
+        fetch.state = FetchState::Running(Box::new(running));
+        let holders = std::mem::take(&mut fetch.holders);
+        for (peer, hinted) in holders.into_iter().chain(near.into_iter().map(|peer| (peer, true))) {
+            self.handle(blob, DownloadEvent::PeerFound { peer, hinted }, context);
+        }
+        self.handle(blob, DownloadEvent::Wake, context);
+    }
+
+    /// Returns whether the piece can now be served.
+    pub(super) fn on_written<S: Streams>(
+        &mut self,
+        blob: Digest,
+        number: u64,
+        piece: u32,
+        outcome: Result<(), StoreError>,
+        context: &mut EngineContext<S>,
+    ) -> bool {
+        let fetch = self.fetches.get_mut(&blob).filter(|fetch| fetch.number == number);
+        let Some(Fetch { state: FetchState::Running(running), .. }) = fetch else { return false };
+        if let Err(why) = outcome {
+            self.fail(blob, why, context);
+            return false;
+        }
+        running.writing -= 1;
+        running.written.insert(piece);
+        self.finish_if_complete(blob, context);
+        true
+    }
+
+    /// Handles the result of moving a complete blob into the store.
+    pub(super) fn on_finished<S: Streams>(
+        &mut self,
+        blob: Digest,
+        number: u64,
+        outcome: Result<(), StoreError>,
+        context: &mut EngineContext<S>,
+    ) {
+        if self.fetches.get(&blob).is_none_or(|fetch| fetch.number != number) {
+            return;
+        }
+        if let Err(why) = outcome {
+            return self.fail(blob, why, context);
+        }
+        self.fetched.insert(blob);
+        self.fetched_order.push_back(blob);
+        if self.fetched_order.len() > FETCHED_MAX
+            && let Some(oldest) = self.fetched_order.pop_front()
+        {
+            self.fetched.remove(&oldest);
+        }
+        context.report(TransferEvent::Stored { blob });
+        self.remove(blob, context);
+    }
+
+    fn handle<S: Streams>(&mut self, blob: Digest, event: DownloadEvent, context: &mut EngineContext<S>) {
+        let Some(Fetch { state: FetchState::Running(running), number, lane, .. }) =
+            self.fetches.get_mut(&blob)
+        else {
+            return;
+        };
+        let mut actions = Vec::new();
+        let held_before = running.download.held().held();
+        running.download.handle(context.clock.now(), event, &mut actions);
+        let number = *number;
+        let mut refused = None;
+        for action in actions {
+            match action {
+                Action::Send { peer, ask } => {
+                    let may_open =
+                        !matches!(ask, Ask::Forget { .. } | Ask::Cancel { .. } | Ask::Received { .. });
+                    context.ask(peer, outgoing(&ask), may_open);
+                }
+                // Written inline because pieces may follow at once. The file is small and not synced.
+                Action::StoreHashes(hashes) => {
+                    refused = running.partial.set_piece_hashes(hashes).err().or(refused);
+                }
+                Action::StorePiece { piece, data, .. } => {
+                    // Only verified bytes count, so no peer can hold lower lanes back with others.
+                    self.queue.lead(*lane, context.clock.now() + NEXT_BYTES_WAIT);
+                    running.writing += 1;
+                    let partial = running.partial.clone();
+                    let write = move || DiskOutcome::Written {
+                        blob,
+                        fetch: number,
+                        piece,
+                        outcome: partial.write(piece, data),
+                    };
+                    if PartialBlob::stays_in_memory(running.partial.bytes()) {
+                        context.disk.report(write());
+                    } else {
+                        context.disk.run(write);
+                    }
+                }
+                Action::AdvertisePartial(partial_piece) => context.new_partials.push((blob, partial_piece)),
+                Action::Wasted { bytes, .. } => context.stats.count_wasted(bytes),
+                Action::Corrupt { peer } => {
+                    tracing::warn!(peer = %peer.short(), blob = %blob.short(), "a peer served corrupt data and is excluded from this download");
+                    context.stats.count_corrupt();
+                    context.on_corruption(peer);
+                    context.report(TransferEvent::Corrupt { peer, blob });
+                }
+                Action::Complete => {}
+            }
+        }
+        let deadline = running.download.next_deadline();
+        self.active.set_deadline(blob, deadline);
+        if running.download.held().held() != held_before || deadline.is_none() {
+            context.stats.set_progress(DownloadProgress {
+                blob,
+                bytes: running.download.bytes(),
+                done_bytes: running.download.held_bytes(),
+                peers: running.download.ready_peers(),
+            });
+        }
+        match refused {
+            Some(why) => self.fail(blob, why, context),
+            None => self.finish_if_complete(blob, context),
+        }
+    }
+
+    fn finish_if_complete<S: Streams>(&mut self, blob: Digest, context: &mut EngineContext<S>) {
+        let Some(Fetch { state: FetchState::Running(running), number, .. }) = self.fetches.get_mut(&blob)
+        else {
+            return;
+        };
+        if running.finishing || running.writing > 0 || !running.written.is_full() {
+            return;
+        }
+        running.finishing = true;
+        let (partial, number) = (running.partial.clone(), *number);
+        context.disk.run(move || DiskOutcome::Finished { blob, fetch: number, outcome: partial.finish() });
+    }
+
+    fn fail<S: Streams>(&mut self, blob: Digest, why: StoreError, context: &mut EngineContext<S>) {
+        self.cancel(&[blob], context);
+        context.report(TransferEvent::Failed { blob, why: why.into() });
+    }
+
+    fn remove<S: Streams>(&mut self, blob: Digest, context: &mut EngineContext<S>) {
+        self.fetches.remove(&blob);
+        self.active.remove(&blob);
+        context.stats.remove_progress(&blob);
+        self.start_queued(context);
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Orders blobs differently on each node, so that peers soon have different ones to share.
+    fn shuffle(&mut self, blobs: &mut [Digest]) {
+        let entropy = self.entropy.to_le_bytes();
+        blobs.sort_by_cached_key(|blob| Digest::of_parts("groundswell fetch order", &[&entropy, &blob.0]));
+    }
+}
+
+pub(super) fn empty_piece_set(bytes: u64) -> PieceSet {
+    PieceSet::none(piece_count(bytes))
+}

@@ -1,0 +1,132 @@
+//! Decides which machine sends a message.
+//!
+//! The census' first electors are witnesses, whatever their configuration. A sender asks them all. The first that answers
+//! lends it the message for a while, unless any has heard that it was delivered. So a dead sender delays a message, a
+//! dead witness changes nothing, and a split network may double it. The last witness is always the sender itself.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use groundswell_api::calls::{Call, Caller};
+use groundswell_api::receivers::{Answer, Item, Step};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+use serde::{Deserialize, Serialize};
+
+pub const WITNESSES: usize = 5;
+/// In one call.
+pub const ITEMS_MAX: usize = 100;
+const REMEMBERED_MAX: usize = 4_096;
+/// Longer than asking, one try and reporting it can take.
+pub(super) const LEASE: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// What a witness knows.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Board {
+    /// By matter.
+    delivered: BTreeMap<Digest, Delivery>,
+    /// Of all deliveries, to forget the oldest.
+    turns: u64,
+    #[serde(skip)]
+    leases: BTreeMap<Digest, (NodeId, Instant)>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Delivery {
+    revision: Digest,
+    count: u64,
+    turn: u64,
+}
+
+impl Board {
+    pub fn answer(&mut self, caller: NodeId, step: Step, items: &[(Item, u64)], now: Instant) -> Vec<Answer> {
+        self.leases.retain(|_, (_, until)| *until > now);
+        items
+            .iter()
+            .take(ITEMS_MAX)
+            .map(|(item, count)| self.answer_one(caller, step, *item, *count, now))
+            .collect()
+    }
+
+    fn answer_one(&mut self, caller: NodeId, step: Step, item: Item, count: u64, now: Instant) -> Answer {
+        let last = self.delivered.get(&item.matter);
+        let answer = Answer {
+            count: last.map_or(0, |last| last.count),
+            is_delivered: last.is_some_and(|last| last.revision == item.revision),
+            is_taken: self.leases.get(&item.matter).is_some_and(|(holder, _)| *holder != caller),
+        };
+        match step {
+            Step::Claim if !answer.is_delivered && !answer.is_taken && self.leases.len() < REMEMBERED_MAX => {
+                self.leases.insert(item.matter, (caller, now + LEASE));
+            }
+            Step::Release if !answer.is_taken => drop(self.leases.remove(&item.matter)),
+            Step::Claim | Step::Release => {}
+            Step::Delivered => {
+                self.leases.remove(&item.matter);
+                self.turns += 1;
+                self.delivered
+                    .insert(item.matter, Delivery { revision: item.revision, count, turn: self.turns });
+                if self.delivered.len() > REMEMBERED_MAX {
+                    let oldest = self.turns.saturating_sub(REMEMBERED_MAX as u64 * 3 / 4);
+                    self.delivered.retain(|_, delivery| delivery.turn > oldest);
+                }
+            }
+        }
+        answer
+    }
+}
+
+/// What the witnesses' answers add up to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// Report this count with its delivery.
+    Mine(u64),
+    Taken,
+    Delivered,
+}
+
+/// `answers` are in the witnesses' order. One that was away may remember an earlier revision as the last.
+pub(super) fn decide(answers: &[Answer]) -> Claim {
+    let latest = |is_delivered| {
+        answers.iter().filter(|one| one.is_delivered == is_delivered).map(|one| one.count).max().unwrap_or(0)
+    };
+    if latest(true) > latest(false) {
+        Claim::Delivered
+    } else if answers.iter().find(|one| !one.is_delivered).is_some_and(|first| first.is_taken) {
+        Claim::Taken
+    } else {
+        Claim::Mine(latest(false).saturating_add(1))
+    }
+}
+
+/// Reaches the members that decide about messages.
+pub trait Witnesses: Caller + Clone + Send + 'static {
+    /// In their order, with this machine among them.
+    fn witnesses(&self) -> Vec<NodeId>;
+
+    /// Answers in the witnesses' order; those that fail or are too old are left out.
+    fn tell(&self, step: Step, items: Vec<(Item, u64)>) -> impl Future<Output = Vec<Vec<Answer>>> + Send {
+        async move {
+            let ask = |node| {
+                let call = Call::Witness { step, items: items.clone() };
+                tokio::time::timeout(CALL_TIMEOUT, self.call::<Vec<Answer>>(node, call))
+            };
+            join_all(self.witnesses().into_iter().map(ask)).await.into_iter().flatten().flatten().collect()
+        }
+    }
+
+    fn claim(&self, items: &[Item]) -> impl Future<Output = Vec<Claim>> + Send {
+        async move {
+            let all = self.tell(Step::Claim, items.iter().map(|item| (*item, 0)).collect()).await;
+            let of =
+                |index| all.iter().filter_map(|answers| answers.get(index).copied()).collect::<Vec<Answer>>();
+            (0..items.len()).map(|index| decide(&of(index))).collect()
+        }
+    }
+
+    /// In a large fleet whose machines all have the receiver, all but the first leave it to those.
+    fn stands_by(&self, receiver: &str) -> impl Future<Output = bool> + Send;
+}

@@ -1,0 +1,148 @@
+//! A message as each kind of receiver takes it. Text of users stays text in all of them.
+
+use std::fmt::Write;
+
+use groundswell_config::receivers::{EventKind, Severity};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::policy::FleetId;
+use serde_json::{Value, json};
+
+use super::outbox::Message;
+
+/// Mattermost, which takes the same format, has the lower limit.
+const SLACK_TEXT_MAX: usize = 12_000;
+const SUMMARY_MAX: usize = 900;
+
+/// Who sends.
+#[derive(Clone, Debug)]
+pub(super) struct Origin {
+    pub(super) fleet: FleetId,
+    pub(super) fleet_name: String,
+    pub(super) node: NodeId,
+    /// The address of the fleet's web page, for links.
+    pub(super) page: Option<String>,
+}
+
+impl Origin {
+    fn link(&self, message: &Message) -> Option<String> {
+        let path = message.notice.release.as_ref().map(|release| format!("rollout?id={}", release.rollout));
+        Some(format!("{}/{}", self.page.as_ref()?.trim_end_matches('/'), path.unwrap_or_default()))
+    }
+
+    /// The same from every machine, and for the message that resolves it.
+    fn key(&self, message: &Message) -> String {
+        format!("groundswell-{}-{}", self.fleet.0.short(), message.notice.key)
+    }
+
+    /// The same from every machine, to recognise a duplicate.
+    fn id(&self, message: &Message) -> String {
+        Digest::of(format!("{} {}", self.key(message), message.revision()).as_bytes()).to_string()[..32]
+            .to_owned()
+    }
+}
+
+pub(super) fn title(message: &Message) -> String {
+    let title = message.notice.title.replace(char::is_control, " ");
+    if message.resolved { format!("Resolved: {title}") } else { title }
+}
+
+fn text(message: &Message) -> &str {
+    match message.notice.event {
+        _ if !message.resolved => &message.notice.text,
+        EventKind::RolledBack => "Another release has followed, or the rollback has ended.",
+        EventKind::Held => "It goes on, is paused, or has ended.",
+        EventKind::ApprovalWanted => "It is approved, or no longer waits for that.",
+        EventKind::MachineLost => "All machines are heard again, or were retired.",
+        EventKind::PolicyExpires => "The policy was renewed.",
+        EventKind::Started | EventKind::Finished | EventKind::Test => "It is over.",
+    }
+}
+
+fn time(message: &Message) -> String {
+    let time =
+        i64::try_from(message.notice.unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or_default().to_string()
+}
+
+fn shortened(text: &str, most: usize) -> String {
+    if text.len() <= most {
+        text.to_owned()
+    } else {
+        format!("{}…", &text[..text.floor_char_boundary(most)])
+    }
+}
+
+/// For a webhook or a command.
+pub(super) fn json(message: &Message, origin: &Origin) -> Value {
+    let (notice, release) = (&message.notice, message.notice.release.as_ref());
+    json!({
+        "id": origin.id(message),
+        "key": origin.key(message),
+        "event": notice.event,
+        "severity": notice.severity,
+        "resolved": message.resolved,
+        "title": title(message),
+        "text": text(message),
+        "time": time(message),
+        "fleet": origin.fleet_name,
+        "fleet_id": origin.fleet,
+        "component": release.map(|release| &release.component),
+        "version": release.map(|release| &release.version),
+        "rollout": release.map(|release| release.rollout),
+        "url": origin.link(message),
+        "sender": origin.node,
+    })
+}
+
+/// A subject and a text for people, of one message or many.
+pub(super) fn digest(messages: &[Message], origin: &Origin) -> (String, String) {
+    let fleet = origin.fleet_name.replace(char::is_control, " ");
+    if let [one] = messages {
+        let link = origin.link(one).map(|link| format!("\n{link}")).unwrap_or_default();
+        return (format!("[{fleet}] {}", title(one)), format!("{}{link}", text(one)));
+    }
+    let mut list = String::new();
+    for message in messages {
+        let _ = writeln!(list, "{}: {}", message.notice.severity.as_str(), title(message));
+    }
+    let critical =
+        messages.iter().filter(|one| one.notice.severity == Severity::Critical && !one.resolved).count();
+    let critical = if critical == 0 { String::new() } else { format!(", {critical} critical") };
+    (
+        format!("[{fleet}] {} events{critical}", messages.len()),
+        list + origin.page.as_deref().unwrap_or_default(),
+    )
+}
+
+pub(super) fn slack(messages: &[Message], origin: &Origin) -> Value {
+    // Slack reads `<…>` as links and mentions. Others that speak its format read a bare `@channel`.
+    let escaped = |text: &str| {
+        text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('@', "@\u{200b}")
+    };
+    let (subject, body) = digest(messages, origin);
+    json!({ "text": shortened(&escaped(&format!("{subject}\n{body}")), SLACK_TEXT_MAX), "mrkdwn": false, "unfurl_links": false })
+}
+
+/// Events API v2.
+pub(super) fn pagerduty(message: &Message, origin: &Origin, routing_key: &str) -> Value {
+    let (notice, key) = (&message.notice, origin.key(message));
+    if message.resolved {
+        return json!({ "routing_key": routing_key, "event_action": "resolve", "dedup_key": key });
+    }
+    let (subject, _) = digest(std::slice::from_ref(message), origin);
+    let mut payload = json!({
+        "summary": shortened(&subject, SUMMARY_MAX),
+        "source": format!("groundswell fleet {}", origin.fleet_name),
+        "severity": notice.severity,
+        "timestamp": time(message),
+        "class": notice.event,
+        "custom_details": { "text": notice.text },
+    });
+    if let Some(release) = &notice.release {
+        payload["component"] = json!(release.component);
+    }
+    let links: Vec<Value> =
+        origin.link(message).iter().map(|link| json!({ "href": link, "text": "Groundswell" })).collect();
+    json!({ "routing_key": routing_key, "event_action": "trigger", "dedup_key": key, "payload": payload, "links": links })
+}

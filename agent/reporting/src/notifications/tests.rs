@@ -1,0 +1,202 @@
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use groundswell_api::receivers::{Answer, Item, Step};
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_config::Config;
+use groundswell_config::receivers::{EventKind, Receiver, Severity};
+use groundswell_http::post::SendError;
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::Status;
+use groundswell_release::sample::{self, node};
+
+use super::claims::{Board, Claim, LEASE, decide};
+use super::formats::{self, Origin};
+use super::notice::{Notice, conditions};
+use super::outbox::{Fate, GIVE_UP_AFTER_S, Message, Outbox, WAITING_MAX};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// `chat` gets everything, and `pager` what is still open after 15 minutes.
+fn receivers() -> Vec<Receiver> {
+    let text = "data = 'd'\nfleet = 'f'\n[[receiver]]\nname = 'chat'\nslack = 'http://a'\n\
+                [[receiver]]\nname = 'pager'\npagerduty = 'key'\nafter = '15 min'";
+    Config::parse(text, Path::new("/")).unwrap().notifications.receivers
+}
+
+fn found(status: &Status) -> Vec<Notice> {
+    conditions(status, 60 * MINUTE, 5 * MINUTE, 1_800_000_000)
+}
+
+fn held() -> Vec<Notice> {
+    let mut web = sample::rollout("web", 1);
+    web.hold = Hold::Failures;
+    found(&sample::status(vec![web]))
+}
+
+fn of_record(sequence: u64, ending: Option<Ending>) -> Notice {
+    let record = RolloutRecord::of(&sample::rollout("web", sequence));
+    let record = RolloutRecord { ending, began_unix_ms: Some(1), ended_unix_ms: Some(2), ..record };
+    Notice::of_record(&record, &sample::status(Vec::new())).unwrap()
+}
+
+/// Delivers what is due, and returns the titles.
+fn send(outbox: &mut Outbox, receiver: &str, now: u64) -> Vec<String> {
+    let due = outbox.due(receiver, false, now);
+    outbox.begin_sending(receiver, &due);
+    outbox.settle(receiver, &due, &Fate::Sent(None), now);
+    due.iter().map(formats::title).collect()
+}
+
+#[test]
+fn a_hold_is_told_once_escalates_and_is_resolved_for_those_who_heard() {
+    let (mut outbox, receivers) = (Outbox::default(), receivers());
+    let mut at = |now, current| {
+        outbox.update(current, |_| false, &receivers, now);
+        // As after a restart.
+        outbox = serde_json::from_str(&serde_json::to_string(&outbox).unwrap()).unwrap();
+        ["chat", "pager"].map(|name| send(&mut outbox, name, now).join("|"))
+    };
+    let title = "web 1.1.0 is held: too many open nodes failed";
+    let resolved = format!("Resolved: {title}");
+    assert_eq!(
+        [at(0, held()), at(10, Vec::new()), at(100, held())],
+        [["", ""]; 3],
+        "a short hold is no news"
+    );
+    assert_eq!(
+        [at(120, held()), at(500, held()), at(600, Vec::new())],
+        [[title, ""], ["", ""], [&resolved, ""]]
+    );
+    at(1_000, held());
+    assert_eq!([at(1_899, held()), at(1_900, held())], [[title, ""], ["", title]]);
+    assert_eq!(at(2_000, Vec::new()), [resolved.as_str(); 2]);
+}
+
+#[test]
+fn machines_that_die_together_are_one_notice_with_the_same_revision_everywhere() {
+    let seen = |silent_s: [u64; 3]| {
+        let mut status = sample::status(Vec::new());
+        for (member, silent) in status.members.iter_mut().zip(silent_s) {
+            (member.linked, member.silent_ms) = (false, Some(silent * 1000));
+        }
+        found(&status)
+    };
+    assert!(seen([299, 250, 20]).is_empty());
+    let (early, late) = (seen([300, 250, 20]), seen([400, 350, 20]));
+    assert_eq!((early.len(), early[0].title.as_str()), (1, "2 of 12 machines are lost"));
+    assert_eq!(early[0].revision, late[0].revision);
+    assert_ne!(early[0].revision, seen([400, 350, 300])[0].revision);
+}
+
+#[test]
+fn the_policy_is_told_of_at_thirty_days_seven_and_its_end() {
+    let left = |days: u64| {
+        found(&Status { policy_expires: 1_800_000_000 + days * 86_400, ..sample::status(Vec::new()) })
+    };
+    assert!(left(31).is_empty());
+    let told =
+        [30, 8, 7, 0].map(|days| left(days).remove(0)).map(|notice| (notice.revision, notice.severity));
+    let (warning, critical) = (Severity::Warning, Severity::Critical);
+    assert_eq!(
+        told,
+        [("1-30", warning), ("1-30", warning), ("1-7", critical), ("1-0", critical)]
+            .map(|(one, level)| (one.to_owned(), level))
+    );
+}
+
+#[test]
+fn a_day_of_failures_and_a_storm_keep_the_rollback_and_bounded_memory() {
+    let (mut outbox, receivers) = (Outbox::default(), receivers());
+    outbox.add(of_record(0, Some(Ending::Stopped)), &receivers, 0);
+    let (failed, mut tries) = (Fate::Failed(SendError::from("it answered 500".to_owned())), 0);
+    for now in 0..86_400 {
+        let due = outbox.due("chat", false, now);
+        if !due.is_empty() {
+            tries += 1;
+            outbox.settle("chat", &due, &failed, now);
+        }
+    }
+    assert!((288..300).contains(&tries), "{tries}");
+    (1..=1_500).for_each(|sequence| outbox.add(of_record(sequence, None), &receivers, 86_400));
+    outbox.update(Vec::new(), |_| false, &receivers, 86_400);
+    let view = outbox.view(&receivers[0], false, 86_400);
+    assert_eq!((view.waiting, view.dropped), (WAITING_MAX as u64, 501));
+    assert!(view.warning().unwrap().contains("it answered 500"));
+    assert_eq!(outbox.due("chat", true, 90_000).len(), 1, "only it is sent in quiet hours");
+    assert_eq!(formats::title(&outbox.due("chat", false, 90_000)[0]), "web 1.0.0 was rolled back");
+    outbox.update(Vec::new(), |_| false, &receivers, 86_400 + GIVE_UP_AFTER_S);
+    let view = outbox.view(&receivers[0], false, 0);
+    assert_eq!((view.waiting, view.dropped, view.problem), (0, 1_501, None));
+}
+
+#[test]
+fn a_rollback_that_is_fixed_while_its_receiver_is_down_is_told_and_then_resolved() {
+    let (mut outbox, mut receivers) = (Outbox::default(), receivers());
+    receivers[1].after = Duration::ZERO;
+    outbox.add(of_record(1, Some(Ending::Stopped)), &receivers, 0);
+    outbox.update(Vec::new(), |_| false, &receivers, 10);
+    let told = [20, 21, 22].map(|now| send(&mut outbox, "pager", now).join("|"));
+    assert_eq!(told, ["web 1.1.0 was rolled back", "Resolved: web 1.1.0 was rolled back", ""]);
+}
+
+#[test]
+fn a_message_that_is_refused_keeps_no_other_back() {
+    let (mut outbox, receivers) = (Outbox::default(), receivers());
+    for sequence in [1, 2, 1] {
+        outbox.add(of_record(sequence, None), &receivers, 0);
+    }
+    let refused = Fate::Failed(SendError { why: "400".to_owned(), is_rejection: true, retry_after: None });
+    outbox.settle("chat", &outbox.due("chat", false, 0)[..1], &refused, 0);
+    assert_eq!(
+        [0, 300].map(|now| send(&mut outbox, "chat", now)),
+        [["web 1.2.0 has started"], ["web 1.1.0 has started"]]
+    );
+}
+
+#[test]
+fn one_machine_sends_and_another_takes_over_when_it_dies() {
+    let (mut boards, start) = ([Board::default(), Board::default()], Instant::now());
+    let mut ask = |reached: &[usize], sender, step, (revision, count), after| {
+        let items = [(Item::new("chat", "held", revision), count)];
+        let answer = |index: &usize| boards[*index].answer(node(sender), step, &items, start + after)[0];
+        decide(&reached.iter().map(answer).collect::<Vec<Answer>>())
+    };
+    let (both, now, raised) = (&[0, 1], Duration::ZERO, ("", 1));
+    assert_eq!(
+        [1, 2].map(|sender| ask(both, sender, Step::Claim, raised, now)),
+        [Claim::Mine(1), Claim::Taken]
+    );
+    assert_eq!(ask(&[1], 2, Step::Claim, raised, now), Claim::Taken, "the first witness is dead");
+    assert_eq!(ask(both, 2, Step::Claim, raised, LEASE), Claim::Mine(1));
+    ask(both, 2, Step::Delivered, raised, LEASE);
+    assert_eq!(ask(both, 3, Step::Claim, raised, LEASE), Claim::Delivered);
+    // The first witness misses the end, and must not hide that the matter is back.
+    assert_eq!(ask(&[1], 3, Step::Claim, ("resolved", 0), LEASE), Claim::Mine(2));
+    ask(&[1], 3, Step::Delivered, ("resolved", 2), LEASE);
+    assert_eq!(
+        [1, 2].map(|sender| ask(both, sender, Step::Claim, raised, LEASE)),
+        [Claim::Mine(3), Claim::Taken]
+    );
+}
+
+#[test]
+fn text_of_users_stays_text() {
+    let title = "web <!channel> @here\r\nBcc: x@example.org".to_owned();
+    let notice =
+        Notice::new(EventKind::Started, Severity::Info, title, "<https://a|b> & \"c\"".repeat(2_000));
+    let message = Message { notice, resolved: false };
+    let status = sample::status(Vec::new());
+    let origin = Origin { fleet: status.fleet, fleet_name: "shop".to_owned(), node: status.node, page: None };
+    let slack = formats::slack(std::slice::from_ref(&message), &origin);
+    let text = slack["text"].as_str().unwrap();
+    assert!(!text.contains(['<', '>']) && !text.contains("@here") && text.len() < 16_000, "{text}");
+    assert!(!formats::digest(std::slice::from_ref(&message), &origin).0.contains(['\r', '\n']));
+    let [raised, resolved] = [false, true]
+        .map(|resolved| formats::pagerduty(&Message { resolved, ..message.clone() }, &origin, "k"));
+    assert_eq!(
+        (&raised["dedup_key"], resolved["event_action"].as_str()),
+        (&resolved["dedup_key"], Some("resolve"))
+    );
+}

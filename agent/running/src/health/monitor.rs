@@ -1,0 +1,258 @@
+//! Runs a component's probes: one task per probe, and one that aggregates their results into reports.
+
+use super::counts::{ProbeCounter, ProbeLog};
+use super::endpoint::resolve_endpoint;
+use super::note::{ProbeFailure, note};
+use super::process::ProcessWatch;
+use super::tally::{Tally, explanation, overall_health};
+use super::{exec, http};
+use crate::service::ServiceStatus;
+use crate::service::runner::Program;
+use groundswell_protocol::facts::health::{HealthNumbers, HealthReport};
+use groundswell_protocol::trust::probe::{Probe, ProbeAction, ProbeFault, check_probes};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Report interval while the health is unchanged.
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
+/// Queued results. A full queue delays a probe's next attempt.
+const QUEUED_ATTEMPTS_MAX: usize = 32;
+/// The default process probe. One failure is enough, because an observed exit is conclusive.
+const IMPLICIT_PERIOD_MS: u32 = 500;
+const IMPLICIT_SUCCESSES: u32 = 2;
+const IMPLICIT_FAILURES: u32 = 1;
+
+/// The component version to probe.
+#[derive(Clone, Debug)]
+pub struct ProbeTarget {
+    /// Folder, user and environment of exec probes.
+    pub program: Program,
+    /// The component's folder for runtime files.
+    pub directory: PathBuf,
+    /// Addresses the agent listens on for the component. Port 0 in a probe means the first.
+    pub addresses: Vec<SocketAddr>,
+    /// The component's process, `None` for a component that has none.
+    pub service: Option<watch::Receiver<ServiceStatus>>,
+    /// The `swell` binary, by way of which exec probes are started.
+    pub shim: PathBuf,
+}
+
+/// Probes one version. Dropping it stops the probes and kills their commands.
+#[derive(Debug)]
+pub struct Monitor {
+    _stop: DropGuard,
+}
+
+/// The result of one attempt: its duration and an optional remark, or why it failed.
+struct Attempt {
+    probe: usize,
+    outcome: Result<(Duration, Option<String>), String>,
+}
+
+impl Monitor {
+    /// Starts probing; needs a tokio runtime. Delays count from now, so call it right after activation. Probing stops
+    /// when the receiver of `reports` is dropped.
+    ///
+    /// # Errors
+    /// If a probe's settings are out of range. Nothing is started.
+    pub fn start(
+        probes: Vec<Probe>,
+        subject: ProbeTarget,
+        reports: mpsc::Sender<HealthReport>,
+    ) -> Result<Self, ProbeFault> {
+        Self::start_logged(probes, subject, reports, &ProbeLog::default())
+    }
+
+    /// Like [`Self::start`], and counts every attempt in `log`.
+    pub fn start_logged(
+        probes: Vec<Probe>,
+        subject: ProbeTarget,
+        reports: mpsc::Sender<HealthReport>,
+        log: &ProbeLog,
+    ) -> Result<Self, ProbeFault> {
+        check_probes(&probes)?;
+        let probes = if probes.is_empty() { implicit_probes(&subject) } else { probes };
+        let stop = CancellationToken::new();
+        let (tries, gathered) = mpsc::channel(QUEUED_ATTEMPTS_MAX);
+        let aggregator = Aggregator::new(&probes, &subject, reports, log);
+        tokio::spawn(aggregator.run(gathered, stop.clone()));
+        let subject = Arc::new(subject);
+        for (index, probe) in probes.into_iter().enumerate() {
+            let prober = Prober::new(probe, Arc::clone(&subject), stop.clone());
+            tokio::spawn(prober.run(index, tries.clone()));
+        }
+        Ok(Self { _stop: stop.drop_guard() })
+    }
+}
+
+fn implicit_probes(subject: &ProbeTarget) -> Vec<Probe> {
+    let process = Probe {
+        period_ms: IMPLICIT_PERIOD_MS,
+        success_threshold: IMPLICIT_SUCCESSES,
+        failure_threshold: IMPLICIT_FAILURES,
+        ..Probe::new(ProbeAction::Process)
+    };
+    subject.service.iter().map(|_| process.clone()).collect()
+}
+
+/// One probe's task.
+struct Prober {
+    probe: Probe,
+    subject: Arc<ProbeTarget>,
+    process: ProcessWatch,
+    stop: CancellationToken,
+}
+
+impl Prober {
+    fn new(probe: Probe, subject: Arc<ProbeTarget>, stop: CancellationToken) -> Self {
+        let process = ProcessWatch::new(subject.service.clone());
+        Self { probe, subject, process, stop }
+    }
+
+    async fn run(mut self, index: usize, tries: mpsc::Sender<Attempt>) {
+        let first = Instant::now() + milliseconds(self.probe.initial_delay_ms);
+        let mut ticks = interval_at(first, milliseconds(self.probe.period_ms));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let stop = self.stop.clone();
+        let mut logged = None;
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                _ = ticks.tick() => {}
+            }
+            let begun = Instant::now();
+            let tried = self.try_once().await.map(|remark| (begun.elapsed(), remark));
+            let outcome = tried.map_err(|failure| {
+                if let Some(output) = failure.output.filter(|output| logged.as_ref() != Some(output)) {
+                    tracing::info!("The probe failed: {}. Output: {}", failure.why, note(&output));
+                    logged = Some(output);
+                }
+                failure.why
+            });
+            if stop.is_cancelled() || tries.send(Attempt { probe: index, outcome }).await.is_err() {
+                break;
+            }
+        }
+    }
+
+    async fn try_once(&mut self) -> Result<Option<String>, ProbeFailure> {
+        let time = milliseconds(self.probe.timeout_ms);
+        match &self.probe.action {
+            ProbeAction::Http { port, path } => {
+                let endpoint = resolve_endpoint(*port, &self.subject.addresses)?;
+                let answer = timeout(time, http::get(endpoint, path)).await;
+                answer.unwrap_or_else(|_| Err(format!("GET {path} did not answer within {time:?}").into()))
+            }
+            ProbeAction::Tcp { port } => {
+                let endpoint = resolve_endpoint(*port, &self.subject.addresses)?;
+                let connected = timeout(time, http::connect(endpoint)).await;
+                let late = |_| Err(format!("{endpoint} did not accept within {time:?}"));
+                Ok(connected.unwrap_or_else(late).map(|_| None)?)
+            }
+            // No outer timeout: `run` must finish to kill its processes.
+            ProbeAction::Exec { command } => {
+                exec::run(command, &self.subject, time, &self.stop).await.map(|()| None)
+            }
+            ProbeAction::Process => Ok(self.process.check().map(|()| None)?),
+        }
+    }
+}
+
+/// The task that counts attempts and sends reports.
+struct Aggregator {
+    tallies: Vec<Tally>,
+    counters: Vec<ProbeCounter>,
+    numbers: HealthNumbers,
+    started: Instant,
+    service: Option<watch::Receiver<ServiceStatus>>,
+    restarts_before: u32,
+    reports: mpsc::Sender<HealthReport>,
+}
+
+impl Aggregator {
+    fn new(
+        probes: &[Probe],
+        subject: &ProbeTarget,
+        reports: mpsc::Sender<HealthReport>,
+        log: &ProbeLog,
+    ) -> Self {
+        Self {
+            tallies: probes.iter().map(Tally::new).collect(),
+            counters: probes.iter().map(|probe| log.counter(probe)).collect(),
+            numbers: HealthNumbers::default(),
+            started: Instant::now(),
+            restarts_before: subject.service.as_ref().map_or(0, |service| service.borrow().restarts),
+            service: subject.service.clone(),
+            reports,
+        }
+    }
+
+    async fn run(mut self, mut tries: mpsc::Receiver<Attempt>, stop: CancellationToken) {
+        // A component with nothing to probe is reported healthy immediately.
+        let first = if self.tallies.is_empty() { self.started } else { self.started + REPORT_PERIOD };
+        let mut refresh = interval_at(first, REPORT_PERIOD);
+        refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let due = tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                () = self.reports.closed() => break,
+                Some(tried) = tries.recv() => self.count(tried),
+                _ = refresh.tick() => true,
+            };
+            if due && !self.report(&stop).await {
+                break;
+            }
+        }
+        stop.cancel();
+    }
+
+    /// Counts an attempt; true if the overall health changed, or whether any probe fails.
+    fn count(&mut self, tried: Attempt) -> bool {
+        let before = (overall_health(&self.tallies), self.numbers.failed_in_a_row > 0);
+        let Some(tally) = self.tallies.get_mut(tried.probe) else { return false };
+        self.counters[tried.probe].count(tried.outcome.as_ref().ok().map(|(took, _)| *took));
+        match tried.outcome {
+            Ok((took, remark)) => {
+                tally.succeeded(remark);
+                self.numbers.passed = self.numbers.passed.saturating_add(1);
+                let micros = u32::try_from(took.as_micros()).unwrap_or(u32::MAX);
+                self.numbers.slowest_micros = self.numbers.slowest_micros.max(micros);
+            }
+            Err(why) => {
+                tally.failed(why);
+                self.numbers.failed = self.numbers.failed.saturating_add(1);
+            }
+        }
+        self.numbers.failed_in_a_row = self.tallies.iter().map(Tally::failures_in_a_row).max().unwrap_or(0);
+        (overall_health(&self.tallies), self.numbers.failed_in_a_row > 0) != before
+    }
+
+    /// Sends a report; false if the receiver is gone or the monitor has stopped.
+    async fn report(&mut self, stop: &CancellationToken) -> bool {
+        if let Some(service) = &self.service {
+            let restarts = service.borrow().restarts;
+            self.numbers.restarts = restarts.saturating_sub(self.restarts_before);
+        }
+        self.numbers.after_ms = u32::try_from(self.started.elapsed().as_millis()).unwrap_or(u32::MAX);
+        let report = HealthReport {
+            health: overall_health(&self.tallies),
+            numbers: self.numbers,
+            note: note(&explanation(&self.tallies)),
+        };
+        tokio::select! {
+            sent = self.reports.send(report) => sent.is_ok(),
+            () = stop.cancelled() => false,
+        }
+    }
+}
+
+fn milliseconds(number: u32) -> Duration {
+    Duration::from_millis(u64::from(number))
+}

@@ -1,0 +1,157 @@
+//! The agent sends each proxy its route every second, and gets what it has counted since. Both are JSON, and a proxy may
+//! be older than its agent.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net as unix;
+use std::time::Duration;
+
+use groundswell_protocol::measure::{Histogram, Value};
+use groundswell_release::definition::Ab;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use socket2::{Domain, SockAddr, Socket, Type};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
+
+use super::distribution::Distribution;
+
+const MESSAGE_MAX: u64 = 64 << 10;
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// From 1 ms to 10 minutes.
+const LATENCY_BUCKETS: i32 = 62;
+const LATENCY_FACTOR: f64 = 1.25;
+
+/// What the old version's proxy does for the new version.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Route {
+    /// The new version's proxies.
+    pub to: Vec<SocketAddr>,
+    /// In millionths.
+    pub shadow: i64,
+    pub ab: Option<Ab>,
+    /// Ends each connection after its answer, so that clients that keep theirs open move too.
+    pub closes: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// Reaches this proxy alone, once its server is ready.
+    pub address: Option<SocketAddr>,
+    pub served: Served,
+    pub answers: Distribution,
+    pub copies: Copies,
+    /// To paths that `[model]` does not name.
+    pub other_posts: u64,
+}
+
+/// Requests for the model that its own server got.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Served {
+    pub requests: u64,
+    pub errors: u64,
+    pub microseconds: Value,
+    buckets: Vec<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Copies {
+    pub sent: u64,
+    pub failed: u64,
+    pub compared: u64,
+    pub agreed: u64,
+}
+
+/// In microseconds.
+#[expect(clippy::cast_possible_truncation, reason = "they are far below the limit")]
+fn latency_bounds() -> impl Iterator<Item = Value> {
+    (0..LATENCY_BUCKETS - 1).map(|index| (1e3 * LATENCY_FACTOR.powi(index)) as Value).chain([Value::MAX])
+}
+
+impl Served {
+    pub(super) fn add(&mut self, time: Duration, is_error: bool) {
+        let microseconds = Value::try_from(time.as_micros()).unwrap_or(Value::MAX);
+        let mut buckets = vec![0; latency_bounds().take_while(|bound| *bound < microseconds).count()];
+        buckets.push(1);
+        self.merge(&Self { requests: 1, errors: is_error.into(), microseconds, buckets });
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.errors = self.errors.saturating_add(other.errors);
+        self.microseconds = self.microseconds.saturating_add(other.microseconds);
+        self.buckets.resize(LATENCY_BUCKETS as usize, 0);
+        self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, more)| *own = own.saturating_add(*more));
+    }
+
+    pub fn latency(&self) -> Histogram {
+        Histogram {
+            buckets: latency_bounds().zip(self.buckets.clone()).collect(),
+            sum: Some(self.microseconds),
+        }
+    }
+}
+
+impl Copies {
+    pub fn merge(&mut self, other: Self) {
+        self.sent = self.sent.saturating_add(other.sent);
+        self.failed = self.failed.saturating_add(other.failed);
+        self.compared = self.compared.saturating_add(other.compared);
+        self.agreed = self.agreed.saturating_add(other.agreed);
+    }
+}
+
+/// An abstract socket needs no folder that both users may write to. Each side checks who the other is instead.
+fn name(pid: u32) -> String {
+    format!("swell-model-proxy-{pid}")
+}
+
+async fn write(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
+    stream.write_all(&serde_json::to_vec(message)?).await?;
+    stream.shutdown().await
+}
+
+async fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
+    let mut bytes = Vec::new();
+    stream.take(MESSAGE_MAX).read_to_end(&mut bytes).await?;
+    Ok(serde_json::from_slice(&bytes)?)
+}
+
+pub async fn exchange(pid: u32, route: &Route) -> io::Result<Report> {
+    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+    socket.connect(&SockAddr::unix(format!("\0{}", name(pid)))?)?;
+    let mut stream = UnixStream::from_std(socket.into())?;
+    if stream.peer_cred()?.pid() != Some(pid.cast_signed()) {
+        return Err(io::Error::other("another process has the proxy's socket"));
+    }
+    let exchanged = async {
+        write(&mut stream, route).await?;
+        read(&mut stream).await
+    };
+    timeout(TIMEOUT, exchanged).await?
+}
+
+pub(super) fn listen() -> io::Result<UnixListener> {
+    let listener =
+        unix::UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(name(std::process::id()))?)?;
+    listener.set_nonblocking(true)?;
+    UnixListener::from_std(listener)
+}
+
+/// The agent is root, or the proxy's own user.
+pub(super) async fn answer(mut stream: UnixStream, take: impl FnOnce(Route) -> Report) -> io::Result<()> {
+    if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    let answered = async {
+        let report = take(read(&mut stream).await?);
+        write(&mut stream, &report).await
+    };
+    timeout(TIMEOUT, answered).await?
+}

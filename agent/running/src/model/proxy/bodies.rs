@@ -1,0 +1,62 @@
+//! Bodies on their way through the proxy.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use axum::body::{Body, Bytes};
+use futures::{StreamExt, stream};
+use groundswell_http::budget::Budget;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+
+/// No more of a request or an answer is kept.
+pub(super) const BODY_MAX: usize = 1 << 20;
+/// For all that are kept. One that finds no room passes through like a large one.
+pub(super) static KEPT: LazyLock<Budget> = LazyLock::new(|| Budget::new(128 * BODY_MAX, 16 << 10));
+
+pub(super) enum Upload {
+    Whole(Bytes),
+    Large(Body),
+}
+
+pub(super) fn noting_errors(body: Incoming, has_failed: &Arc<AtomicBool>) -> Body {
+    let has_failed = Arc::clone(has_failed);
+    Body::new(body.map_err(move |error| {
+        has_failed.store(true, Ordering::Relaxed);
+        error
+    }))
+}
+
+/// The size of a chunked body shows only as it is read.
+pub(super) async fn read_if_small(body: Body) -> Result<Upload, axum::Error> {
+    let (mut read, mut rest, mut share) = (Vec::new(), body.into_data_stream(), KEPT.share());
+    while let Some(data) = rest.next().await {
+        let data = data?;
+        if read.len() + data.len() > BODY_MAX || !share.try_grow(data.len()) {
+            let start = stream::iter([Ok(share.holding(read)), Ok(data)]);
+            return Ok(Upload::Large(Body::from_stream(start.chain(rest))));
+        }
+        read.extend_from_slice(&data);
+    }
+    Ok(Upload::Whole(share.holding(read)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_that_finds_no_room_passes_through_whole() {
+        let (request, mut kept) = (Bytes::from(vec![7; BODY_MAX]), Vec::new());
+        let passing = loop {
+            match read_if_small(request.clone().into()).await.unwrap() {
+                Upload::Whole(body) if kept.len() < 200 => kept.push(body),
+                Upload::Whole(_) => panic!("all are kept"),
+                Upload::Large(body) => break body,
+            }
+        };
+        assert_eq!(passing.collect().await.unwrap().to_bytes(), request);
+        kept.clear();
+        assert!(matches!(read_if_small(request.into()).await, Ok(Upload::Whole(_))));
+    }
+}

@@ -1,0 +1,71 @@
+//! Has one server answer a validation set.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::body::Body;
+use groundswell_protocol::measure::{ONE, Value};
+use groundswell_release::definition::Answers;
+use groundswell_release::validation::{Case, Outcome};
+use hyper::Request;
+use hyper::header::{CONTENT_TYPE, HOST};
+use tokio::time::Instant;
+
+use super::client::fetch;
+
+/// Keeps a request out of what the proxy counts and routes.
+pub(super) const VALIDATION_HEADER: &str = "x-swell-validation";
+const ANSWER_MAX: usize = 32 << 20;
+
+#[derive(Debug, Default)]
+pub struct Score {
+    /// In millionths; `None` if no line expects anything.
+    pub value: Option<Value>,
+    /// The first thing that a working model would not have done. It has none of the model's output.
+    pub fault: Option<String>,
+}
+
+/// With `rests`, it pauses for as long as each answer took, which leaves clients half of the server's time.
+pub async fn score(to: SocketAddr, cases: &[Case], answers: &Answers, rests: bool) -> Score {
+    let (mut right, mut absent, mut fault) = (0, Vec::new(), None);
+    for case in cases {
+        let began = Instant::now();
+        match ask(to, case, answers).await {
+            Ok(Some(Outcome::Right)) => right += 1,
+            Ok(Some(Outcome::Absent)) => absent.push(case.line),
+            Ok(Some(Outcome::NotANumber)) => {
+                fault.get_or_insert(format!("it answers NaN to line {}", case.line));
+            }
+            Ok(Some(Outcome::Wrong) | None) => {}
+            Err(why) => drop(fault.get_or_insert(format!("it gives no answer to line {}: {why}", case.line))),
+        }
+        tokio::time::sleep(if rests { began.elapsed() } else { Duration::ZERO }).await;
+    }
+    let expected: Value = cases.iter().map(|case| Value::from(case.expect.is_some())).sum();
+    // Two versions would be equally bad at a set that does not fit their answers.
+    if let Some(line) =
+        absent.first().filter(|_| Value::try_from(2 * absent.len()).is_ok_and(|twice| twice > expected))
+    {
+        fault.get_or_insert(format!(
+            "most answers lack what is expected, as for line {line}: check `label`, `score` and `expect`"
+        ));
+    } else if expected > 0 && right == 0 {
+        fault.get_or_insert_with(|| "it gets no line right".to_owned());
+    }
+    Score { value: (right * ONE).checked_div(expected), fault }
+}
+
+async fn ask(to: SocketAddr, case: &Case, answers: &Answers) -> Result<Option<Outcome>, String> {
+    let path = case.path.as_ref().or(answers.paths.first()).map_or("/", String::as_str);
+    let request = Request::post(path)
+        .header(HOST, to.to_string())
+        .header(CONTENT_TYPE, "application/json")
+        .header(VALIDATION_HEADER, "1")
+        .body(Body::from(case.request.to_string()));
+    let request = request.map_err(|error| error.to_string())?;
+    let (status, body) = fetch(to, request, ANSWER_MAX).await.map_err(|error| error.to_string())?;
+    match status.is_success() {
+        true => Ok(case.judge(&answers.read(&body), answers)),
+        false => Err(format!("POST {path} has status {status}")),
+    }
+}

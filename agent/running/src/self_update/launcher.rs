@@ -1,0 +1,246 @@
+//! Starts the agent that the record names, watches it until it is confirmed, and otherwise starts the one before.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
+
+use groundswell_api::client::switch_mark;
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::channel::{CONNECTED, Greeting, ISOLATED, STOPPING};
+use super::record::{AgentRecord, Failure, Program};
+use super::{LAUNCHED_FLAG, SWITCH_EXIT};
+use crate::notify;
+use crate::service::OWN_BINARY;
+
+/// An agent finishes the hook that it is in before it ends.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+
+pub struct Launcher {
+    data: PathBuf,
+    socket: PathBuf,
+}
+
+enum Ending {
+    Switch,
+    /// The launcher ends with this code.
+    Exit(u8),
+    Failed {
+        why: String,
+        code: u8,
+        was_up: bool,
+    },
+}
+
+/// The agent's process, and what it has reported.
+struct Child {
+    pid: Pid,
+    channel: Option<UnixStream>,
+    last_report: Option<(u8, Instant)>,
+    is_signalled: bool,
+}
+
+impl Launcher {
+    /// `None` unless a component is the agent. Reads only what it needs, since the file may be for a newer agent.
+    pub fn for_config(path: &Path) -> Option<Self> {
+        let text =
+            groundswell_release::text::decode(groundswell_release::disk::read_bounded(path, 1 << 20).ok()?)
+                .ok()?;
+        let (file, path): (toml::Table, _) = (text.parse().ok()?, std::path::absolute(path).ok()?);
+        file.get("component")?
+            .as_array()?
+            .iter()
+            .find(|component| component.get("agent") == Some(&true.into()))?;
+        let named = |key: &str| Some(path.parent()?.join(file.get(key)?.as_str()?));
+        let data = named("data")?;
+        Some(Self { socket: named("socket").unwrap_or_else(|| data.join("agent.sock")), data })
+    }
+
+    /// Returns the exit code. Agents get this process's arguments. Must run on the main thread, with which they end.
+    pub async fn run(&self) -> io::Result<u8> {
+        let code = self.start_agents(&mut signals()?).await;
+        let _ = fs::remove_file(switch_mark(&self.socket));
+        code
+    }
+
+    async fn start_agents(&self, signals: &mut mpsc::UnboundedReceiver<Signal>) -> io::Result<u8> {
+        let mut failed: Vec<Failure> = Vec::new();
+        loop {
+            self.wait_for_journal().await;
+            let record = AgentRecord::read(&self.data);
+            let has_failed = |program: &Program| failed.iter().any(|failure| failure.tree == program.tree);
+            let program = [record.current, record.previous]
+                .into_iter()
+                .find(|one| !one.as_ref().is_some_and(has_failed))
+                .flatten();
+            let greeting =
+                Greeting { program, failed: failed.iter().cloned().chain(record.failed).collect() };
+            let ending = match self.start(&greeting) {
+                Ok(child) => self.watch(child, greeting.program.as_ref(), signals).await,
+                Err(error) if greeting.program.is_none() => return Err(error),
+                Err(error) => {
+                    Ending::Failed { why: format!("cannot be run ({error})"), code: 1, was_up: false }
+                }
+            };
+            match (ending, greeting.program) {
+                (Ending::Switch, _) => failed.clear(),
+                (Ending::Failed { why, was_up, .. }, Some(program))
+                    if !was_up || self.timeout_of(Some(&program)).is_some() =>
+                {
+                    let _ = fs::write(switch_mark(&self.socket), []);
+                    failed.push(Failure { tree: program.tree, why: format!("the new agent {why}") });
+                }
+                // Restarting a confirmed agent is up to the service manager.
+                (Ending::Exit(code) | Ending::Failed { code, .. }, _) => return Ok(code),
+            }
+        }
+    }
+
+    fn start(&self, greeting: &Greeting) -> io::Result<Child> {
+        let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+        writeln!(ours, "{}", serde_json::to_string(greeting)?)?;
+        ours.set_nonblocking(true)?;
+        let channel = Some(UnixStream::from_std(ours)?);
+        let path =
+            greeting.program.as_ref().map_or(OWN_BINARY.into(), |program| self.data.join(&program.path));
+        let child = Command::new(path)
+            .arg0("swell")
+            .args(std::env::args_os().skip(1))
+            .arg(LAUNCHED_FLAG)
+            .env_remove("NOTIFY_SOCKET")
+            .stdin(OwnedFd::from(theirs))
+            .spawn()?;
+        Ok(Child { pid: Pid::from_child(&child), channel, last_report: None, is_signalled: false })
+    }
+
+    async fn watch(
+        &self,
+        mut child: Child,
+        program: Option<&Program>,
+        signals: &mut mpsc::UnboundedReceiver<Signal>,
+    ) -> Ending {
+        let (mut timeout, mut since, mut killed_for) = (self.timeout_of(program), Instant::now(), None);
+        loop {
+            tokio::select! {
+                biased;
+                report = child.next_report() => {
+                    if report == CONNECTED || child.last_report.is_none() {
+                        since = Instant::now();
+                    }
+                    self.note(&mut child, report);
+                    timeout = timeout.map(|time| if report == STOPPING { STOP_TIMEOUT } else { time });
+                }
+                Some(signal) = signals.recv() => if let Some(status) = child.handle(signal) {
+                    return child.ending(status, killed_for);
+                },
+                () = sleep_until(since + timeout.unwrap_or_default()), if timeout.is_some() => {
+                    // It may have been confirmed meanwhile.
+                    killed_for = timeout.take().and(self.timeout_of(program)).map(|time| child.kill(time));
+                }
+            }
+        }
+    }
+
+    fn note(&self, child: &mut Child, report: u8) {
+        if child.last_report.replace((report, Instant::now())).is_none() {
+            notify::notify(notify::READY);
+            let _ = fs::remove_file(switch_mark(&self.socket));
+        }
+    }
+
+    /// `None` unless the program is on trial.
+    fn timeout_of(&self, program: Option<&Program>) -> Option<Duration> {
+        let record = AgentRecord::read(&self.data);
+        record
+            .trial
+            .filter(|_| record.current.as_ref() == program)
+            .map(|trial| Duration::from_millis(trial.timeout_ms))
+    }
+
+    /// A killed agent, or a child that it had just forked, holds the lock a moment longer. That is no fault of the next.
+    async fn wait_for_journal(&self) {
+        for _ in 0..100 {
+            if !File::open(self.data.join("journal")).is_ok_and(|journal| journal.try_lock_shared().is_err())
+            {
+                return;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+impl Child {
+    async fn next_report(&mut self) -> u8 {
+        while let Some(channel) = &mut self.channel {
+            match channel.read_u8().await {
+                Ok(report @ (ISOLATED | CONNECTED | STOPPING)) => return report,
+                Ok(_) => {}
+                Err(_) => self.channel = None,
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Returns how the agent ended, if it has.
+    fn handle(&mut self, signal: Signal) -> Option<ExitStatus> {
+        if signal != Signal::CHILD {
+            self.is_signalled = true;
+            notify::notify(notify::STOPPING);
+            let _ = kill_process(self.pid, signal);
+        }
+        // As the first process of a container, it also inherits the services of earlier agents.
+        let ended = std::iter::from_fn(|| wait(WaitOptions::NOHANG).ok().flatten());
+        ended
+            .filter(|(pid, _)| *pid == self.pid)
+            .last()
+            .map(|(_, status)| ExitStatus::from_raw(status.as_raw()))
+    }
+
+    /// Returns the reason.
+    fn kill(&self, timeout: Duration) -> String {
+        let _ = kill_process(self.pid, Signal::KILL);
+        let what = match self.last_report {
+            None => "did not come up within",
+            Some((ISOLATED, at)) if at.elapsed() < timeout / 2 => "could not talk to the fleet for",
+            Some(_) => "hung for",
+        };
+        format!("{what} {} s", timeout.as_secs())
+    }
+
+    fn ending(&self, status: ExitStatus, killed_for: Option<String>) -> Ending {
+        let code = status
+            .code()
+            .or(status.signal().map(|signal| 128 + signal))
+            .and_then(|code| u8::try_from(code).ok())
+            .unwrap_or(1);
+        let has_stopped = matches!(self.last_report, Some((STOPPING, _)));
+        match code {
+            _ if self.is_signalled => Ending::Exit(0),
+            0 if has_stopped => Ending::Exit(0),
+            SWITCH_EXIT if has_stopped => Ending::Switch,
+            _ => Ending::Failed {
+                why: killed_for.unwrap_or_else(|| format!("ended ({status})")),
+                code,
+                was_up: self.last_report.is_some(),
+            },
+        }
+    }
+}
+
+fn signals() -> io::Result<mpsc::UnboundedReceiver<Signal>> {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    for kind in [Signal::TERM, Signal::INT, Signal::HUP, Signal::CHILD] {
+        let (mut arrivals, sender) = (signal(SignalKind::from_raw(kind.as_raw()))?, sender.clone());
+        tokio::spawn(async move { while arrivals.recv().await.is_some() && sender.send(kind).is_ok() {} });
+    }
+    Ok(receiver)
+}

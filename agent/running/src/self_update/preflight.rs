@@ -1,0 +1,70 @@
+//! Checks a released agent while the present one still runs.
+
+use std::env::consts::ARCH;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use groundswell_protocol::version::AgentVersion;
+
+use super::{DESCRIBE_FLAG, Description};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A release for several architectures has a program for each.
+pub fn find_program(slot: &Path) -> Result<PathBuf, String> {
+    let names = [format!("swell-{ARCH}"), "swell".to_owned()];
+    names
+        .iter()
+        .map(|name| slot.join(name))
+        .find(|path| path.is_file())
+        .ok_or_else(|| format!("the release has no file {}", names.join(" or ")))
+}
+
+/// `fallback` must be able to take over from it.
+pub async fn check(program: &Path, config: &Path, fallback: AgentVersion) -> Result<(), String> {
+    if let (Some(theirs), Some(ours)) =
+        (elf_machine(program), elf_machine(Path::new(crate::service::OWN_BINARY)))
+        && theirs != ours
+    {
+        return Err(format!(
+            "the new agent is built for another architecture: add swell-{ARCH} to the release"
+        ));
+    }
+    let mut command = tokio::process::Command::new(program);
+    command.args(["agent", DESCRIBE_FLAG, "--config"]).arg(config).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(TIMEOUT, command.output())
+        .await
+        .map_err(|_| "the new agent hangs at its start")?;
+    let output = output.map_err(|error| format!("the new agent cannot be run here: {error}"))?;
+    let Ok(Description { version, readable_by }) = serde_json::from_slice(&output.stdout) else {
+        // It may quote the configuration, so it stays on this machine.
+        tracing::warn!(
+            "The new agent printed: {}",
+            String::from_utf8_lossy(&output.stderr).chars().take(1_000).collect::<String>().trim()
+        );
+        return Err(match output.status.code() {
+            Some(0 | 2) => "the released program is not an agent of 0.2.0 or later".to_owned(),
+            Some(3) => {
+                "the new agent cannot read this machine's agent.toml: see this machine's log".to_owned()
+            }
+            _ => format!("the new agent does not run here ({}): see this machine's log", output.status),
+        });
+    };
+    if readable_by > fallback {
+        return Err(format!(
+            "agent {fallback} could not read what agent {version} writes: release {readable_by} first"
+        ));
+    }
+    if version < Description::OWN.readable_by {
+        return Err(format!("agent {version} cannot read what agent {} has written", AgentVersion::OWN));
+    }
+    Ok(())
+}
+
+fn elf_machine(path: &Path) -> Option<[u8; 2]> {
+    let mut head = [0; 20];
+    std::fs::File::open(path).ok()?.read_exact(&mut head).ok()?;
+    head.starts_with(b"\x7fELF").then_some([head[18], head[19]])
+}

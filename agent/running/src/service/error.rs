@@ -1,0 +1,101 @@
+//! Errors of the service supervisor, worded for the operator.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use groundswell_explain::describe::LAST_OUTPUT;
+
+/// Why a service could not be opened, started or switched.
+#[derive(Debug, thiserror::Error)]
+pub enum ServiceError {
+    #[error("the service's settings are refused: {what}")]
+    Settings { what: String },
+    #[error("the service's state directory cannot be used: {}: {source}; check its permissions and the free space", path.display())]
+    StateDirectory { path: PathBuf, source: io::Error },
+    /// The configured user or group cannot be used.
+    #[error("{what}")]
+    Account { what: String },
+    /// systemd, a container engine or the kernel refused something.
+    #[error("{what}")]
+    Machine { what: String },
+    /// Another agent supervises this component.
+    #[error("another agent holds {}: stop it first, or give this one its own state directory", path.display())]
+    Supervised {
+        /// The lock file.
+        path: PathBuf,
+    },
+    #[error("the address {address} is in use by {owner}: stop it, or configure another address")]
+    AddressInUse {
+        address: SocketAddr,
+        /// Process name and id, if known.
+        owner: String,
+    },
+    /// The address cannot be bound for another reason.
+    #[error("cannot listen on {address}: {source}")]
+    Bind { address: SocketAddr, source: io::Error },
+    /// The release does not contain the configured program.
+    #[error("cannot run {}: {source}; the release must contain it, or `run` must name another program", program.display())]
+    Program { program: PathBuf, source: io::Error },
+    #[error("no process could be started for {name}: {source}")]
+    Spawn { name: String, source: io::Error },
+    /// The new process ended before it was ready: the release's fault.
+    #[error("{name} ended before it was ready ({exit}){}", describe_output(last_lines))]
+    EndedEarly {
+        name: String,
+        /// How it ended, such as "exit status: 1".
+        exit: String,
+        last_lines: Vec<String>,
+    },
+    #[error("{name} was not ready within {within:?}: {why}")]
+    NotReady { name: String, within: Duration, why: String },
+    /// A hook, or the installation of a package.
+    #[error("{name} failed ({exit}){}", describe_output(last_lines))]
+    Command { name: String, exit: String, code: Option<i32>, last_lines: Vec<String> },
+    #[error("the supervisor has ended, the agent is shutting down")]
+    Closed,
+}
+
+impl ServiceError {
+    /// Whether the cause is this machine rather than the release.
+    pub fn is_local_problem(&self) -> bool {
+        match self {
+            Self::StateDirectory { .. }
+            | Self::Account { .. }
+            | Self::Machine { .. }
+            | Self::Supervised { .. }
+            | Self::AddressInUse { .. }
+            | Self::Bind { .. }
+            | Self::Spawn { .. } => true,
+            Self::Settings { .. }
+            | Self::Program { .. }
+            | Self::EndedEarly { .. }
+            | Self::NotReady { .. }
+            | Self::Command { .. }
+            | Self::Closed => false,
+        }
+    }
+
+    /// The message to share with the fleet. Omits the program's output, which may contain secrets.
+    pub fn redacted_message(&self) -> String {
+        match self {
+            Self::EndedEarly { name, exit, .. } => {
+                format!(
+                    "{name} ended before it was ready ({exit}); its output is on the machine where it ran"
+                )
+            }
+            Self::Command { name, exit, .. } => {
+                format!("{name} failed ({exit}); its output is on the machine where it ran")
+            }
+            _ => self.to_string(),
+        }
+    }
+}
+
+fn describe_output(last_lines: &[String]) -> String {
+    if last_lines.is_empty() {
+        return "; it printed nothing".to_owned();
+    }
+    format!("{LAST_OUTPUT}{}", last_lines.join(" | "))
+}

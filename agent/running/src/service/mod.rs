@@ -1,0 +1,62 @@
+//! Runs a component's processes and holds its listening sockets.
+//!
+//! [`Supervisor`] passes the sockets from version to version, as in sd_listen_fds(3), so that no connection is refused
+//! and queued ones survive. Processes are started by a [`runner::Runner`]: [`systemd`], or the agent's own
+//! [`process`]. What to run, and when, is decided in `component`.
+
+mod account;
+mod backoff;
+mod binding;
+mod deployment;
+mod environment;
+mod error;
+mod folders;
+mod group;
+mod handle;
+pub mod image;
+mod keeper;
+mod one_shot;
+mod output;
+mod own_copy;
+mod ownership;
+pub mod package;
+mod port_owner;
+pub mod proc;
+pub mod process;
+mod readiness;
+mod record;
+mod retiring;
+pub mod runner;
+pub mod sandbox;
+mod shim;
+mod status;
+mod supervisor;
+pub mod systemd;
+pub mod tool;
+mod traffic;
+mod variables;
+
+pub use account::{Account, RunAs};
+pub use deployment::Service;
+pub use environment::base_environment;
+pub use error::ServiceError;
+pub use folders::{Folders, check_access};
+pub use keeper::KILL_NOW;
+pub(crate) use one_shot::OneShotCommand;
+pub use output::rotate as rotate_output;
+pub use own_copy::own_copy;
+pub use ownership::share_version;
+pub(crate) use port_owner::listening_addresses;
+pub use port_owner::parse_ip;
+pub use proc::resident_bytes;
+pub use shim::print_error;
+pub use shim::{SHIM_COMMAND, exec_shim};
+pub use status::{Overview, ServiceState, ServiceStatus, WatchedInstance};
+pub use supervisor::{Sockets, Supervisor};
+pub use traffic::connect_address;
+pub use variables::{expand, port_variables};
+
+/// Listening sockets per component.
+pub const LISTEN_MAX: usize = 16;
+/// The binary that runs now, even if its file was replaced since.
+pub const OWN_BINARY: &str = "/proc/self/exe";

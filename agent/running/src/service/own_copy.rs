@@ -1,0 +1,48 @@
+//! A copy of `swell` in the data folder, for commands that must work for any user and without the agent.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use groundswell_storage::access::OWN_COPY;
+
+use super::ServiceError;
+
+/// Its path stays the same when the agent is updated.
+pub async fn own_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError> {
+    static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _alone = ALONE.lock().await;
+    let (shim, path) = (shim.to_owned(), data.join(OWN_COPY));
+    let copied = async {
+        let copy = std::path::absolute(&path)?;
+        tokio::task::spawn_blocking(move || match refresh_copy(&shim, &copy) {
+            // On a full disk the copy of an earlier agent will do.
+            Err(error) if !copy.exists() => Err(error),
+            _ => Ok(copy),
+        })
+        .await?
+    };
+    let failed = |error| ServiceError::Machine {
+        what: format!("cannot write {}: {error}; check its permissions and the free space", path.display()),
+    };
+    copied.await.map_err(failed)
+}
+
+fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
+    let stamp = |path: &Path| path.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
+    let (length, modified) = stamp(original)?;
+    if stamp(copy).ok() == Some((length, modified)) {
+        // Earlier agents closed it to other users.
+        return fs::set_permissions(copy, Permissions::from_mode(0o755));
+    }
+    let partial = copy.with_extension("partial");
+    let written = fs::copy(original, &partial).and_then(|_| {
+        let file = fs::File::open(&partial)?;
+        file.set_permissions(Permissions::from_mode(0o755))?;
+        file.set_modified(modified)?;
+        file.sync_all()?;
+        fs::rename(&partial, copy)
+    });
+    written.inspect_err(|_| drop(fs::remove_file(&partial)))
+}

@@ -1,0 +1,125 @@
+//! Debian packages as a component: checked while the old version serves, then installed by dpkg. Nothing is downloaded.
+
+mod control;
+mod install;
+mod neighbours;
+
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use tokio::process::Command;
+
+use super::shim::{INSTALL_FLAG, own_command};
+use super::tool::{self, QUICK, SLOW};
+use control::{Package, is_satisfied};
+pub use install::database_changed_at;
+pub(super) use install::install;
+pub use install::is_busy;
+
+/// On the command line, the files of the leaving version follow this.
+const LEAVING: &str = "--leaving";
+
+/// Whether this machine can install these files together, in place of those of the `leaving` version. Changes nothing.
+pub async fn check(files: &[PathBuf], leaving: &[PathBuf]) -> Result<(), String> {
+    if files.is_empty() {
+        return Ok(());
+    }
+    if tool::find("dpkg").is_none() {
+        return Err("this machine has no dpkg: `packages` need Debian or one of its derivatives".to_owned());
+    }
+    if !rustix::process::geteuid().is_root() {
+        return Err("only an agent that runs as root can install `packages`".to_owned());
+    }
+    let arriving = control::read_files(files).await?;
+    let known = control::read_database().await?;
+    // Messages quote control fields.
+    let printable = |why: String| why.replace(char::is_control, " ");
+    check_architectures(&arriving).await.map_err(printable)?;
+    check_names(&arriving, &known).map_err(printable)?;
+    for file in files {
+        let mut unpack = Command::new("dpkg-deb");
+        unpack.args(["--fsys-tarfile", "--"]).arg(file).stdout(Stdio::null());
+        tool::run(&mut unpack, SLOW).await.map_err(|why| control::invalid(file, &why))?;
+    }
+    let leaving = control::read_files(leaving).await.unwrap_or_default();
+    let removed = neighbours::make_way(files, &arriving, &leaving, &known).await.map_err(printable)?;
+    check_dependencies(&arriving, &known, &removed).await.map_err(printable)
+}
+
+/// Says so if the machine no longer has one of these packages as it was released, as after `apt upgrade`.
+pub async fn find_replaced(files: &[PathBuf]) -> Result<Option<String>, String> {
+    let (released, known) = (control::read_files(files).await?, control::read_database().await?);
+    Ok(released.iter().find_map(|package| {
+        let (name, version) = (&package.name, &package.version);
+        let present =
+            known.iter().find(|other| other.is_unpacked() && other.is_among(std::slice::from_ref(package)));
+        match present {
+            Some(present) if present.version == *version => None,
+            Some(present) => {
+                Some(format!("the released {name} {version} was replaced by {}", present.version))
+            }
+            None => Some(format!("the released {name} {version} was removed")),
+        }
+    }))
+}
+
+/// The command line that installs these files, whether they are newer or older than what is there. It needs root.
+#[must_use]
+pub fn install_command(files: &[PathBuf], leaving: &[PathBuf]) -> Vec<String> {
+    let words =
+        |files: &[PathBuf]| files.iter().map(|file| file.to_string_lossy().into_owned()).collect::<Vec<_>>();
+    own_command(INSTALL_FLAG, [words(files), vec![LEAVING.to_owned()], words(leaving)].concat())
+}
+
+async fn check_architectures(arriving: &[Package]) -> Result<(), String> {
+    let own = tool::output(Command::new("dpkg").arg("--print-architecture"), QUICK).await?;
+    let foreign = tool::output(Command::new("dpkg").arg("--print-foreign-architectures"), QUICK).await?;
+    let own = own.trim();
+    for Package { name, architecture, .. } in arriving {
+        if !foreign.lines().chain([own, "all"]).any(|accepted| accepted == architecture) {
+            return Err(format!(
+                "{name} is built for {architecture}: this machine needs a package for {own}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn check_names(arriving: &[Package], known: &[Package]) -> Result<(), String> {
+    for (position, package) in arriving.iter().enumerate() {
+        let name = &package.name;
+        if package.is_among(&arriving[..position]) {
+            return Err(format!("`packages` has two files of {name}: keep one"));
+        }
+        if known.iter().any(|old| old.name == *name && old.is_held()) {
+            return Err(format!("{name} is on hold on this machine: run `apt-mark unhold {name}`"));
+        }
+    }
+    Ok(())
+}
+
+async fn check_dependencies(
+    arriving: &[Package],
+    known: &[Package],
+    removed: &[&Package],
+) -> Result<(), String> {
+    let stays = |old: &&Package| {
+        old.is_unpacked() && !old.is_among(arriving) && !removed.iter().any(|gone| std::ptr::eq(*gone, *old))
+    };
+    let after: Vec<&Package> = known.iter().filter(stays).chain(arriving).collect();
+    let mut missing = Vec::new();
+    for package in arriving {
+        for dependency in package.dependencies() {
+            if !is_satisfied(dependency, &after).await {
+                missing.push(format!("{} needs {dependency}", package.name));
+            }
+        }
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "{}: install matching packages on this machine, or add them to `packages`",
+        missing.join(", ")
+    ))
+}

@@ -1,0 +1,103 @@
+//! Finds the process and the addresses that listen on a TCP port, as far as /proc shows them to this user.
+
+use super::proc;
+use rustix::process::Pid;
+use std::fs;
+use std::io::Read;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+/// Read limit for a socket table, in bytes.
+const TABLE_MAX: u64 = 4 * 1024 * 1024;
+/// Limits the search over all processes.
+const DESCRIPTORS_MAX: usize = 200_000;
+/// The state of a listening socket in the table.
+const LISTEN: &str = "0A";
+
+/// Names the process that listens on this port; "another process" if unknown, as when another user owns it.
+pub(super) fn describe_owner(address: SocketAddr) -> String {
+    find_owner(address.port()).map_or_else(
+        || "another process".to_owned(),
+        |pid| {
+            let name = proc::command_name(pid).unwrap_or_else(|| "a process".to_owned());
+            let holds_for = if name.starts_with("swell") { ", for another component" } else { "" };
+            format!("{name:?} (process {}{holds_for})", pid.as_raw_nonzero())
+        },
+    )
+}
+
+pub(super) fn find_owner(port: u16) -> Option<Pid> {
+    let targets: Vec<String> = listeners(port).map(|(_, inode)| format!("socket:[{inode}]")).collect();
+    proc::all_processes()
+        .flat_map(|pid| descriptors(pid).map(move |target| (pid, target)))
+        .take(DESCRIPTORS_MAX)
+        .find_map(|(pid, target)| targets.contains(&target).then_some(pid))
+}
+
+/// The local addresses with a listener on this port.
+pub(crate) fn listening_addresses(port: u16) -> Vec<SocketAddr> {
+    listeners(port).filter_map(|(ip, _)| Some(SocketAddr::new(ip?, port))).collect()
+}
+
+/// The sockets that listen on the port: address and inode.
+fn listeners(port: u16) -> impl Iterator<Item = (Option<IpAddr>, String)> {
+    ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(move |table| {
+        let mut text = Vec::new();
+        let read = fs::File::open(table).and_then(|file| file.take(TABLE_MAX).read_to_end(&mut text));
+        let text = read.map(|_| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default();
+        text.lines().filter_map(|line| parse_listener(line, port)).collect::<Vec<_>>()
+    })
+}
+
+/// Parses a table line; `None` unless that socket listens on `port`.
+fn parse_listener(line: &str, port: u16) -> Option<(Option<IpAddr>, String)> {
+    let fields: Vec<&str> = line.split_ascii_whitespace().collect();
+    let (ip, own_port) = fields.get(1)?.split_once(':')?;
+    let listens = u16::from_str_radix(own_port, 16).ok()? == port && *fields.get(3)? == LISTEN;
+    listens.then(|| Some((parse_ip(ip), fields.get(9)?.to_string())))?
+}
+
+/// An address as the tables hold it: words of 32 bits, each in the machine's own byte order.
+pub fn parse_ip(text: &str) -> Option<IpAddr> {
+    let word = |start: usize| {
+        let word = u32::from_str_radix(text.get(start..start + 8)?, 16).ok()?;
+        Some(word.to_ne_bytes())
+    };
+    match text.len() {
+        8 => Some(Ipv4Addr::from(word(0)?).into()),
+        32 => {
+            let words = [word(0)?, word(8)?, word(16)?, word(24)?];
+            let bytes: [u8; 16] = words.concat().try_into().ok()?;
+            Some(Ipv6Addr::from(bytes).into())
+        }
+        _ => None,
+    }
+}
+
+fn descriptors(pid: Pid) -> impl Iterator<Item = String> {
+    let entries = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())).into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some(fs::read_link(entry.path()).ok()?.to_str()?.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_is_found_with_its_address() {
+        for address in ["127.0.0.2:0", "[::1]:0"] {
+            let Ok(listener) = std::net::TcpListener::bind(address) else {
+                assert_eq!(address, "[::1]:0", "a machine without IPv6 has IPv4");
+                continue;
+            };
+            let own = listener.local_addr().expect("address");
+            assert!(listening_addresses(own.port()).contains(&own));
+        }
+    }
+
+    #[test]
+    fn a_listener_is_named_with_its_process() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
+        let owner = describe_owner(listener.local_addr().expect("address"));
+        assert!(owner.contains(&format!("process {}", std::process::id())), "{owner}");
+    }
+}

@@ -1,0 +1,129 @@
+//! The process status that a supervisor publishes.
+
+use std::sync::Weak;
+
+use futures::future::select_all;
+use groundswell_release::definition::Port;
+use tokio::sync::watch;
+
+use super::runner::{InstanceState, InstanceStatus, RunnerKind};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ServiceState {
+    /// No process runs and none is wanted.
+    #[default]
+    Stopped,
+    /// A process is starting, and no other is serving.
+    Starting,
+    Running,
+    /// The process exited and will be restarted after a backoff.
+    Waiting,
+    /// It has used up its restarts.
+    GaveUp,
+}
+
+/// The serving version's instances, summed up. The state is that of the worst one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServiceStatus {
+    pub state: ServiceState,
+    /// The serving process, while there is one.
+    pub pid: Option<u32>,
+    /// Unexpected exits since the last switch.
+    pub restarts: u32,
+    /// How it ended the last time, such as "signal: 11 (SIGSEGV)".
+    pub last_exit: Option<String>,
+    /// The last lines of output at that time, at most 10 of at most 200 characters.
+    pub last_lines: Vec<String>,
+}
+
+impl ServiceStatus {
+    /// Resident memory of the serving process in bytes, asked from the kernel now.
+    #[must_use]
+    pub fn resident_bytes(&self) -> Option<u64> {
+        super::resident_bytes(self.pid?)
+    }
+}
+
+/// What runs for a component.
+#[derive(Clone, Debug, Default)]
+pub struct Overview {
+    pub runner: Option<RunnerKind>,
+    pub ports: Vec<Port>,
+    pub preview_ports: Vec<Port>,
+    pub share: Option<u8>,
+    pub instances: Vec<WatchedInstance>,
+    /// The serving version has been ready once.
+    pub(super) was_ready: bool,
+    /// Alive until the versions that retire have ended.
+    pub(super) draining: Weak<()>,
+}
+
+#[derive(Clone, Debug)]
+pub struct WatchedInstance {
+    pub id: String,
+    pub version: String,
+    pub status: watch::Receiver<InstanceStatus>,
+    pub(super) is_serving: bool,
+}
+
+impl Overview {
+    /// The instances of the serving version.
+    pub fn serving(&self) -> impl Iterator<Item = &WatchedInstance> {
+        self.instances.iter().filter(|instance| instance.is_serving)
+    }
+
+    /// Whether two versions have connections on the same ports.
+    pub fn has_two_versions(&self) -> bool {
+        self.draining.strong_count() > 0 || self.instances.iter().any(|instance| !instance.is_serving)
+    }
+
+    pub fn status(&self) -> ServiceStatus {
+        let all: Vec<InstanceStatus> =
+            self.serving().map(|instance| instance.status.borrow().clone()).collect();
+        let any = |state| all.iter().any(|instance| instance.state == state);
+        let state = match () {
+            () if any(InstanceState::GaveUp) => ServiceState::GaveUp,
+            () if any(InstanceState::Waiting) => ServiceState::Waiting,
+            () if any(InstanceState::Starting) => ServiceState::Starting,
+            () if !any(InstanceState::Running) => ServiceState::Stopped,
+            () if self.was_ready => ServiceState::Running,
+            () => ServiceState::Starting,
+        };
+        let worst = all
+            .iter()
+            .max_by_key(|instance| (instance.state != InstanceState::Running, instance.exits))
+            .cloned()
+            .unwrap_or_default();
+        ServiceStatus {
+            state,
+            pid: all.iter().find_map(|instance| instance.pid).filter(|_| self.was_ready),
+            restarts: all.iter().fold(0, |sum, instance| sum.saturating_add(instance.exits)),
+            last_exit: worst.last_exit,
+            last_lines: worst.last_lines,
+        }
+    }
+
+    pub(super) fn publish(&self, status: &watch::Sender<ServiceStatus>) {
+        status.send_if_modified(|status| std::mem::replace(status, self.status()) != *status);
+    }
+}
+
+/// Keeps `status` current until the supervisor is dropped.
+pub(super) async fn follow_instances(
+    mut overview: watch::Receiver<Overview>,
+    status: watch::Sender<ServiceStatus>,
+) {
+    loop {
+        let mut instances = overview.borrow_and_update().instances.clone();
+        instances.retain(|instance| instance.status.has_changed().is_ok());
+        instances.iter_mut().for_each(|instance| instance.status.mark_unchanged());
+        overview.borrow().publish(&status);
+        let changes: Vec<_> =
+            instances.iter_mut().map(|instance| Box::pin(instance.status.changed())).collect();
+        let has_instances = !changes.is_empty();
+        tokio::select! {
+            changed = overview.changed() => if changed.is_err() { return },
+            _ = async { select_all(changes).await }, if has_instances => {}
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Secrets on this machine: the [`keyring`] opens them, [`memory`] is where they lie, and [`mask`] keeps them out of
+//! all text that the agent passes on.
+
+mod finder;
+#[cfg(target_os = "linux")]
+pub mod keyring;
+pub mod mask;
+#[cfg(target_os = "linux")]
+pub mod memory;
+pub mod redact;
+mod unescape;

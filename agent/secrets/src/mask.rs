@@ -1,0 +1,188 @@
+//! Replaces this machine's secrets wherever a program's output is quoted.
+//!
+//! Mask first, then shorten. Output that was read in part goes through [`mask_cut`].
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+use std::sync::{LazyLock, Mutex, PoisonError, RwLock};
+use std::time::SystemTime;
+
+use groundswell_release::disk::read_bounded;
+
+use crate::finder::Finder;
+
+const MASK: &str = "[secret]";
+/// Beyond either, the half that was opened longest ago is forgotten.
+const KNOWN_MAX: usize = 4_096;
+const KNOWN_BYTES_MAX: usize = 8 << 20;
+pub const SECRET_BYTES_MAX: usize = 1 << 20;
+
+static KNOWN: LazyLock<RwLock<Known>> = LazyLock::new(RwLock::default);
+/// The files of `secrets` in agent.toml, and when each was written as it was last read.
+static FILES: Mutex<BTreeMap<PathBuf, Option<SystemTime>>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+struct Known {
+    /// The oldest first.
+    secrets: VecDeque<Vec<u8>>,
+    finder: Finder,
+}
+
+impl Known {
+    fn learn(&mut self, secret: &[u8]) {
+        match self.secrets.iter().position(|known| known == secret) {
+            Some(index) => drop(self.secrets.remove(index)),
+            None => self.finder.add(secret),
+        }
+        self.secrets.push_back(secret.to_vec());
+        if self.secrets.len() > KNOWN_MAX
+            || self.secrets.iter().map(Vec::len).sum::<usize>() > KNOWN_BYTES_MAX
+        {
+            self.secrets.drain(..self.secrets.len() / 2);
+            self.finder = Finder::default();
+            self.secrets.iter().for_each(|secret| self.finder.add(secret));
+        }
+    }
+
+    fn mask<'a>(&self, text: &'a str, is_cut: bool) -> Cow<'a, str> {
+        let mut found = self.finder.find(text.as_bytes(), is_cut);
+        if found.is_empty() {
+            return text.into();
+        }
+        // Text may come here twice, and a secret may be a part of the mask.
+        found.extend(text.match_indices(MASK).map(|(at, mask)| at..at + mask.len()));
+        found.sort_by_key(|secret| secret.start);
+        let (mut masked, mut done) = (String::new(), 0);
+        for secret in found {
+            let start = text.floor_char_boundary(secret.start);
+            if start > done || masked.is_empty() {
+                masked.extend([&text[done..start], MASK]);
+            }
+            done = done.max(text.ceil_char_boundary(secret.end));
+        }
+        (masked + &text[done..]).into()
+    }
+}
+
+pub fn learn(secret: &[u8]) {
+    KNOWN.write().unwrap_or_else(PoisonError::into_inner).learn(secret);
+}
+
+/// Also masks what these files hold, now and after each change.
+pub fn follow_files<'a>(paths: impl Iterator<Item = &'a PathBuf>) {
+    FILES.lock().unwrap_or_else(PoisonError::into_inner).extend(paths.map(|path| (path.clone(), None)));
+    read_changed_files();
+}
+
+fn read_changed_files() {
+    for (path, written) in FILES.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+        let now = path.metadata().and_then(|found| found.modified()).ok();
+        if now != *written
+            && let Ok(secret) = read_bounded(path, SECRET_BYTES_MAX)
+        {
+            learn(&secret);
+            *written = now;
+        }
+    }
+}
+
+pub fn mask(text: &str) -> Cow<'_, str> {
+    mask_cut(text, false)
+}
+
+/// If the text `is_cut` from a longer one, it may begin or end within a secret.
+pub fn mask_cut(text: &str, is_cut: bool) -> Cow<'_, str> {
+    if text.is_empty() {
+        return text.into();
+    }
+    read_changed_files();
+    KNOWN.read().unwrap_or_else(PoisonError::into_inner).mask(text, is_cut)
+}
+
+#[cfg(test)]
+mod tests {
+    use data_encoding::{BASE64, BASE64_MIME, BASE64URL_NOPAD, HEXLOWER};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn knowing(secrets: &[&str]) -> Known {
+        let mut known = Known::default();
+        secrets.iter().for_each(|secret| known.learn(secret.as_bytes()));
+        known
+    }
+
+    #[test]
+    fn a_secret_is_masked_however_it_is_escaped() {
+        let known = knowing(&["a\"/ <é$'😀\n"]);
+        for form in [
+            "a\"/ <é$'😀",
+            r#"a\"\/ \u003c\u00e9$'\ud83d\ude00"#,
+            r#"a\\\"/ <\\u00e9$'😀"#,
+            "a%22%2f+%3C%C3%A9%24%27%F0%9F%98%80",
+            "a%2522%252F%2520%253Cé$'😀",
+            "a&quot;&#x2F; &lt;&#233;$&#39;😀",
+            r#"a"/ <\xc3\xa9$\'\u{1f600}"#,
+            r#"a\"/\ \<\303\251\$'\''😀"#,
+        ] {
+            assert_eq!(known.mask(&format!("100% <{form}> \\"), false), "100% <[secret]> \\", "{form}");
+        }
+    }
+
+    #[test]
+    fn a_secret_is_masked_in_base64_and_hexadecimal() {
+        let (short, long) = ("hunter2?>", "0123456789-correct-horse-battery-staple-and-some-more-words!");
+        let known = knowing(&[short, long]);
+        for form in [BASE64, BASE64URL_NOPAD, HEXLOWER].map(|base| base.encode(short.as_bytes())) {
+            assert_eq!(known.mask(&form, false), MASK);
+        }
+        assert_eq!(known.mask(&BASE64_MIME.encode(long.as_bytes()), false), "[secret]\r\n");
+        for (user, rest) in
+            [("al:", "YWw6[secret]"), ("ann:", "YW5uOm[secret]g=="), ("anna:", "YW5uYTp[secret]4=")]
+        {
+            assert_eq!(known.mask(&BASE64.encode(format!("{user}{short}").as_bytes()), false), rest);
+        }
+    }
+
+    #[test]
+    fn lines_passwords_and_pieces_are_masked_and_ordinary_text_is_not() {
+        let file = "{\n                a\nhunter2\nfirst-line-of-a-key\n}";
+        let known = knowing(&[file, "postgres://app:s%2Fsame@db", "abc", "cret", &"ab".repeat(500)]);
+        for (text, masked) in [
+            (serde_json::Value::from(file).to_string().as_str(), "\"[secret]\""),
+            ("<hunter2> <s/same> <first-line-of-...>", "<[secret]> <[secret]> <[secret]...>"),
+            ("x [secret] cret", "x [secret] [secret]"),
+            (&"ab".repeat(500), MASK),
+        ] {
+            assert_eq!(known.mask(text, false), masked);
+        }
+        let ordinary = "ter2 {\n                    at postgres abc } first-line";
+        assert_eq!(known.mask(ordinary, false), ordinary);
+        assert_eq!(known.mask("ter2 hunt first-line", true), "[secret] hunt [secret]");
+    }
+
+    #[test]
+    fn a_file_of_the_configuration_is_masked_also_after_it_was_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        follow_files([folder.path().join("db")].iter());
+        for (second, value) in [(1, "Zq81-file"), (2, "Zq82-file")] {
+            let path = folder.path().join("db");
+            std::fs::write(&path, value).unwrap();
+            let time = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(second);
+            std::fs::File::open(path).unwrap().set_modified(time).unwrap();
+            assert_eq!(mask(value), MASK);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_secret_is_masked_plain_as_json_and_in_a_url(secret in "Q[a-z0-9%&#;\\\\\"'+/é]{4,40}Z", around in "[ %\\\\&é]{0,3} ") {
+            let (known, json) = (knowing(&[&secret]), serde_json::Value::from(&*secret).to_string());
+            for form in [secret.clone(), json, url::form_urlencoded::byte_serialize(secret.as_bytes()).collect()] {
+                let masked = known.mask(&format!("{around}{form}{around}"), false).into_owned();
+                prop_assert!(masked.contains(MASK), "{masked}");
+            }
+        }
+    }
+}

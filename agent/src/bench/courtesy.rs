@@ -1,0 +1,92 @@
+//! `swell bench courtesy`: measures how much transfers delay other programs on the same uplink.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_cli::failure::{CliError, Code};
+use groundswell_cli::progress::ProgressDisplay;
+use groundswell_cli::screen::{CommandOutput, Screen, table};
+use groundswell_lab::bench::{
+    BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
+};
+use groundswell_units::formatting::bytes;
+
+use super::setup::{blob_directory, require_root, stop_on_signal, this_program, unless_interrupted};
+
+/// Largest allowed increase in p99 latency.
+const GOAL_PERMILLE: u64 = 100;
+
+/// Measures how much longer other programs' requests take while a publisher sends
+#[derive(Args, Debug)]
+#[command(
+    after_help = "One publisher on an uplink of 4 MiB a second sends to three nodes, while a server beside it answers \
+ten requests a second with 64 KiB each: alone, beside an unlimited publisher, and \
+beside one that yields to others (transfer.yield_to_others). The requests begin in the middle of \
+the transfer, and all count: one still unanswered at the end counts as having waited until then.
+Fails if p99 latency grows by more than 10 % beside the one that yields.
+Needs root, Linux, iproute2 and util-linux. Cleans up afterwards, even when interrupted.
+
+EXAMPLES:
+  swell bench courtesy
+  swell bench courtesy --seconds 20 --json"
+)]
+pub(crate) struct CourtesyArgs {
+    /// Duration of each of the three phases
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(5..=60))]
+    seconds: u32,
+    /// Directory for temporary blobs [default: memory]
+    #[arg(long, value_name = "DIR")]
+    directory: Option<PathBuf>,
+}
+
+pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+    require_root()?;
+    let (swell, directory) = (this_program()?, blob_directory(args.directory.as_ref()));
+    let progress = ProgressDisplay::new(screen);
+    let stop = stop_on_signal()?;
+    let done = std::cell::Cell::new(0);
+    let on_step = |what: &str| {
+        progress.step(what, done.get(), 3);
+        done.set(done.get() + 1);
+    };
+    let options =
+        BackgroundLimitOptions { swell: &swell, directory: &directory, seconds: args.seconds, stop: &stop };
+    let measured = measure_background_limit(&options, &on_step).map_err(|why| {
+        let todo = "see `swell bench courtesy --help` for what it needs";
+        unless_interrupted(&stop, CliError::new(Code::Local, "cannot measure", why, todo))
+    })?;
+    drop(progress);
+    let good = measured.growth_permille() <= GOAL_PERMILLE;
+    Ok(CommandOutput::new(render(&measured, screen), &measured).with_success(good))
+}
+
+fn render(measured: &BackgroundLimitReport, screen: Screen) -> String {
+    let row = |what: &str, shared: &PhaseResult| {
+        let more = (shared.p99_us * 100 / measured.alone.p99_us.max(1)).saturating_sub(100);
+        [
+            what.to_owned(),
+            milliseconds(shared.median_us),
+            milliseconds(shared.p99_us),
+            format!("{more} %"),
+            format!("{} a second", bytes(shared.line_bytes_per_second)),
+            format!("{} a second", bytes(shared.afterwards_bytes_per_second)),
+        ]
+    };
+    let rows = [
+        row("alone", &measured.alone),
+        row("beside a publisher", &measured.greedy),
+        row("beside one that yields", &measured.yielding),
+    ];
+    let heading = ["REQUESTS", "MEDIAN", "P99", "LONGER", "UPLINK TRAFFIC", "AFTERWARDS"];
+    let mut text = table(screen, heading, &rows);
+    let permille = measured.growth_permille();
+    let growth = format!("{}.{} % longer", permille / 10, permille % 10);
+    let growth = if permille <= GOAL_PERMILLE { screen.good(&growth) } else { screen.bad(&growth) };
+    let _ = writeln!(text, "Beside a publisher that yields, p99 latency is {growth}; the goal is 10 %.");
+    text
+}
+
+fn milliseconds(microseconds: u64) -> String {
+    format!("{}.{} ms", microseconds / 1000, microseconds % 1000 / 100)
+}

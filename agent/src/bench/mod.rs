@@ -1,0 +1,57 @@
+//! `swell bench`: transfer and scaling benchmarks.
+
+#![cfg(target_os = "linux")]
+
+mod caps;
+mod courtesy;
+mod scale;
+mod setup;
+mod transfer;
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use groundswell_cli::failure::{CliError, Code};
+use groundswell_cli::screen::Screen;
+
+/// Runs transfer and scaling benchmarks
+#[derive(Subcommand, Debug)]
+pub(crate) enum BenchVerb {
+    Transfer(transfer::TransferArgs),
+    Caps(caps::CapsArgs),
+    Courtesy(courtesy::CourtesyArgs),
+    Scale(scale::ScaleArgs),
+    #[command(hide = true)]
+    Node(NodeArgs),
+}
+
+/// Runs one node of a benchmark (internal)
+#[derive(Args, Debug)]
+pub(crate) struct NodeArgs {
+    /// The node's task
+    task: String,
+}
+
+pub(crate) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, CliError> {
+    match verb {
+        BenchVerb::Transfer(args) => screen.print(&transfer::run(&args, screen)?),
+        BenchVerb::Caps(args) => screen.print(&caps::run(&args, screen)?),
+        BenchVerb::Courtesy(args) => screen.print(&courtesy::run(&args, screen)?),
+        BenchVerb::Scale(args) => screen.print(&scale::run(&args, screen)?),
+        BenchVerb::Node(args) => node(&args),
+    }
+}
+
+fn node(args: &NodeArgs) -> Result<ExitCode, CliError> {
+    match groundswell_cli::runtime::runtime("run a node of a bench")?
+        .block_on(groundswell_lab::bench::run_node(&args.task))
+    {
+        Ok(()) => Ok(ExitCode::SUCCESS),
+        Err(why) => {
+            // The parent process may have exited.
+            let _ = writeln!(std::io::stdout(), "failed: {why}");
+            Ok(ExitCode::from(Code::Local as u8))
+        }
+    }
+}

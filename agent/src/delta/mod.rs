@@ -1,0 +1,32 @@
+//! `swell delta`: deltas between files and directories, without any fleet.
+
+mod apply;
+mod bench;
+mod diff;
+mod engine;
+mod inspect;
+mod picture;
+
+use clap::Subcommand;
+use groundswell_cli::failure::CliError;
+use groundswell_cli::screen::{CommandOutput, Screen};
+
+/// Makes, applies, inspects and benchmarks deltas between files or directories
+#[derive(Subcommand, Debug)]
+pub(crate) enum DeltaVerb {
+    Diff(diff::DiffArgs),
+    Apply(apply::ApplyArgs),
+    Inspect(inspect::InspectArgs),
+    #[cfg(target_os = "linux")]
+    Bench(bench::BenchArgs),
+}
+
+pub(crate) fn run(verb: DeltaVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+    match verb {
+        DeltaVerb::Diff(args) => diff::run(&args, screen),
+        DeltaVerb::Apply(args) => apply::run(&args, screen),
+        DeltaVerb::Inspect(args) => inspect::run(&args, screen),
+        #[cfg(target_os = "linux")]
+        DeltaVerb::Bench(args) => bench::run(&args, screen),
+    }
+}

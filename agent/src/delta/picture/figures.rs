@@ -1,0 +1,50 @@
+//! Draws the reference and container statistics, one line per kind.
+
+use groundswell_cli::picture::canvas::{Bounds, Canvas, ratio};
+use groundswell_delta::inspect::Inspection;
+use groundswell_units::formatting::{bytes, count};
+
+use super::{MARGIN, WIDTH, percent};
+
+const LINE: u32 = 22;
+const BAR: f64 = 280.0;
+const BAR_X: u32 = MARGIN + 220;
+const BAR_HEIGHT: f64 = 10.0;
+
+pub(super) fn draw(canvas: &mut Canvas, inspection: &Inspection) {
+    if !inspection.references.is_empty() {
+        references(canvas, inspection);
+    }
+    if !inspection.containers.is_empty() {
+        containers(canvas, inspection);
+    }
+    canvas.down(44);
+    let memory = format!("applying it needs {} of memory", bytes(inspection.apply_memory_bytes));
+    canvas.text(MARGIN, "faint", &format!("format {}; {memory}", inspection.format));
+}
+
+fn references(canvas: &mut Canvas, inspection: &Inspection) {
+    canvas.section(
+        "References",
+        "fields that hold an address: correct predictions cost nothing, wrong ones are corrected",
+    );
+    for each in &inspection.references {
+        let total = each.predicted.saturating_add(each.wrong);
+        canvas.down(LINE);
+        canvas.text(MARGIN, "", &each.kind);
+        let bar = Bounds { x: f64::from(BAR_X), top: -BAR_HEIGHT, width: BAR, height: BAR_HEIGHT };
+        canvas.rectangle("corrected", bar, "");
+        canvas.rectangle("predicted", Bounds { width: BAR * ratio(each.predicted, total), ..bar }, "");
+        let figures = format!("{} of {total} predicted ({})", each.predicted, percent(each.predicted, total));
+        canvas.text_end(WIDTH - MARGIN, "faint", &figures);
+    }
+}
+
+fn containers(canvas: &mut Canvas, inspection: &Inspection) {
+    canvas.section("Opened containers", "decompressed for comparison, and recompressed to the same bytes");
+    for each in &inspection.containers {
+        canvas.down(LINE);
+        canvas.text(MARGIN, "", &each.kind);
+        canvas.text(BAR_X, "faint", &format!("{}, {}", count(each.count, "time"), bytes(each.bytes)));
+    }
+}

@@ -1,0 +1,376 @@
+//! `swell join`: sets this machine up from a token, and starts its agent.
+
+#![cfg(target_os = "linux")]
+
+mod config;
+mod rights;
+mod start;
+
+use std::io::Read;
+use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use clap::Args;
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::network::JoinView;
+use groundswell_cli::clock;
+use groundswell_cli::daemon::Daemon;
+use groundswell_cli::failure::{CliError, Code};
+use groundswell_cli::fleet::arguments::{LabelChanges, parse_label};
+use groundswell_cli::members::fingerprint;
+use groundswell_cli::progress::spinner;
+use groundswell_cli::screen::{CommandOutput, Screen};
+use groundswell_cli::status::membership::before_admission;
+use groundswell_config::Config;
+use groundswell_network::joining::identity::{set_aside_if_cloned, set_key_aside};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::joining::Token;
+use groundswell_release::joining::peer::{parse_ip_and_port, parse_peer};
+use groundswell_release::problem::Problem;
+use groundswell_release::{keys, text};
+use groundswell_running::service::OWN_BINARY;
+use groundswell_storage::join_record::JoinRecord;
+use groundswell_units::formatting::{bytes, when};
+use serde::Serialize;
+
+use crate::check::check_kernel;
+
+const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
+/// The journal, and one release of the agent.
+const FREE_BYTES_MIN: u64 = 100_000_000;
+
+/// Makes this machine's key, starts its agent, and asks the fleet to admit it
+#[derive(Args, Debug)]
+#[command(
+    after_help = "`swell fleet init` and `swell fleet token` print the line to paste. Running it again changes only \
+what differs.
+
+EXAMPLES:
+  swell join TOKEN --component web
+  swell join TOKEN --labels zone=rack-7,ring=production --peer web-1
+  swell join --token-file token --no-start         # in an image to be cloned
+  swell join TOKEN --config a/agent.toml --listen 127.0.0.1:7001 --run"
+)]
+pub(crate) struct JoinArgs {
+    /// The token [default: $SWELL_TOKEN, else the one of before]
+    token: Option<String>,
+    /// Read the token from this file, or with `-` from standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    token_file: Option<PathBuf>,
+    /// Components that this machine takes; they are added to its agent.toml
+    #[arg(long, alias = "components", value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
+    component: Vec<List<ComponentName>>,
+    /// The labels to ask for
+    #[arg(long, alias = "label", value_name = "zone=Z,ring=R,class=C")]
+    labels: Vec<LabelChanges>,
+    /// What operators call this machine [default: its host name]
+    #[arg(long, value_parser = parse_label)]
+    name: Option<String>,
+    /// Ask not to sit on juries: a machine that is often off
+    #[arg(long)]
+    no_elector: bool,
+    /// Machines to ask, besides those in the token and in the local network
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = |text: &str| parse_list(text, parse_peer))]
+    peer: Vec<List<String>>,
+    /// The agent's configuration; made if it is missing
+    #[arg(long, value_name = "FILE", default_value = config::SYSTEM_PATH)]
+    config: PathBuf,
+    /// For a new configuration: the data folder [default: /var/lib/groundswell, or `data` beside another --config]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// For a new configuration: where to listen for peers [default: 0.0.0.0:7946]
+    #[arg(long, value_name = "IP:PORT", value_parser = parse_ip_and_port)]
+    listen: Option<SocketAddr>,
+    /// Set the present key aside, and join as a new machine
+    #[arg(long)]
+    new_key: bool,
+    /// Return only when the machine is admitted or refused
+    #[arg(long, group = "then")]
+    wait: bool,
+    /// Make no key and start nothing: each clone of this disk joins when it boots
+    #[arg(long, group = "then")]
+    no_start: bool,
+    /// Become the agent, instead of starting the systemd unit
+    #[arg(long, group = "then")]
+    run: bool,
+}
+
+/// One value of an option. clap would take a `Vec` for several.
+type List<T> = Vec<T>;
+
+/// Templates leave spaces and empty items.
+fn parse_list<T, E>(text: &str, parse: impl Fn(&str) -> Result<T, E>) -> Result<List<T>, E> {
+    text.split([',', ';', ' ', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
+}
+
+#[derive(Default, Serialize)]
+struct JoinReport {
+    changed: bool,
+    node: Option<NodeId>,
+    fingerprint: Option<String>,
+    running: bool,
+    admitted: bool,
+    join: Option<JoinView>,
+    /// What releases may do here, and how to narrow it.
+    rights: Vec<String>,
+}
+
+pub(crate) fn default_config() -> CommandOutput {
+    CommandOutput::new(config::DEFAULT.to_owned(), &serde_json::json!({ "text": config::DEFAULT }))
+}
+
+pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError> {
+    let token = args.read_token()?;
+    if !args.no_start {
+        check_kernel()?;
+    }
+    if args.config == Path::new(config::SYSTEM_PATH) && !rustix::process::geteuid().is_root() {
+        return Err(CliError::new(
+            Code::Local,
+            "cannot join",
+            "only root may set up this machine's agent",
+            "run it with sudo, or name a --config of your own",
+        ));
+    }
+    let config = config::read_or_make(&args.config, args.data.as_deref(), args.listen)?;
+    let daemon = Daemon::at(&config.socket)?;
+    let running = daemon.status().ok();
+    let mut report = JoinReport {
+        changed: args.set_up(token, &config, running.as_ref())?,
+        running: running.is_some(),
+        ..JoinReport::default()
+    };
+    let user = if rustix::process::geteuid().is_root() { "root" } else { "the agent's user" };
+    report.rights = rights::notes(&config::read(&args.config)?, &args.config, user);
+    for note in report.rights.iter().filter(|_| !screen.json) {
+        groundswell_cli::prompt::print_note(&format!("note: {note}"));
+    }
+    if args.no_start {
+        let start = if start::enable_unit(&args.config) { "boots" } else { "first runs its agent" };
+        return screen.print(&CommandOutput::new(
+            format!("prepared: this machine, and each clone, joins when it {start}\n"),
+            &report,
+        ));
+    }
+    set_aside_if_cloned(&config.data)?;
+    let node = keys::read_or_make(&config.data.join("identity.key"))?.0.public();
+    (report.node, report.fingerprint) = (Some(node), Some(fingerprint(&node)));
+    let outdated = running.map(|status| status.pid).filter(|_| report.changed);
+    args.start(&daemon, report, outdated, screen)
+}
+
+impl JoinArgs {
+    fn read_token(&self) -> Result<Option<Token>, Problem> {
+        let bad = |why: &str| {
+            Problem::bad_input(
+                "cannot use the token",
+                why,
+                "paste the whole line that `swell fleet token` prints",
+            )
+        };
+        let text = match &self.token_file {
+            Some(path) => {
+                let mut bytes = Vec::new();
+                let file = if path == "-" {
+                    Ok(Box::new(std::io::stdin()) as Box<dyn Read>)
+                } else {
+                    std::fs::File::open(path).map(|file| Box::new(file) as _)
+                };
+                file.and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes))
+                    .map_err(|error| Problem::reading(path, &error))?;
+                Some(text::decode(bytes).map_err(|why| bad(&why.to_string()))?)
+            }
+            None => self
+                .token
+                .clone()
+                .or_else(|| std::env::var("SWELL_TOKEN").ok().filter(|text| !text.is_empty())),
+        };
+        text.map(|text| text.parse().map_err(bad)).transpose()
+    }
+
+    /// Returns whether anything changed.
+    fn set_up(
+        &self,
+        token: Option<Token>,
+        config: &Config,
+        running: Option<&AgentStatus>,
+    ) -> Result<bool, Problem> {
+        // A damaged record is replaced.
+        let before =
+            JoinRecord::read(&config.data).or_else(|problem| token.as_ref().map(|_| None).ok_or(problem))?;
+        let token = token.or(before.as_ref().map(|before| before.token.clone()));
+        let token = token.ok_or_else(|| {
+            Problem::usage(
+                "cannot join",
+                "no token is given",
+                "paste the line that `swell fleet token` prints",
+            )
+        })?;
+        let is_member = running.is_some_and(|status| status.membership.join.is_none());
+        if (self.new_key || !is_member && before.as_ref().is_none_or(|before| before.token != token))
+            && token.invitation.expires <= clock::now()
+        {
+            let why = format!("the token expired {}", when(token.invitation.expires, clock::now()));
+            return Err(Problem::refused(
+                "cannot join",
+                why,
+                "make another with `swell fleet token`, or correct this machine's clock",
+            ));
+        }
+        if before.is_none() {
+            check_disk(&config.data)?;
+        }
+        check_fleet(&token, config, running)?;
+        let record = self.record(token, before.as_ref());
+        if is_member
+            && !self.new_key
+            && before
+                .as_ref()
+                .is_some_and(|before| (&before.labels, before.elector) != (&record.labels, record.elector))
+        {
+            groundswell_cli::prompt::print_note(
+                "note: a member keeps the labels of the census: change them with `swell fleet enrol`",
+            );
+        }
+        let has_new_components = config::add_components(&self.config, config, &self.component.concat())?;
+        if self.new_key {
+            set_key_aside(&config.data)?;
+        }
+        let is_new = before.as_ref() != Some(&record);
+        if is_new {
+            record.write(&config.data)?;
+        }
+        Ok(is_new || has_new_components || self.new_key)
+    }
+
+    /// Options that were not given keep their values.
+    fn record(&self, token: Token, before: Option<&JoinRecord>) -> JoinRecord {
+        let mut labels = before.map(|before| before.labels.clone()).unwrap_or_default();
+        self.labels.iter().for_each(|changes| changes.apply(&mut labels));
+        JoinRecord {
+            token,
+            labels,
+            name: self.name.clone().or_else(|| before?.name.clone()),
+            elector: !self.no_elector && before.is_none_or(|before| before.elector),
+            peers: before
+                .filter(|_| self.peer.is_empty())
+                .map_or_else(|| self.peer.concat(), |before| before.peers.clone()),
+        }
+    }
+
+    /// `outdated` is the process of an agent that runs with the settings of before.
+    fn start(
+        &self,
+        daemon: &Daemon,
+        mut report: JoinReport,
+        outdated: Option<u32>,
+        screen: Screen,
+    ) -> Result<ExitCode, CliError> {
+        let line = format!(
+            "node    fingerprint {}\n",
+            screen.strong(report.fingerprint.as_deref().unwrap_or_default())
+        );
+        if self.run {
+            screen.print(&CommandOutput::new(line, &report))?;
+            // Services inherit the environment.
+            let error = Command::new(OWN_BINARY)
+                .arg0("swell")
+                .args(["agent", "--config"])
+                .arg(&self.config)
+                .env_remove("SWELL_TOKEN")
+                .exec();
+            return Err(Problem::reading(Path::new(OWN_BINARY), &error).into());
+        }
+        if start::is_systemd_running() && start::enable_unit(&self.config) {
+            if outdated.is_some() {
+                start::hang_up_unit()?;
+            } else {
+                start::start_unit()?;
+            }
+        } else if outdated.is_some() || !report.running {
+            let first = if report.running { "end the agent with SIGHUP, then " } else { "" };
+            return screen.print(
+                &CommandOutput::new(
+                    format!("{line}next: {first}swell agent --config {}\n", self.config.display()),
+                    &report,
+                )
+                .with_success(!self.wait),
+            );
+        }
+        if self.wait && !screen.json {
+            groundswell_cli::prompt::print_note(line.trim_end());
+        }
+        let status = {
+            let _spinner = spinner("waiting for the fleet", screen);
+            start::wait(daemon, outdated, self.wait)?
+        };
+        (report.running, report.admitted, report.join) =
+            (true, start::takes_part(&status), status.membership.join.clone());
+        if let Some(why) =
+            report.join.as_ref().and_then(|join| join.refused.as_ref()).filter(|_| !report.admitted)
+        {
+            return Err(CliError::new(
+                Code::Refused,
+                "the fleet refuses this machine",
+                why,
+                "join with a new token from `swell fleet token`",
+            ));
+        }
+        let role = if report.join.is_some() { "guest" } else { "member" };
+        let text = if report.admitted {
+            format!("this machine is a {role} of {}\n", status.node.fleet_name)
+        } else {
+            before_admission(&status, screen)
+        };
+        screen.print(&CommandOutput::new(text, &report))
+    }
+}
+
+fn check_disk(data: &Path) -> Result<(), Problem> {
+    match data
+        .ancestors()
+        .find_map(|folder| rustix::fs::statvfs(folder).ok())
+        .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    {
+        Some(free) if free < FREE_BYTES_MIN => {
+            let why = format!(
+                "the disk of {} has {} free, and the agent needs {} besides your releases",
+                data.display(),
+                bytes(free),
+                bytes(FREE_BYTES_MIN)
+            );
+            Err(Problem::local("cannot join", why, "free some space, or set `data` in agent.toml"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A machine that was given the wrong token may change its mind until it is admitted.
+fn check_fleet(token: &Token, config: &Config, running: Option<&AgentStatus>) -> Result<(), Problem> {
+    let (fleet, mark) = (token.invitation.fleet, config.data.join("fleet"));
+    let refuse = |todo: String| {
+        Err(Problem::refused("cannot join", "this machine belongs to another fleet than the token", todo))
+    };
+    if config.fleet_id.is_some_and(|id| id != fleet)
+        || FleetBundle::read_supported(&config.fleet).is_ok_and(|(bundle, _)| bundle.fleet() != fleet)
+    {
+        return refuse(format!(
+            "to move it, remove {} and any `fleet_id` in agent.toml",
+            config.fleet.display()
+        ));
+    }
+    if !std::fs::read_to_string(&mark).is_ok_and(|held| held.trim() != fleet.0.to_string()) {
+        return Ok(());
+    }
+    if running.is_none_or(|status| status.node.policy > 0) {
+        return refuse(format!(
+            "to move it, stop the agent and empty {} except for `state`",
+            config.data.display()
+        ));
+    }
+    std::fs::remove_file(&mark).map_err(|error| Problem::writing(&mark, &error))
+}

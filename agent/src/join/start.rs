@@ -1,0 +1,78 @@
+//! Starts the agent of a machine that joins, and waits for news from it.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use groundswell_api::messages::AgentStatus;
+use groundswell_cli::daemon::Daemon;
+use groundswell_cli::failure::{CliError, Code};
+
+use super::config::SYSTEM_PATH;
+
+const UNIT: &str = "groundswell.service";
+/// The first machine of a fleet finds nobody.
+const FIND_TIMEOUT: Duration = Duration::from_secs(3);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Also works in an image that is being built.
+pub(super) fn enable_unit(config: &Path) -> bool {
+    config == SYSTEM_PATH && systemctl(&["enable"]).is_ok()
+}
+
+pub(super) fn is_systemd_running() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+pub(super) fn start_unit() -> Result<(), CliError> {
+    systemctl(&["start"])
+}
+
+/// Unlike a restart, this leaves services running. systemd starts the next agent.
+pub(super) fn hang_up_unit() -> Result<(), CliError> {
+    systemctl(&["kill", "--kill-who=main", "--signal=HUP"])
+}
+
+fn systemctl(arguments: &[&str]) -> Result<(), CliError> {
+    let why = match Command::new("systemctl").args(arguments).arg(UNIT).output() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(CliError::new(
+        Code::Local,
+        "cannot start the agent",
+        why,
+        "see `journalctl -u groundswell`, and join again",
+    ))
+}
+
+pub(super) fn takes_part(status: &AgentStatus) -> bool {
+    status.membership.join.as_ref().is_none_or(|join| join.guest && !status.swarm.routes.is_empty())
+}
+
+/// Returns once the request is refused or granted, or unless `until_admitted`, once there is anything to tell.
+/// `replaced` is the process of an agent that is ending.
+pub(super) fn wait(
+    daemon: &Daemon,
+    replaced: Option<u32>,
+    until_admitted: bool,
+) -> Result<AgentStatus, CliError> {
+    let (mut answered_at, mut up_since) = (Instant::now(), None);
+    loop {
+        match daemon.status() {
+            Ok(status) if Some(status.pid) != replaced => {
+                answered_at = Instant::now();
+                let join = status.membership.join.clone().unwrap_or_default();
+                let has_news = join.heard_by.is_some() && !join.guest
+                    || up_since.get_or_insert(answered_at).elapsed() >= FIND_TIMEOUT;
+                if takes_part(&status) || join.refused.is_some() || has_news && !until_admitted {
+                    return Ok(status);
+                }
+            }
+            other if answered_at.elapsed() >= START_TIMEOUT => return other,
+            _ => {}
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}

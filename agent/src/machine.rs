@@ -1,0 +1,65 @@
+//! The commands that run agents, and so exist only on Linux.
+
+#![cfg(target_os = "linux")]
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use groundswell_cli::failure::CliError;
+use groundswell_cli::screen::Screen;
+use groundswell_running::model::proxy::PROXY_COMMAND;
+use groundswell_running::service::SHIM_COMMAND;
+use groundswell_running::service::systemd::PASS_SOCKETS_COMMAND;
+use rustix::fs::Mode;
+use rustix::process::umask;
+
+use crate::{bench, join, run};
+
+#[derive(Subcommand, Debug)]
+pub(crate) enum MachineVerb {
+    Join(join::JoinArgs),
+    Agent(run::AgentArgs),
+    /// Prints the agent.toml that the packages and `swell join` begin with
+    #[command(after_help = "EXAMPLES:\n  swell default-config > agent.toml")]
+    DefaultConfig,
+    Demo(run::DemoArgs),
+    #[command(subcommand)]
+    Bench(bench::BenchVerb),
+    #[command(hide = true)]
+    ExecService(run::ExecServiceArgs),
+    #[command(hide = true)]
+    DemoService(run::DemoServiceArgs),
+}
+
+impl MachineVerb {
+    pub(crate) fn sets_up_this_machine(&self) -> bool {
+        matches!(self, Self::Join(_) | Self::Agent(_))
+    }
+}
+
+/// Comes before clap, since the shim's arguments belong to another program.
+pub(crate) fn run_shim() -> Option<ExitCode> {
+    let mut args = std::env::args_os().skip(1);
+    match args.next()? {
+        verb if verb == SHIM_COMMAND => Some(run::exec_service(args)),
+        verb if verb == PASS_SOCKETS_COMMAND => Some(run::pass_sockets(args)),
+        verb if verb == PROXY_COMMAND => Some(run::model_proxy(args)),
+        _ => None,
+    }
+}
+
+pub(crate) fn run(verb: MachineVerb, screen: Screen) -> Result<ExitCode, CliError> {
+    if verb.sets_up_this_machine() {
+        // Unlike operators, agents share no files with their group.
+        umask(umask(Mode::WGRP) | Mode::WGRP);
+    }
+    match verb {
+        MachineVerb::Join(args) => join::run(&args, screen),
+        MachineVerb::Agent(args) => run::agent(&args, screen),
+        MachineVerb::DefaultConfig => screen.print(&join::default_config()),
+        MachineVerb::Demo(args) => run::demo(&args, screen.json),
+        MachineVerb::Bench(verb) => bench::run(verb, screen),
+        MachineVerb::ExecService(args) => Ok(run::exec_service(args.program)),
+        MachineVerb::DemoService(args) => run::demo_service(&args),
+    }
+}

@@ -1,0 +1,262 @@
+//! Entry points of the long-running subcommands: the agent, the demo, and the hidden service shim and demo
+//! service.
+
+#![cfg(target_os = "linux")]
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use groundswell_cli::failure::{CliError, Code};
+use groundswell_cli::runtime::runtime;
+use groundswell_cli::screen::{CommandOutput, Screen};
+use groundswell_config::{Config, ConfigError};
+use groundswell_daemon::control::server::BindError;
+use groundswell_daemon::event_loop::{self as driver, AgentError, AgentOptions};
+use groundswell_lab::demo::{self, DemoOptions, UserVersions};
+use groundswell_running::self_update::Description;
+use groundswell_running::self_update::launcher::Launcher;
+use groundswell_running::service;
+use groundswell_storage::store::journal::JournalError;
+
+use crate::check;
+
+/// The shell's exit code for a program that cannot be executed.
+const NOT_EXECUTED: u8 = 127;
+
+/// Runs the agent of this machine
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell agent --check --config agent.toml          # can it start here?
+  swell agent --config agent.toml
+  swell agent --config agent.toml --record recordings/   # for swell-sim replay
+
+SIGNALS:
+  SIGTERM and SIGINT end it and its services. SIGHUP leaves the services running for the next agent.
+
+RECORDINGS:
+  Hold all inputs and effects of the node, so that a developer can replay them. They hold no \
+  secret key, but do include documents, addresses and the text of health reports. Each start makes one of at \
+  most 256 MiB; a directory keeps a node's newest 8.")]
+pub(crate) struct AgentArgs {
+    /// The agent's configuration
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// Only check the configuration and this machine, and list every problem
+    #[arg(long, conflicts_with = "record")]
+    check: bool,
+    /// Record the node's inputs and effects in this new file, or in a new file in this directory
+    #[arg(long, value_name = "FILE|DIR")]
+    record: Option<PathBuf>,
+    /// Started by a launcher
+    #[arg(long, hide = true)]
+    launched: bool,
+    /// Started by the agent that it is to replace
+    #[arg(long, hide = true)]
+    describe: bool,
+    /// Started by `swell fleet drill`
+    #[arg(long, hide = true)]
+    drill: bool,
+}
+
+/// Shows a whole fleet on this machine: a good release, a bad one, a killed leader
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell demo
+  swell demo --nodes 5 --json
+  swell demo --old ./tool-1.0 --new ./tool-1.1 --trial './bin/tool --version'")]
+pub(crate) struct DemoArgs {
+    /// How many agents
+    #[arg(long, value_name = "N", default_value_t = 12)]
+    nodes: usize,
+    /// Leave everything in this directory, which must not exist
+    #[arg(long, value_name = "DIR")]
+    keep: Option<PathBuf>,
+    /// Your own first version
+    #[arg(long, value_name = "DIR", requires_all = ["new", "trial"])]
+    old: Option<PathBuf>,
+    /// Your own second version
+    #[arg(long, value_name = "DIR", requires = "old")]
+    new: Option<PathBuf>,
+    /// Your own bad version, on which the check fails [default: the new one with a file damaged]
+    #[arg(long, value_name = "DIR", requires = "new")]
+    bad: Option<PathBuf>,
+    /// The health check, run inside the tree by a shell
+    #[arg(long, value_name = "COMMAND", requires = "new")]
+    trial: Option<String>,
+}
+
+/// Executes a component's program (started by the agent)
+#[derive(Args, Debug)]
+pub(crate) struct ExecServiceArgs {
+    /// The program and its arguments.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    pub(crate) program: Vec<OsString>,
+}
+
+/// The demo's small HTTP service (started by the agent)
+#[derive(Args, Debug)]
+pub(crate) struct DemoServiceArgs {
+    /// The version's directory.
+    #[arg(default_value = ".")]
+    directory: PathBuf,
+}
+
+/// How long shutdown waits for blocking reads.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the agent until it is signalled to stop, or performs `--check`.
+pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliError> {
+    if args.check {
+        return screen.print(&check::run(&args.config, screen)?);
+    }
+    if args.describe {
+        Config::read(&args.config).map_err(|error| agent_failure(&error.into(), &args.config))?;
+        return Screen::new(true).print(&CommandOutput::new(String::new(), &Description::OWN));
+    }
+    // Started through /proc/self/exe, it would be called "exe" in `top`.
+    let _ = rustix::thread::set_name(c"swell");
+    if !args.launched
+        && let Some(launcher) = Launcher::for_config(&args.config)
+    {
+        let code = groundswell_cli::daemon::runtime()?.block_on(launcher.run());
+        return code.map(ExitCode::from).map_err(|source| {
+            agent_failure(&AgentError::System { what: "cannot start its process", source }, &args.config)
+        });
+    }
+    let options = AgentOptions { record: args.record.as_deref(), launched: args.launched, drill: args.drill };
+    let runtime = runtime("start the agent")?;
+    // The driver reports a configuration that cannot be read.
+    if let Ok(Config { web: Some(web), socket, .. }) = Config::read(&args.config) {
+        runtime.spawn(groundswell_cli::web::serve_for_agent(web, socket));
+    }
+    let ended = runtime.block_on(driver::run(&args.config, options));
+    // A thread stuck on disk I/O must not block the exit.
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    ended.map(ExitCode::from).map_err(|error| agent_failure(&error, &args.config))
+}
+
+fn agent_failure(error: &AgentError, config: &Path) -> CliError {
+    let what = "cannot run the agent";
+    if let Some(folder) = used_folder(error, config) {
+        let why = format!("another agent uses the data folder {}", folder.display());
+        let todo = "stop that agent, or give this one a `data` folder of its own, and with it an identity of its own";
+        return CliError::new(Code::Local, what, why, todo);
+    }
+    let (code, todo) = match error {
+        AgentError::Documents(problem) => return problem.clone().into(),
+        AgentError::Config(ConfigError::Unreadable(problem)) => return problem.clone().into(),
+        AgentError::Config(_) | AgentError::Logs(_) => {
+            (Code::BadInput, "correct it; `swell agent --check --config FILE` checks the machine as well")
+        }
+        AgentError::OtherBundle { .. } => (
+            Code::Refused,
+            "get the bundle from the fleet's operator, and compare the id with `swell fleet show`",
+        ),
+        AgentError::OtherFleet { .. } => (Code::Refused, "correct `data` or `fleet` in the configuration"),
+        AgentError::Recording { .. } => {
+            (Code::Local, "name a new file with --record, or a directory, in which each start makes one")
+        }
+        AgentError::Control(BindError::InUse(_)) => {
+            (Code::Local, "stop that agent, or give this one a `data` folder and a `socket` of its own")
+        }
+        AgentError::Link(_) | AgentError::Control(_) => {
+            (Code::Local, "see what else uses the address or socket, or choose another in the configuration")
+        }
+        _ => (Code::Local, "check the disk, its permissions and its free space, and start again"),
+    };
+    CliError::new(code, what, error.to_string(), todo)
+}
+
+/// The data folder, if another agent is using it. A second agent fails on the port or socket first, which hides the
+/// real cause.
+fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
+    match error {
+        AgentError::Control(_) => {
+            let data = Config::read(config).ok()?.data;
+            check::is_in_use(&data).then_some(data)
+        }
+        AgentError::Journal(JournalError::InUse { path }) => path.parent().map(Path::to_owned),
+        _ => None,
+    }
+}
+
+/// The exit code reflects whether all of the demo's checks passed.
+pub(crate) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, CliError> {
+    let passed = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
+}
+
+/// Replaces this process with the component's program. Returns only on failure.
+pub(crate) fn exec_service(program: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let error = service::exec_shim(program);
+    service::print_error(&error);
+    ExitCode::from(NOT_EXECUTED)
+}
+
+pub(crate) fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let Err(error) = service::systemd::pass_sockets(arguments) else { return ExitCode::SUCCESS };
+    service::print_error(&error);
+    ExitCode::from(NOT_EXECUTED)
+}
+
+pub(crate) fn model_proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let server: Vec<String> = server.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    let ended =
+        groundswell_running::model::proxy::run(&server).inspect_err(|error| service::print_error(error));
+    ExitCode::from(ended.unwrap_or(NOT_EXECUTED))
+}
+
+pub(crate) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, CliError> {
+    demo::service::run(&args.directory).map_err(|error| {
+        CliError::new(
+            Code::Local,
+            "cannot run the demo's service",
+            error.to_string(),
+            "this is a part of `swell demo`: run that",
+        )
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl DemoArgs {
+    fn options(&self, json: bool) -> DemoOptions {
+        let own = match (&self.old, &self.new, &self.trial) {
+            (Some(old), Some(new), Some(trial)) => Some(UserVersions {
+                old: old.clone(),
+                new: new.clone(),
+                bad: self.bad.clone(),
+                trial: trial.clone(),
+            }),
+            _ => None,
+        };
+        DemoOptions { nodes: self.nodes, json, keep: self.keep.clone(), own }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_storage::store::journal::Journal;
+
+    use super::*;
+
+    #[test]
+    fn shared_data_folder_is_reported_whichever_error_comes_first() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let (config, path) = (folder.path().join("agent.toml"), folder.path().join("journal"));
+        std::fs::write(&config, "data = '.'\nfleet = 'fleet.bundle'\n").expect("written");
+        let by_socket = AgentError::Control(BindError::InUse(folder.path().join("agent.sock")));
+        let error = std::io::ErrorKind::AddrInUse.into();
+        let by_port = AgentError::Control(BindError::Metrics(([127, 0, 0, 1], 1).into(), error));
+        let by_journal = AgentError::Journal(JournalError::InUse { path: path.clone() });
+        let journal = Journal::open(&path).expect("a new journal");
+        for error in [&by_socket, &by_port, &by_journal] {
+            let failure = agent_failure(error, &config);
+            assert!(failure.why.starts_with("another agent uses the data folder"), "{failure}");
+        }
+        drop(journal);
+        assert!(agent_failure(&by_socket, &config).why.contains("answers on"), "an agent with other data");
+    }
+}

@@ -1,0 +1,226 @@
+//! Sets the permissions of the data folder. A new one is private to its owner, and nobody else may ever write to it.
+//! Programs that run as other users may traverse it, but read only versions.
+
+use std::fs::{self, DirBuilder, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+/// Write permissions of the group and of others.
+const OTHERS_WRITE: u32 = 0o022;
+/// Folders managed by the agent. Sockets keep their permissions.
+const AGENT_FOLDERS: [&str; 3] = ["blobs", "components", "services"];
+/// Folders that programs must traverse to reach their versions and their own data.
+const COMPONENT_FOLDERS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
+/// Each has a folder for each component, which its programs write to.
+const PROGRAMS_FOLDERS: [&str; 3] = ["state", "cache", "logs"];
+/// The copy of `swell` that programs of any user start with.
+pub const OWN_COPY: &str = "swell-for-units";
+/// All permissions of the group and of others, and the right of others to enter a folder.
+const OTHERS_ALL: u32 = 0o077;
+const OTHERS_ENTER: u32 = 0o001;
+/// Entries of a folder that are looked at for one of another user.
+const WORKERS_SEARCH_MAX: usize = 1_000;
+
+/// Creates the data folder, or closes what others could write, and read of components, in an existing one.
+pub fn ensure_data_folder(data: &Path) -> io::Result<()> {
+    if let Some(parent) = data.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    match DirBuilder::new().mode(0o700).create(data) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && data.is_dir() => {
+            let outputs = entries(&data.join("services")).into_iter().map(|folder| folder.join("output"));
+            let of_programs = PROGRAMS_FOLDERS.into_iter().flat_map(|name| entries(&data.join(name)));
+            of_programs.chain(outputs).for_each(|folder| close_to_others(&folder));
+            // Down to the folders of versions and the records of processes.
+            let mut level = AGENT_FOLDERS.map(|name| data.join(name)).to_vec();
+            let mut inside = entries(data);
+            for _ in 0..3 {
+                level =
+                    level.iter().filter(|path| !path.is_symlink()).flat_map(|path| entries(path)).collect();
+                inside.extend_from_slice(&level);
+            }
+            let tightened =
+                [data.to_owned()].into_iter().chain(inside).filter(|path| revoke_others_write(path)).count();
+            if tightened > 0 {
+                tracing::warn!(
+                    "Others could write to {tightened} files and folders in {}: they no longer can.",
+                    data.display()
+                );
+            }
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// Creates a folder for its owner alone, or closes one that is there.
+pub fn create_private(folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(groundswell_release::disk::parent(folder))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    close_to_others(folder);
+    Ok(())
+}
+
+/// Closes a folder that all may list, as earlier agents made them. Any other mode was chosen on purpose, and stays.
+fn close_to_others(folder: &Path) {
+    // An administrator may have moved it to another disk.
+    let Ok(real) = folder.canonicalize() else { return };
+    let Ok(found) = real.metadata() else { return };
+    if !found.is_dir() || found.mode() & 0o006 != 0o004 {
+        return;
+    }
+    change_mode(&real, |mode| mode & !OTHERS_ALL);
+    let_workers_in(&real);
+}
+
+/// A program that runs as root may give a folder inside its own to the user of its workers, as nginx does. That user
+/// alone gets through.
+pub fn let_workers_in(folder: &Path) {
+    if !folder.metadata().is_ok_and(|found| found.uid() == 0 && found.mode() & OTHERS_ALL == 0) {
+        return;
+    }
+    let inside = fs::read_dir(folder).into_iter().flatten().flatten().take(WORKERS_SEARCH_MAX);
+    let mut folders = inside.filter_map(|entry| entry.metadata().ok()).filter(fs::Metadata::is_dir);
+    #[cfg(target_os = "linux")]
+    if let Some(worker) = folders.find(|found| found.uid() != 0)
+        && groundswell_release::acl::let_read(folder, 0o700, worker.uid()).is_err()
+    {
+        // The file system has no ACLs.
+        open_for_passage(folder);
+    }
+}
+
+/// Lets other users traverse to a component's folders, and denies them everything else.
+pub fn let_others_enter(data: &Path, component: &str) {
+    // Created later, the umask might lock others out. A failure is reported when the folder is needed.
+    for folder in COMPONENT_FOLDERS {
+        let _ = fs::create_dir_all(data.join(folder));
+    }
+    let _ = create_private(&data.join("services").join(component).join("output"));
+    let is_of_components = |path: &&PathBuf| COMPONENT_FOLDERS.iter().any(|name| data.join(name) == **path);
+    let (passages, rest): (Vec<PathBuf>, Vec<PathBuf>) =
+        entries(data).into_iter().partition(|path| is_of_components(&path));
+    let private = rest.iter().filter(|path| !path.ends_with(OWN_COPY));
+    private.for_each(|path| change_mode(path, |mode| mode & !OTHERS_ALL));
+    let slots = data.join("components").join(component);
+    let own = [slots.join("slots"), slots, data.join("services").join(component), data.to_owned()];
+    passages.iter().chain(&own).for_each(|path| change_mode(path, |mode| mode | OTHERS_ENTER));
+}
+
+/// Lets other users traverse a folder.
+pub fn open_for_passage(folder: &Path) {
+    change_mode(folder, |mode| mode | OTHERS_ENTER);
+}
+
+/// Atomic and durable. Writes nothing if the link is right already.
+pub fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
+    if fs::read_link(link).is_ok_and(|found| found == target) {
+        return Ok(());
+    }
+    let new = link.with_extension("new");
+    let _ = fs::remove_file(&new);
+    std::os::unix::fs::symlink(target, &new)?;
+    fs::rename(new, link)?;
+    groundswell_release::disk::sync_directory(groundswell_release::disk::parent(link))
+}
+
+/// Ignores missing paths, links and sockets.
+fn change_mode(path: &Path, to: impl Fn(u32) -> u32) {
+    let Ok(found) = fs::symlink_metadata(path) else { return };
+    let mode = found.mode() & 0o7777;
+    if (found.is_dir() || found.is_file())
+        && to(mode) != mode
+        && let Err(error) = fs::set_permissions(path, Permissions::from_mode(to(mode)))
+    {
+        tracing::warn!("The permissions of {} cannot be changed: {error}.", path.display());
+    }
+}
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+/// Returns whether the mode changed.
+fn revoke_others_write(path: &Path) -> bool {
+    let Ok(found) = fs::symlink_metadata(path) else { return false };
+    let (is_own, mode) = (found.is_dir() || found.is_file(), found.mode() & 0o7777);
+    is_own
+        && mode & OTHERS_WRITE != 0
+        && fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS_WRITE)).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mode(path: &Path) -> u32 {
+        fs::metadata(path).expect("it is there").mode() & 0o777
+    }
+
+    #[test]
+    fn new_data_folder_is_private_and_existing_one_loses_write_access_for_others() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("var/data");
+        ensure_data_folder(&data).expect("made");
+        assert_eq!(mode(&data), 0o700);
+        for (name, open) in [
+            ("components/web", 0o777),
+            ("state/web", 0o755),
+            ("cache/web", 0o775),
+            ("services/db/output", 0o755),
+            ("logs/web", 0o750),
+        ] {
+            fs::create_dir_all(data.join(name)).expect("made");
+            fs::set_permissions(data.join(name), Permissions::from_mode(open)).expect("opened");
+        }
+        fs::set_permissions(&data, Permissions::from_mode(0o777)).expect("opened");
+        ensure_data_folder(&data).expect("it is there");
+        assert_eq!(mode(&data), 0o755);
+        assert_eq!(mode(&data.join("components/web")), 0o755);
+        for closed in ["state/web", "cache/web", "services/db/output"] {
+            assert_eq!(mode(&data.join(closed)), 0o700, "{closed}");
+        }
+        assert_eq!(mode(&data.join("logs/web")), 0o750, "shared with a group");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_workers_of_a_program_that_runs_as_root_keep_their_way_in() {
+        use std::os::unix::process::CommandExt;
+        let dir = tempfile::tempdir().expect("a directory");
+        let (state, temporary) = (dir.path().join("state/web"), dir.path().join("state/web/client_body"));
+        fs::create_dir_all(&temporary).expect("made");
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o711)).expect("opened");
+        if std::os::unix::fs::chown(&temporary, Some(1_234), None).is_err() {
+            return;
+        }
+        create_private(&state).expect("closed");
+        let enters = |user| {
+            let status =
+                std::process::Command::new("test").arg("-d").arg(&temporary).uid(user).gid(user).status();
+            status.expect("it runs").success()
+        };
+        assert_eq!([1_234, 1_235].map(enters), [true, false]);
+    }
+
+    #[test]
+    fn other_users_can_traverse_but_not_read_secrets() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
+        ensure_data_folder(&data).expect("made");
+        for folder in ["components/web/slots", "state", "services/web/output", "blobs"] {
+            fs::create_dir_all(data.join(folder)).expect("made");
+        }
+        fs::write(data.join("journal"), "").expect("written");
+        let_others_enter(&data, "web");
+        let may = |path: &str| mode(&data.join(path)) & 0o007;
+        for passage in ["", "components", "components/web", "components/web/slots", "state", "services/web"] {
+            assert_eq!(may(passage) & OTHERS_ENTER, OTHERS_ENTER, "{passage}");
+        }
+        for closed in ["journal", "blobs", "services/web/output"] {
+            assert_eq!(may(closed), 0, "{closed}");
+        }
+        assert_eq!(may(""), OTHERS_ENTER, "nobody lists what is there");
+    }
+}

@@ -1,0 +1,229 @@
+//! Copies on a disk: on a member, and in a backup. All methods block.
+//!
+//! | in `OWNER/COMPONENT` | |
+//! |---|---|
+//! | `TIME.list` | the names of a copy's objects |
+//! | `TIME.head` | written last and removed first |
+//! | `objects/NAME` | an object and its checksum |
+
+use std::collections::{BTreeSet, HashSet};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fs, io};
+
+use groundswell_api::calls::message::{batch_items, decode_names};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::wire::codec;
+use groundswell_release::disk::{write_atomic, write_many};
+
+use super::{Cipher, Head, StateCopy};
+
+/// Besides the newest two, the last copy of so many days is kept: damage to state is copied too.
+const DAYS_KEPT: usize = 3;
+const DAY_MS: u64 = 86_400_000;
+const KEEP_RETIRED: Duration = Duration::from_secs(30 * 86_400);
+/// Others' copies never take the last tenth of a disk, or if that is less, this much.
+const RESERVE_MAX: u64 = 2 << 30;
+
+#[derive(Clone)]
+pub struct CopyStore {
+    root: PathBuf,
+    bytes_max: Option<u64>,
+    /// The size of all objects, once counted. Writers hold the lock.
+    used: Arc<Mutex<Option<u64>>>,
+}
+
+impl CopyStore {
+    pub fn new(root: PathBuf, bytes_max: Option<u64>) -> Self {
+        Self { root, bytes_max, used: Arc::default() }
+    }
+
+    /// The complete copies.
+    pub fn copies(&self) -> Vec<StateCopy> {
+        entries(&self.root)
+            .iter()
+            .flat_map(|owner| entries(owner))
+            .flat_map(|folder| copies_in(&folder))
+            .collect()
+    }
+
+    /// Returns the names that are missing. Objects of an unfinished copy stay if this one has them too.
+    pub fn begin(&self, head: &Head, list: &[u8]) -> io::Result<Vec<Digest>> {
+        if Digest::of(list) != head.list {
+            return Err(damaged("the list of a copy"));
+        }
+        let mut used = self.lock();
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(self.folder(head).join("objects"))?;
+        write_atomic(&self.file(head, "list"), list, 0o600).map_err(io::Error::other)?;
+        self.prune(head, &mut used, |_, _| true)?;
+        let names: BTreeSet<Digest> = decode_names(list).into_iter().collect();
+        Ok(names.into_iter().filter(|name| !self.object(head, name).exists()).collect())
+    }
+
+    pub fn put(&self, head: &Head, batch: &[u8]) -> io::Result<()> {
+        let objects: Vec<_> = batch_items(batch)
+            .map(|(name, bytes)| (name.to_string(), [bytes, &Digest::of(bytes).0].concat()))
+            .collect();
+        let (bytes, mut used) = (objects.iter().map(|(_, bytes)| bytes.len() as u64).sum(), self.lock());
+        if self.check_room(bytes, &mut used).is_err() {
+            self.prune(head, &mut used, |index, _| index == 0)?;
+            self.check_room(bytes, &mut used)?;
+        }
+        write_many(&self.folder(head).join("objects"), &objects)?;
+        *used = used.map(|used| used + bytes);
+        Ok(())
+    }
+
+    pub fn commit(&self, StateCopy { head, signed }: &StateCopy) -> io::Result<()> {
+        let mut used = self.lock();
+        if !self.names(head)?.iter().all(|name| self.object(head, name).exists()) {
+            return Err(damaged("an object of the copy"));
+        }
+        write_atomic(&self.file(head, "head"), &codec::encode(signed), 0o600).map_err(io::Error::other)?;
+        let mut days = BTreeSet::new();
+        self.prune(head, &mut used, |index, other| {
+            (days.insert(other.unix_ms / DAY_MS) && days.len() <= DAYS_KEPT) || index < 2
+        })
+    }
+
+    pub fn names(&self, head: &Head) -> io::Result<Vec<Digest>> {
+        let list = fs::read(self.file(head, "list")).ok().filter(|list| Digest::of(list) == head.list);
+        Ok(decode_names(&list.ok_or_else(|| damaged("the list of a copy"))?))
+    }
+
+    /// A damaged object is removed, so that it is sent again.
+    pub fn get(&self, head: &Head, name: &Digest) -> io::Result<Vec<u8>> {
+        let stored = match fs::read(self.object(head, name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            stored => stored?,
+        };
+        let intact = stored.split_last_chunk().filter(|(bytes, sum)| Digest::of(bytes).0 == **sum);
+        intact.map(|(bytes, _)| bytes.to_vec()).ok_or_else(|| self.discard(head, name))
+    }
+
+    pub(super) fn decrypt(&self, head: &Head, name: &Digest, cipher: &Cipher) -> io::Result<Vec<u8>> {
+        cipher.decrypt(name, self.get(head, name)?).ok_or_else(|| self.discard(head, name))
+    }
+
+    /// Decrypts every object. It goes on after damage, so that every bad one is removed.
+    pub fn verify(&self, head: &Head, cipher: &Cipher) -> io::Result<()> {
+        let errors: Vec<_> =
+            self.names(head)?.iter().filter_map(|name| self.decrypt(head, name, cipher).err()).collect();
+        errors.into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// Removes the copies of machines that were retired long ago.
+    pub fn remove_retired(&self, is_member: impl Fn(&NodeId) -> bool) -> io::Result<()> {
+        for folder in entries(&self.root) {
+            let Some(owner) = name_of(&folder) else { continue };
+            let mark = folder.join(".retired");
+            match mark.metadata().and_then(|found| found.modified()) {
+                Ok(_) if is_member(&owner) => fs::remove_file(mark)?,
+                Ok(since) if since.elapsed().is_ok_and(|time| time > KEEP_RETIRED) => {
+                    *self.lock() = None;
+                    fs::remove_dir_all(folder)?;
+                }
+                Err(_) if !is_member(&owner) => fs::write(mark, [])?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps `head`, and those copies beside it that `keep` chooses, which sees the newest first.
+    fn prune(
+        &self,
+        head: &Head,
+        used: &mut Option<u64>,
+        mut keep: impl FnMut(usize, &Head) -> bool,
+    ) -> io::Result<()> {
+        let (folder, mut kept) = (self.folder(head), vec![head.clone()]);
+        for (index, other) in copies_in(&folder).into_iter().map(|copy| copy.head).enumerate() {
+            if keep(index, &other) || other.unix_ms == head.unix_ms {
+                kept.push(other);
+            } else {
+                fs::remove_file(self.file(&other, "head"))?;
+            }
+        }
+        let needed: HashSet<Digest> =
+            kept.iter().flat_map(|head| self.names(head).unwrap_or_default()).collect();
+        for object in entries(&folder.join("objects"))
+            .iter()
+            .filter(|path| name_of(path).is_some_and(|name| !needed.contains(&name)))
+        {
+            *used = used.map(|used| used.saturating_sub(size(object)));
+            fs::remove_file(object)?;
+        }
+        let is_unused =
+            |path: &&PathBuf| path.is_file() && kept.iter().all(|head| name_of(path) != Some(head.unix_ms));
+        entries(&folder).iter().filter(is_unused).try_for_each(fs::remove_file)
+    }
+
+    fn check_room(&self, bytes: u64, used: &mut Option<u64>) -> io::Result<()> {
+        let Some(most) = self.bytes_max else { return Ok(()) };
+        let folders = || entries(&self.root).into_iter().flat_map(|owner| entries(&owner));
+        let used = *used.get_or_insert_with(|| {
+            folders().flat_map(|folder| entries(&folder.join("objects"))).map(|object| size(&object)).sum()
+        });
+        let disk = rustix::fs::statvfs(&self.root)?;
+        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        if used + bytes > most {
+            Err(io::Error::other("it keeps as much as its `copies_bytes_max` allows"))
+        } else if free < bytes + RESERVE_MAX.min(total / 10) {
+            Err(io::Error::other("its disk is nearly full"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn discard(&self, head: &Head, name: &Digest) -> io::Error {
+        // A backup may be read-only.
+        let _ = fs::remove_file(self.object(head, name));
+        damaged("an object of the copy")
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<u64>> {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn folder(&self, head: &Head) -> PathBuf {
+        self.root.join(head.owner.to_string()).join(head.component.as_str())
+    }
+
+    fn file(&self, head: &Head, kind: &str) -> PathBuf {
+        self.folder(head).join(format!("{}.{kind}", head.unix_ms))
+    }
+
+    fn object(&self, head: &Head, name: &Digest) -> PathBuf {
+        self.folder(head).join("objects").join(name.to_string())
+    }
+}
+
+/// The newest first.
+fn copies_in(folder: &Path) -> Vec<StateCopy> {
+    let heads =
+        entries(folder).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "head"));
+    let mut copies: Vec<_> =
+        heads.filter_map(|path| StateCopy::open(codec::decode(&fs::read(path).ok()?).ok()?)).collect();
+    copies.sort_by_key(|copy| std::cmp::Reverse(copy.head.unix_ms));
+    copies
+}
+
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+fn name_of<T: std::str::FromStr>(path: &Path) -> Option<T> {
+    path.file_stem()?.to_str()?.parse().ok()
+}
+
+fn size(path: &Path) -> u64 {
+    path.metadata().map_or(0, |found| found.len())
+}
+
+fn damaged(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is missing or damaged"))
+}

@@ -1,0 +1,150 @@
+//! Sends snapshots to stores in this process, and fetches them into another data folder.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::{fs, io};
+
+use groundswell_api::calls::{Answers, Call, Caller, CopyView, message};
+use groundswell_protocol::identity::KeyPair;
+use groundswell_release::encryption::sealing::unseal;
+
+use super::sending::{Outgoing, Owner};
+use super::*;
+use crate::snapshots::{Reason, Snapshot, Snapshots};
+
+const HOLDERS: [NodeId; 2] = [PublicKey([0; 32]), PublicKey([1; 32])];
+
+struct Fleet {
+    folder: tempfile::TempDir,
+    stores: [CopyStore; 2],
+    sent: AtomicUsize,
+}
+
+impl Caller for Fleet {
+    async fn send(&self, node: NodeId, bytes: Vec<u8>) -> io::Result<Answers> {
+        self.sent.fetch_add(bytes.len(), Relaxed);
+        let (Call::Copy { head, step }, bytes) =
+            message::read(&mut &bytes[..], &mut groundswell_http::budget::Budget::new(usize::MAX, 0).share())
+                .await?
+        else {
+            panic!("another call")
+        };
+        let bytes = transfer::serve(
+            &self.stores[usize::from(node.0[0])],
+            &StateCopy::open(head).unwrap(),
+            step,
+            bytes,
+        )
+        .await?;
+        Ok(Box::new(io::Cursor::new(message::answer((), &bytes)?)))
+    }
+}
+
+impl Fleet {
+    fn new(bytes_max: Option<u64>) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir_all(folder.path().join("old/state/db")).unwrap();
+        Self {
+            stores: ["0", "1"].map(|name| CopyStore::new(folder.path().join(name), bytes_max)),
+            folder,
+            sent: 0.into(),
+        }
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.folder.path().join(path)
+    }
+
+    async fn copy(&self, content: &[u8], unix_ms: u64) -> (StateCopy, CopyView) {
+        fs::write(self.path("old/state/db/customers"), content).unwrap();
+        let snapshots = Snapshots::new(&self.path("old"), "db");
+        let snapshot = Snapshot {
+            unix_ms,
+            ..snapshots.create(&[self.path("old/state/db")], "1", Reason::Manual).unwrap()
+        };
+        let owner = Owner {
+            identity: KeyPair::from_seed(&[1; 32]),
+            name: "old".to_owned(),
+            recovery_key: recovery_key().public(),
+        };
+        let outgoing =
+            Outgoing::new(owner, ComponentName::new("db").unwrap(), snapshots, snapshot).await.unwrap();
+        (outgoing.copy.clone(), outgoing.send(self, &HOLDERS, 2, None).await)
+    }
+
+    async fn restore(&self, copy: &StateCopy) -> Vec<u8> {
+        let cipher = Cipher::new(&unseal(&copy.head.sealed_secret, &recovery_key()).unwrap());
+        let id = fetching::fetch(self, &self.path("new"), copy, &HOLDERS, cipher, Vec::new()).await.unwrap();
+        Snapshots::new(&self.path("new"), "db").restore(id).unwrap();
+        fs::read(self.path("new/state/db/customers")).unwrap()
+    }
+}
+
+fn recovery_key() -> KeyPair {
+    KeyPair::from_seed(&[2; 32])
+}
+
+fn noise(seed: u8, bytes: usize) -> Vec<u8> {
+    let mut noise = vec![0; bytes];
+    blake3::Hasher::new().update(&[seed]).finalize_xof().fill(&mut noise);
+    noise
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut all: Vec<_> =
+        entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect();
+    all.sort();
+    all
+}
+
+#[tokio::test]
+async fn holders_see_neither_names_nor_content() {
+    let fleet = Fleet::new(None);
+    let (copy, _) = fleet.copy(b"all customers", 1).await;
+    assert!(
+        files(&fleet.path("0"))
+            .iter()
+            .all(|file| !String::from_utf8_lossy(&fs::read(file).unwrap()).contains("customers"))
+    );
+    assert_eq!(fleet.restore(&copy).await, b"all customers");
+}
+
+#[tokio::test]
+async fn only_changes_travel_and_two_damaged_holders_make_one_whole() {
+    let (fleet, mut content) = (Fleet::new(None), noise(0, 6 << 20));
+    let (first, _) = fleet.copy(&content, 1).await;
+    for (holder, object) in [("0", 5), ("1", 9)] {
+        fs::write(&files(&fleet.path(holder))[object], b"rot").unwrap();
+    }
+    assert!(fleet.restore(&first).await == content);
+    let whole = fleet.sent.swap(0, Relaxed);
+    content[3 << 20] ^= 1;
+    let (second, _) = fleet.copy(&content, 2).await;
+    assert!(fleet.sent.load(Relaxed) < whole / 3);
+    assert!(fleet.restore(&second).await == content);
+}
+
+#[tokio::test]
+async fn the_newest_two_and_the_last_of_recent_days_stay() {
+    let fleet = Fleet::new(None);
+    for hour in [1, 25, 26, 49, 50, 73, 74, 75] {
+        fleet.copy(&[hour], u64::from(hour) * 3_600_000).await;
+    }
+    let mut kept = Vec::new();
+    for copy in fleet.stores[0].copies() {
+        kept.extend(fleet.restore(&copy).await);
+    }
+    assert_eq!(kept, [75, 74, 50, 26]);
+}
+
+#[tokio::test]
+async fn a_full_holder_drops_older_copies_but_never_the_newest() {
+    let fleet = Fleet::new(Some(250_000));
+    for time in 1..=3 {
+        assert_eq!(fleet.copy(&noise(time, 100_000), time.into()).await.1.holders, HOLDERS);
+    }
+    assert!(fleet.copy(&noise(4, 200_000), 4).await.1.problem.unwrap().contains("copies_bytes_max"));
+    assert!(fleet.restore(&fleet.stores[0].copies()[0]).await == noise(3, 100_000));
+}

@@ -1,0 +1,89 @@
+//! Moves a copy to or from a member. Both ways resume where they were cut off.
+
+use std::io;
+use std::sync::Arc;
+
+use groundswell_api::calls::message::{batch_items, decode_names, encode_names, fill_batch};
+use groundswell_api::calls::{BATCH_ITEMS, Call, Caller, CopyStep};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+
+use super::{CopyStore, StateCopy, blocking};
+
+/// Returns the object of a name. It may block.
+pub type ReadObject = Arc<dyn Fn(&Digest) -> io::Result<Vec<u8>> + Send + Sync>;
+
+/// `sent` is awaited after each batch, with its size.
+pub async fn push<F: Future<Output = ()>>(
+    caller: &impl Caller,
+    holder: NodeId,
+    copy: &StateCopy,
+    names: &[Digest],
+    read: &ReadObject,
+    sent: impl Fn(usize) -> F,
+) -> io::Result<()> {
+    let missing = decode_names(&call(caller, holder, copy, CopyStep::Begin, &encode_names(names)).await?);
+    let mut rest = &missing[..];
+    while !rest.is_empty() {
+        let (next, read) = (rest[..rest.len().min(BATCH_ITEMS)].to_vec(), Arc::clone(read));
+        let (batch, count) = blocking(move || fill_batch(&next, &*read)).await?;
+        call(caller, holder, copy, CopyStep::Put, &batch).await?;
+        rest = &rest[count..];
+        sent(batch.len()).await;
+    }
+    call(caller, holder, copy, CopyStep::Commit, &[]).await.map(drop)
+}
+
+/// `received` is told the size of each batch.
+pub async fn pull(
+    caller: &impl Caller,
+    holder: NodeId,
+    copy: &StateCopy,
+    store: &CopyStore,
+    received: impl Fn(usize),
+) -> io::Result<()> {
+    let list = call(caller, holder, copy, CopyStep::List, &[]).await?;
+    let missing = decode_names(&serve(store, copy, CopyStep::Begin, list).await?);
+    let mut rest = &missing[..];
+    while !rest.is_empty() {
+        let batch =
+            call(caller, holder, copy, CopyStep::Get, &encode_names(&rest[..rest.len().min(BATCH_ITEMS)]))
+                .await?;
+        let names: Vec<Digest> = batch_items(&batch).map(|(name, _)| name).collect();
+        rest = rest
+            .strip_prefix(&names[..])
+            .filter(|_| !names.is_empty())
+            .ok_or_else(|| io::Error::other("it sends other objects than those asked for"))?;
+        received(batch.len());
+        serve(store, copy, CopyStep::Put, batch).await?;
+    }
+    serve(store, copy, CopyStep::Commit, Vec::new()).await.map(drop)
+}
+
+/// Performs a step on a store, and returns the bytes of the answer.
+pub async fn serve(
+    store: &CopyStore,
+    copy: &StateCopy,
+    step: CopyStep,
+    bytes: Vec<u8>,
+) -> io::Result<Vec<u8>> {
+    let (store, copy) = (store.clone(), copy.clone());
+    blocking(move || match step {
+        CopyStep::Begin => Ok(encode_names(&store.begin(&copy.head, &bytes)?)),
+        CopyStep::Put => store.put(&copy.head, &bytes).map(|()| Vec::new()),
+        CopyStep::Commit => store.commit(&copy).map(|()| Vec::new()),
+        CopyStep::List => Ok(encode_names(&store.names(&copy.head)?)),
+        CopyStep::Get => Ok(fill_batch(&decode_names(&bytes), |name| store.get(&copy.head, name))?.0),
+    })
+    .await
+}
+
+async fn call(
+    caller: &impl Caller,
+    holder: NodeId,
+    copy: &StateCopy,
+    step: CopyStep,
+    bytes: &[u8],
+) -> io::Result<Vec<u8>> {
+    Ok(caller.call_with::<()>(holder, Call::Copy { head: copy.signed.clone(), step }, bytes).await?.1)
+}

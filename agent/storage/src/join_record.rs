@@ -1,0 +1,43 @@
+//! `join.json` in the data folder: what `swell join` was told.
+
+use std::path::Path;
+
+use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::names::is_label;
+use groundswell_release::disk::{read_json, write_json};
+use groundswell_release::joining::Token;
+use groundswell_release::problem::Problem;
+use serde::{Deserialize, Serialize};
+
+const FILE: &str = "join.json";
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct JoinRecord {
+    pub token: Token,
+    /// `None` stands for the host name, which differs between clones.
+    pub name: Option<String>,
+    pub labels: Labels,
+    pub elector: bool,
+    /// Besides those in the token.
+    pub peers: Vec<String>,
+}
+
+impl JoinRecord {
+    pub fn read(data: &Path) -> Result<Option<Self>, Problem> {
+        read_json(&data.join(FILE))
+    }
+
+    pub fn write(&self, data: &Path) -> Result<(), Problem> {
+        crate::access::ensure_data_folder(data).map_err(|error| Problem::writing(data, &error))?;
+        write_json(&data.join(FILE), self, 0o600)
+    }
+
+    pub fn name(&self) -> String {
+        self.name.clone().unwrap_or_else(host_name)
+    }
+}
+
+pub fn host_name() -> String {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    if is_label(&name) { name } else { "unnamed".to_owned() }
+}

@@ -1,0 +1,124 @@
+//! Makes a snapshot from the pieces that another machine exported.
+//!
+//! That machine may have been replaced because it was broken into. So nothing in its index may lead out of the folders
+//! that this machine allows for the component's state.
+
+use std::collections::HashSet;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+
+use super::content::Content;
+use super::error::{At, SnapshotError};
+use super::flush::Flush;
+use super::index::{self, Kind, Part, Record, to_path};
+use super::{Reason, Snapshot, Snapshots};
+
+impl Snapshots {
+    /// `allowed` are absolute, or relative to the agent's data. `read` returns the piece with a digest.
+    pub fn import(
+        &self,
+        owner: NodeId,
+        version: &str,
+        unix_ms: u64,
+        allowed: &[PathBuf],
+        index: impl Iterator<Item = io::Result<Vec<u8>>>,
+        read: impl Fn(&Digest) -> io::Result<Vec<u8>>,
+    ) -> Result<Snapshot, SnapshotError> {
+        self.add(version, Reason::Fetched, |_, snapshot| {
+            (snapshot.copy_of, snapshot.unix_ms) = (Some(owner), unix_ms);
+            let (content, mut flush) = (Content::of(self, snapshot.id), Flush::default());
+            let (mut writer, mut folders) = (index::Writer::create(self, snapshot.id)?, HashSet::new());
+            for piece in index {
+                let mut rest = &piece.at(&self.root)?[..];
+                while !rest.is_empty() {
+                    let record = index::read_record(&mut rest).at(&self.root)?;
+                    check(&record, allowed, &mut folders)?;
+                    match &record {
+                        Record::Entry { kind: Kind::File { length, .. }, .. } => {
+                            (snapshot.files, snapshot.bytes) =
+                                (snapshot.files + 1, snapshot.bytes.saturating_add(*length));
+                        }
+                        Record::Part(part @ Part::Chunk { digest, .. }) if !content.has(part) => {
+                            let bytes = read(digest).at(&self.root)?;
+                            content.add_chunk(part, &bytes, &mut flush)?;
+                            snapshot.added_bytes += bytes.len() as u64;
+                        }
+                        _ => {}
+                    }
+                    writer.push(&record)?;
+                }
+            }
+            flush.add(writer.finish()?);
+            flush.add(std::fs::File::open(self.chunks()).at(&self.root)?);
+            flush.finish().at(&self.root)
+        })
+    }
+}
+
+/// `folders` are those of the present root. An entry whose parent is not among them could be below a link.
+fn check(record: &Record, allowed: &[PathBuf], folders: &mut HashSet<PathBuf>) -> Result<(), SnapshotError> {
+    match record {
+        Record::Root { path, .. } => {
+            let path = to_path(path);
+            if path.components().any(|part| part == Component::ParentDir)
+                || !allowed.iter().any(|above| path.starts_with(above))
+            {
+                return Err(io::Error::other(
+                    "the copy has state there, which `allow.paths` in agent.toml does not allow",
+                ))
+                .at(path);
+            }
+            *folders = HashSet::from([PathBuf::new()]);
+        }
+        Record::Entry { path, kind, .. } => {
+            let is_inside = |path: &Path| {
+                path.file_name().is_some() && path.parent().is_some_and(|parent| folders.contains(parent))
+            };
+            let path = to_path(path);
+            if !is_inside(path) || matches!(kind, Kind::HardLink { first } if !is_inside(to_path(first))) {
+                return Err(io::Error::other("the copy has an entry outside its state folder")).at(path);
+            }
+            if matches!(kind, Kind::Folder) {
+                folders.insert(path.to_owned());
+            }
+        }
+        Record::Part(_) => {}
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::attributes::Attributes;
+    use super::*;
+
+    #[test]
+    fn no_record_leads_out_of_the_allowed_folders() {
+        let here = Path::new(".");
+        let entry = |path: &str, kind| Record::Entry {
+            path: path.into(),
+            attributes: Attributes::read(here, &here.metadata().unwrap()).unwrap(),
+            kind,
+        };
+        let root = |path: &str| Record::Root { path: path.into(), attributes: None };
+        let mut folders = HashSet::new();
+        let mut passes = |record: Record| check(&record, &["state/db".into()], &mut folders).is_ok();
+        for good in [
+            root("state/db"),
+            entry("a", Kind::Folder),
+            entry("a/link", Kind::Symlink { target: "/etc".into() }),
+        ] {
+            assert!(passes(good));
+        }
+        for path in ["/etc", "state/db/../web", "state/db2", ""] {
+            assert!(!passes(root(path)), "{path}");
+        }
+        for path in ["/x", "../x", "..", "a/..", "a/link/x", "b/x", ""] {
+            assert!(!passes(entry(path, Kind::Pipe)), "{path}");
+            assert!(!passes(entry("new", Kind::HardLink { first: path.into() })), "{path}");
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Snapshots of a component's state folders. They are private to the agent and leave it only encrypted.
+//!
+//! | in `snapshots/NAME` | |
+//! |---|---|
+//! | `ID/summary.json` | written last and removed first: a folder without it is garbage |
+//! | `ID/index` | every entry, and where its content is |
+//! | `ID/N`, `ID/N.sum` | a reflink of a large file, and its digest |
+//! | `chunks/DIGEST` | all other content, shared between snapshots |
+//! | `last-id` | keeps ids from repeating |
+//!
+//! Writers lock the folder. Readers do not, so that a long `verify` never keeps a stopped service waiting.
+
+#![cfg(target_os = "linux")]
+
+mod attributes;
+mod capture;
+mod content;
+mod error;
+mod export;
+mod flush;
+mod folder;
+mod import;
+mod index;
+mod restore;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use groundswell_release::disk::{parent, sync_directory};
+
+use content::Content;
+pub use error::SnapshotError;
+use error::{At, optional};
+pub(crate) use export::Export;
+pub use groundswell_api::snapshots::{Reason, Snapshot};
+use index::{Part, Record};
+
+const SUMMARY: &str = "summary.json";
+const LAST_ID: &str = "last-id";
+/// Writes to a mapped page leave a file's times alone until the kernel has written the page back, by default within
+/// 35 s. So only times that are much older show that a file is at rest.
+const SETTLE_TIME: Duration = Duration::from_secs(300);
+
+/// The snapshots of one component. All methods block.
+#[derive(Clone, Debug)]
+pub struct Snapshots {
+    data: PathBuf,
+    root: PathBuf,
+    settle_time: Duration,
+}
+
+impl Snapshots {
+    pub fn new(data: &Path, component: &str) -> Self {
+        // Fails only for an empty path.
+        let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
+        Self { root: data.join("snapshots").join(component), data, settle_time: SETTLE_TIME }
+    }
+
+    /// Durable on return. A missing folder counts as empty. A failure leaves nothing behind.
+    pub fn create(
+        &self,
+        folders: &[PathBuf],
+        version: &str,
+        reason: Reason,
+    ) -> Result<Snapshot, SnapshotError> {
+        self.add(version, reason, |previous, snapshot| capture::capture(self, folders, previous, snapshot))
+    }
+
+    pub fn create_for_job(
+        &self,
+        folders: &[PathBuf],
+        version: &str,
+        job: &str,
+    ) -> Result<Snapshot, SnapshotError> {
+        self.add(version, Reason::Scheduled, |previous, snapshot| {
+            snapshot.job = Some(job.to_owned());
+            capture::capture(self, folders, previous, snapshot)
+        })
+    }
+
+    /// `fill` writes the index and the content. It gets the id of the snapshot before.
+    fn add(
+        &self,
+        version: &str,
+        reason: Reason,
+        fill: impl FnOnce(Option<u64>, &mut Snapshot) -> Result<(), SnapshotError>,
+    ) -> Result<Snapshot, SnapshotError> {
+        self.create_root().at(&self.root)?;
+        let _lock = self.lock()?;
+        // Chunks of an interrupted snapshot may be torn, and must not be shared.
+        self.collect_garbage()?;
+        let snapshot = self.write(version, reason, fill).inspect_err(|_| {
+            // If this fails too, the next writer tries again.
+            let _ = self.collect_garbage();
+        })?;
+        if snapshot.reflinked_bytes > 0 {
+            self.hash_reflinks_later(snapshot.id);
+        }
+        Ok(snapshot)
+    }
+
+    /// The oldest first.
+    pub fn list(&self) -> Result<Vec<Snapshot>, SnapshotError> {
+        self.ids()?.into_iter().filter_map(|id| self.summary(id).transpose()).collect()
+    }
+
+    pub fn get(&self, id: u64) -> Result<Snapshot, SnapshotError> {
+        self.summary(id)?.ok_or(SnapshotError::NotFound { id })
+    }
+
+    /// The folders that restoring it would replace.
+    pub fn folders_of(&self, id: u64) -> Result<Vec<PathBuf>, SnapshotError> {
+        self.get(id)?;
+        let mut folders = Vec::new();
+        for record in index::read(self, id)? {
+            if let Record::Root { path, .. } = record? {
+                folders.push(self.data.join(index::to_path(&path)));
+            }
+        }
+        Ok(folders)
+    }
+
+    /// What a restore writes: neither holes nor reflinks take room.
+    pub fn bytes_to_restore(&self, id: u64) -> Result<u64, SnapshotError> {
+        index::read(self, id)?.try_fold(0_u64, |sum, record| match record? {
+            Record::Part(Part::Chunk { length, .. }) => Ok(sum.saturating_add(length)),
+            _ => Ok(sum),
+        })
+    }
+
+    /// Reads all of a snapshot and compares it with its digests.
+    pub fn verify(&self, id: u64) -> Result<(), SnapshotError> {
+        let checked = self.check_parts(id, |_| true);
+        // One that was removed meanwhile is not damaged.
+        self.get(id).and(checked)
+    }
+
+    /// Replaces the contents of the snapshot's folders, once all of it is unpacked and verified. If the process dies
+    /// meanwhile, the folders may be incomplete until the call is repeated.
+    pub fn restore(&self, id: u64) -> Result<(), SnapshotError> {
+        let _lock = self.lock()?;
+        self.get(id)?;
+        restore::restore(self, id)
+    }
+
+    /// Of the snapshots made for switches, keeps the newest `keep` and pinned ones. Returns the ids of those removed.
+    pub fn prune(&self, keep: usize, pinned: &[u64]) -> Result<Vec<u64>, SnapshotError> {
+        let Some(_lock) = self.lock()? else { return Ok(Vec::new()) };
+        let automatic = self
+            .list()?
+            .into_iter()
+            .rev()
+            .filter(|snapshot| matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore));
+        let ids: Vec<u64> =
+            automatic.skip(keep).map(|old| old.id).filter(|id| !pinned.contains(id)).collect();
+        self.discard(&ids)?;
+        Ok(ids)
+    }
+
+    /// Keeps the newest two, since the older one may still be on its way to other members.
+    pub fn prune_scheduled(&self) -> Result<(), SnapshotError> {
+        self.prune_of_job(None, 2)
+    }
+
+    /// Keeps the newest scheduled snapshots of a maintenance job, or of none.
+    pub fn prune_of_job(&self, job: Option<&str>, keep: usize) -> Result<(), SnapshotError> {
+        let _lock = self.lock()?;
+        let is_own =
+            |snapshot: &Snapshot| snapshot.reason == Reason::Scheduled && snapshot.job.as_deref() == job;
+        let scheduled = self.list()?.into_iter().rev().filter(is_own);
+        self.discard(&scheduled.skip(keep).map(|old| old.id).collect::<Vec<_>>())
+    }
+
+    pub fn remove(&self, id: u64) -> Result<(), SnapshotError> {
+        let _lock = self.lock()?;
+        self.get(id)?;
+        self.discard(&[id])
+    }
+
+    fn folder(&self, id: u64) -> PathBuf {
+        self.root.join(id.to_string())
+    }
+
+    fn chunks(&self) -> PathBuf {
+        self.root.join("chunks")
+    }
+
+    fn create_root(&self) -> io::Result<()> {
+        if self.chunks().exists() {
+            return Ok(());
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(self.chunks())?;
+        sync_directory(parent(&self.root))?;
+        sync_directory(&self.data)
+    }
+
+    /// `None` if there never was a snapshot.
+    fn lock(&self) -> Result<Option<File>, SnapshotError> {
+        optional(File::open(&self.root).and_then(|root| root.lock().map(|()| root))).at(&self.root)
+    }
+
+    /// Rising, with those that are unfinished or half removed.
+    fn ids(&self) -> Result<Vec<u64>, SnapshotError> {
+        let names = optional(folder::names(&self.root)).at(&self.root)?.unwrap_or_default();
+        let mut ids: Vec<u64> = names.iter().filter_map(|name| name.to_str()?.parse().ok()).collect();
+        ids.sort_unstable();
+        Ok(ids)
+    }
+
+    /// A snapshot with a damaged summary can still be restored, and counts as manual.
+    fn summary(&self, id: u64) -> Result<Option<Snapshot>, SnapshotError> {
+        let path = self.folder(id).join(SUMMARY);
+        let bytes = optional(fs::read(&path)).at(&path)?;
+        Ok(bytes.map(|bytes| Snapshot { id, ..serde_json::from_slice(&bytes).unwrap_or_default() }))
+    }
+
+    fn write(
+        &self,
+        version: &str,
+        reason: Reason,
+        fill: impl FnOnce(Option<u64>, &mut Snapshot) -> Result<(), SnapshotError>,
+    ) -> Result<Snapshot, SnapshotError> {
+        let previous = self.ids()?.pop();
+        let id = self.begin(previous).at(&self.root)?;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+        let mut snapshot =
+            Snapshot { id, version: version.to_owned(), reason, unix_ms, ..Snapshot::default() };
+        fill(previous, &mut snapshot)?;
+        let path = self.folder(id).join(SUMMARY);
+        write_durably(&path, &serde_json::to_vec(&snapshot).at(&path)?).at(&path)?;
+        Ok(snapshot)
+    }
+
+    /// Takes the next id. Its folder is durable before any chunk is written, as the sign of an interruption.
+    fn begin(&self, previous: Option<u64>) -> io::Result<u64> {
+        let path = self.root.join(LAST_ID);
+        let last = optional(fs::read(&path))?.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let id = previous.max(last).unwrap_or(0).saturating_add(1);
+        fs::create_dir(self.folder(id))?;
+        write_durably(&path, id.to_string().as_bytes())?;
+        Ok(id)
+    }
+
+    /// Reading the files would take far longer than linking them, and the service is waiting. Whatever this thread
+    /// does not get to is hashed when it is first read.
+    fn hash_reflinks_later(&self, id: u64) {
+        let (snapshots, content) = (self.clone(), Content::of(self, id));
+        let _ = std::thread::Builder::new()
+            .name("snapshot-hash".to_owned())
+            .spawn(move || snapshots.check_parts(id, |part| content.lacks_digest(part)));
+    }
+
+    fn check_parts(&self, id: u64, wanted: impl Fn(&Part) -> bool) -> Result<(), SnapshotError> {
+        let content = Content::of(self, id);
+        let mut outcome = Ok(());
+        for record in index::read(self, id)? {
+            if let Record::Part(part) = record?
+                && wanted(&part)
+            {
+                // Goes on after damage, so that every bad part is set aside.
+                outcome = outcome.and(content.check(&part));
+            }
+        }
+        outcome
+    }
+
+    /// Needs no free space.
+    fn discard(&self, ids: &[u64]) -> Result<(), SnapshotError> {
+        for folder in ids.iter().map(|id| self.folder(*id)) {
+            fs::remove_file(folder.join(SUMMARY)).and_then(|()| sync_directory(&folder)).at(&folder)?;
+        }
+        self.collect_garbage()
+    }
+
+    fn collect_garbage(&self) -> Result<(), SnapshotError> {
+        let live: Vec<u64> = self.list()?.iter().map(|snapshot| snapshot.id).collect();
+        let dead: Vec<u64> = self.ids()?.into_iter().filter(|id| !live.contains(id)).collect();
+        if dead.is_empty() {
+            return Ok(());
+        }
+        self.remove_chunks_except_of(&live)?;
+        dead.iter().map(|id| self.folder(*id)).try_for_each(|folder| {
+            // A reader may add one last digest.
+            fs::remove_dir_all(&folder).or_else(|_| fs::remove_dir_all(&folder)).at(&folder)
+        })
+    }
+
+    fn remove_chunks_except_of(&self, live: &[u64]) -> Result<(), SnapshotError> {
+        let mut used = HashSet::new();
+        for id in live {
+            let records = match index::read(self, *id) {
+                Err(SnapshotError::Damaged { .. }) => continue,
+                records => records?,
+            };
+            for record in records {
+                if let Record::Part(Part::Chunk { digest, .. }) = record? {
+                    used.insert(digest);
+                }
+            }
+        }
+        optional(content::retain_chunks(&self.chunks(), &used)).map(drop).at(&self.chunks())
+    }
+}
+
+fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(parent(path))?;
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    sync_directory(parent(path))
+}

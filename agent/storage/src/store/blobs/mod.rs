@@ -1,0 +1,328 @@
+//! [`BlobStore`]: content-addressed storage in one directory.
+//!
+//! A blob becomes visible only when it is complete, verified and on disk. A crash leaves only complete blobs and
+//! resumable partial ones. Small blobs from peers are not synced: see `small`.
+//!
+//! **Corrupt data is never returned.** [`BlobStore::open_blob`] verifies a blob once per run, [`BlobStore::read`] every
+//! time, and [`BlobStore::read_piece`] checks each piece against its hash. A blob that fails is removed and reported as
+//! [`StoreError::Damaged`].
+//!
+//! The store does not know what blobs mean or who needs them. All calls block, so async callers use the blocking pool.
+
+mod error;
+mod folder;
+mod index;
+mod partial;
+mod small;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::transfer::{PieceHashes, PieceHashesBuilder, piece_range};
+
+pub use error::StoreError;
+pub use partial::PartialBlob;
+pub use small::SMALL_BYTES_MAX;
+
+use error::IoContext;
+use folder::Folder;
+use index::Index;
+
+/// Size limit of [`BlobStore::read`]; larger blobs are opened as files.
+pub const READ_BYTES_MAX: u64 = 64 << 20;
+
+#[derive(Clone, Copy, Debug)]
+pub struct StoreLimits {
+    /// Limit over all blobs. Partial ones count at their full size.
+    pub total_bytes: u64,
+}
+
+/// A folder of blobs. Clones share it; one process opens a folder once.
+#[derive(Clone)]
+pub struct BlobStore {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    folder: Folder,
+    index: Mutex<Index>,
+}
+
+impl Inner {
+    fn index(&self) -> MutexGuard<'_, Index> {
+        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BlobStore {
+    /// Opens or creates the store. Removes temporary and truncated files, and ignores unknown ones.
+    pub fn open(directory: &Path, limits: StoreLimits) -> Result<Self, StoreError> {
+        let folder = Folder::open(directory)?;
+        let (complete, partial) = (folder.scan_complete()?, folder.scan_partial()?);
+        folder.sweep_piece_hashes(&complete.iter().chain(&partial).copied().collect())?;
+        let index = Index::new(limits.total_bytes, complete, partial);
+        Ok(Self { inner: Arc::new(Inner { folder, index: Mutex::new(index) }) })
+    }
+
+    /// Whether the blob is complete. Records the query for [`Self::queried_since`], since the publisher will skip the
+    /// upload.
+    pub fn query(&self, digest: &Digest) -> bool {
+        self.inner.index().query(digest)
+    }
+
+    pub fn is_complete(&self, digest: &Digest) -> bool {
+        self.bytes(digest).is_some()
+    }
+
+    /// The blobs queried after `since` and not uploaded afterwards. A publisher skips blobs that the store or a slot
+    /// has, and until its manifest arrives nothing else protects them from removal.
+    pub fn queried_since(&self, since: Option<Instant>) -> BTreeSet<Digest> {
+        self.inner.index().queried_since(since)
+    }
+
+    pub fn forget_queries(&self, blobs: &BTreeSet<Digest>) {
+        self.inner.index().forget_queries(blobs);
+    }
+
+    /// The size of a complete blob.
+    pub fn bytes(&self, digest: &Digest) -> Option<u64> {
+        self.inner.index().complete_bytes(digest)
+    }
+
+    /// The complete blobs.
+    pub fn digests(&self) -> Vec<Digest> {
+        self.inner.index().complete_digests()
+    }
+
+    /// Checks that `bytes` more fit within the limit and on a writable disk, so that a fetch can fail early. Reserves
+    /// nothing.
+    pub fn check_space(&self, bytes: u64) -> Result<(), StoreError> {
+        self.inner.index().check(bytes)?;
+        self.inner.folder.check_space(bytes)
+    }
+
+    /// Bytes stored or reserved.
+    pub fn total_bytes(&self) -> u64 {
+        self.inner.index().total()
+    }
+
+    /// Stores `content`, unless present, and returns its digest.
+    pub fn insert(&self, content: &[u8]) -> Result<Digest, StoreError> {
+        let hashes = PieceHashes::of(content)?;
+        self.store(hashes.blob(), hashes.bytes(), |file| {
+            file.write_all(content).during("write", display_name(&hashes.blob()).as_ref())?;
+            Ok(hashes.clone())
+        })?;
+        Ok(hashes.blob())
+    }
+
+    /// Streams a blob into the store, verifying its size and digest. Reads nothing if it is present.
+    pub fn import(&self, mut reader: impl Read, expected: Digest, bytes: u64) -> Result<(), StoreError> {
+        self.store(expected, bytes, |file| copy_verified(&mut reader, file, expected, bytes))
+    }
+
+    /// The whole content of a blob of at most [`READ_BYTES_MAX`], verified; `None` if it is not here.
+    pub fn read(&self, digest: &Digest) -> Result<Option<Vec<u8>>, StoreError> {
+        let Some(bytes) = self.bytes(digest) else { return Ok(None) };
+        if bytes > READ_BYTES_MAX {
+            return Err(StoreError::TooLargeToRead { digest: *digest, bytes });
+        }
+        let mut content = Vec::with_capacity(usize::try_from(bytes + 1).unwrap_or(0));
+        let read = self.open_file(digest, bytes)?.take(bytes + 1).read_to_end(&mut content);
+        if read.is_err() || Digest::of(&content) != *digest {
+            return Err(self.discard_damaged(digest, bytes));
+        }
+        self.inner.index().set_checked(digest);
+        Ok(Some(content))
+    }
+
+    /// Opens a blob's file, verifying it on first use in this run; `None` if absent.
+    pub fn open_blob(&self, digest: &Digest) -> Result<Option<File>, StoreError> {
+        let Some(bytes) = self.bytes(digest) else { return Ok(None) };
+        let file = self.open_file(digest, bytes)?;
+        if !self.inner.index().is_checked(digest) {
+            self.verify_file(&file, digest, bytes)?;
+        }
+        Ok(Some(file))
+    }
+
+    /// Piece number `piece` of a blob, verified; `None` if the blob is not here or has no such piece.
+    pub fn read_piece(&self, digest: &Digest, piece: u32) -> Result<Option<Vec<u8>>, StoreError> {
+        let Some(hashes) = self.piece_hashes(digest)? else { return Ok(None) };
+        let Some((offset, length)) = piece_range(hashes.bytes(), piece) else { return Ok(None) };
+        let mut data = vec![0; length as usize];
+        let read = self.open_file(digest, hashes.bytes())?.read_exact_at(&mut data, offset);
+        if read.is_err() || !hashes.verify(piece, &data) {
+            return Err(self.discard_damaged(digest, hashes.bytes()));
+        }
+        Ok(Some(data))
+    }
+
+    /// The piece hashes of a complete blob: cached in memory or on disk, or else computed.
+    pub fn piece_hashes(&self, digest: &Digest) -> Result<Option<Arc<PieceHashes>>, StoreError> {
+        let (cached, bytes) = {
+            let mut index = self.inner.index();
+            (index.piece_hashes(digest), index.complete_bytes(digest))
+        };
+        let Some(bytes) = bytes else { return Ok(None) };
+        if cached.is_some() {
+            return Ok(cached);
+        }
+        let hashes = match self.inner.folder.load_piece_hashes(digest, bytes) {
+            Some(hashes) => Arc::new(hashes),
+            None => {
+                let file = self.open_file(digest, bytes)?;
+                self.verify_file(&file, digest, bytes)?
+            }
+        };
+        self.inner.index().cache_piece_hashes(&hashes);
+        Ok(Some(hashes))
+    }
+
+    /// Starts or resumes writing a blob piece by piece, verifying pieces from an earlier run. Reserves the full size. A
+    /// blob has one writer at a time.
+    pub fn partial(&self, digest: Digest, bytes: u64) -> Result<PartialBlob, StoreError> {
+        PartialBlob::open(self.inner.clone(), digest, bytes)
+    }
+
+    /// Removes every blob that is not in `keep`, except unfinished ones that are being written. Goes on
+    /// after a file that cannot be removed and returns the first such error.
+    pub fn retain(&self, keep: &BTreeSet<Digest>) -> Result<(), StoreError> {
+        self.retain_as_of(keep, Instant::now())
+    }
+
+    /// Like [`Self::retain`], but also keeps blobs that arrived after `listed_at`.
+    pub fn retain_as_of(&self, keep: &BTreeSet<Digest>, listed_at: Instant) -> Result<(), StoreError> {
+        let (complete, partial) = self.inner.index().removable(keep, listed_at);
+        let mut outcome = Ok(());
+        for (digest, bytes) in complete {
+            self.inner.index().forget_complete(&digest);
+            outcome = outcome.and(self.inner.folder.remove_complete(&digest, bytes));
+        }
+        for (digest, bytes) in partial {
+            self.inner.index().forget_partial(digest, bytes, false);
+            outcome = outcome.and(self.inner.folder.remove_partial(&digest, bytes));
+        }
+        outcome
+    }
+
+    /// Reserves space, lets `fill` write a temporary file, and publishes it.
+    fn store(
+        &self,
+        digest: Digest,
+        bytes: u64,
+        fill: impl FnOnce(&mut File) -> Result<PieceHashes, StoreError>,
+    ) -> Result<(), StoreError> {
+        if self.is_complete(&digest) {
+            return Ok(());
+        }
+        self.inner.index().reserve(bytes)?;
+        let written = self.inner.folder.new_file().and_then(|mut file| {
+            let hashes = fill(file.as_file_mut())?;
+            self.inner.folder.publish(file, &digest, bytes)?;
+            Ok(hashes)
+        });
+        match written {
+            Ok(hashes) => {
+                self.inner.index().insert_complete(digest, bytes);
+                self.inner.try_save_piece_hashes(&hashes);
+                Ok(())
+            }
+            Err(refused) => {
+                self.inner.index().release(bytes);
+                Err(refused)
+            }
+        }
+    }
+
+    fn open_file(&self, digest: &Digest, bytes: u64) -> Result<File, StoreError> {
+        let path = self.inner.folder.complete_path(digest, bytes);
+        match File::open(&path) {
+            Err(error) if !super::is_out_of_resources(&error) => Err(self.discard_damaged(digest, bytes)),
+            opened => opened.during("open", &path),
+        }
+    }
+
+    /// Hashes the whole file. The result is trusted until the store is reopened.
+    fn verify_file(&self, file: &File, digest: &Digest, bytes: u64) -> Result<Arc<PieceHashes>, StoreError> {
+        let hashes =
+            hash_file_range(file, 0, bytes).ok().filter(|piece_hashes| piece_hashes.blob() == *digest);
+        let Some(hashes) = hashes else { return Err(self.discard_damaged(digest, bytes)) };
+        self.inner.index().set_checked(digest);
+        self.inner.try_save_piece_hashes(&hashes);
+        Ok(Arc::new(hashes))
+    }
+
+    /// Removes a corrupt blob and returns the error to report.
+    fn discard_damaged(&self, digest: &Digest, bytes: u64) -> StoreError {
+        self.inner.index().forget_complete(digest);
+        if let Err(refused) = self.inner.folder.remove_complete(digest, bytes) {
+            tracing::warn!(blob = %digest.short(), error = %refused, "a damaged blob cannot be removed");
+        }
+        StoreError::Damaged { digest: *digest }
+    }
+}
+
+impl Inner {
+    /// The file is only a cache, so failure is harmless.
+    fn try_save_piece_hashes(&self, hashes: &PieceHashes) {
+        if let Err(refused) = self.folder.save_piece_hashes(hashes) {
+            tracing::debug!(blob = %hashes.blob().short(), error = %refused, "could not save piece hashes");
+        }
+    }
+}
+
+/// Computes the piece hashes and digest of a file range.
+pub fn hash_file_range(file: &File, offset: u64, bytes: u64) -> Result<PieceHashes, StoreError> {
+    let mut builder = PieceHashesBuilder::new(bytes)?;
+    let mut data = Vec::new();
+    let mut at = offset;
+    while let Some(length) = builder.next_length().filter(|length| *length > 0) {
+        data.resize(length as usize, 0);
+        file.read_exact_at(&mut data, at).map_err(StoreError::Source)?;
+        builder.push(&data)?;
+        at += u64::from(length);
+    }
+    Ok(builder.finish()?)
+}
+
+fn copy_verified(
+    reader: &mut impl Read,
+    file: &mut File,
+    expected: Digest,
+    bytes: u64,
+) -> Result<PieceHashes, StoreError> {
+    let mut builder = PieceHashesBuilder::new(bytes)?;
+    let wrong = |why: String| StoreError::WrongContent { expected, why };
+    let mut data = Vec::new();
+    while let Some(length) = builder.next_length().filter(|length| *length > 0) {
+        data.clear();
+        reader.take(u64::from(length)).read_to_end(&mut data).map_err(StoreError::Source)?;
+        if data.len() != length as usize {
+            return Err(wrong(format!("it ended before its announced {bytes} bytes")));
+        }
+        builder.push(&data)?;
+        file.write_all(&data).during("write", display_name(&expected).as_ref())?;
+    }
+    if reader.read(&mut [0]).map_err(StoreError::Source)? != 0 {
+        return Err(wrong(format!("it is longer than its announced {bytes} bytes")));
+    }
+    let hashes = builder.finish()?;
+    if hashes.blob() != expected {
+        return Err(wrong(format!("its digest is {}", hashes.blob())));
+    }
+    Ok(hashes)
+}
+
+/// Names a temporary file in errors, since its real name is random.
+fn display_name(digest: &Digest) -> String {
+    format!("blob {}", digest.short())
+}
