@@ -375,7 +375,8 @@ mod tests {
         known.sort_unstable();
         assert_eq!(names, known);
         let shown = default_template();
-        for field in PLAN_FIELDS {
+        let seldom_set = ["hold_permille", "stop_permille", "beacon_ms"];
+        for field in PLAN_FIELDS.into_iter().filter(|field| !seldom_set.contains(field)) {
             assert!(
                 shown.contains(&format!("{field} = ")) || shown.contains(&format!("[{field}")),
                 "{field}"

@@ -31,9 +31,6 @@ const OPTIONS: &str = r#"
 # [live]                         # it is restarted when this fails
 # http = "/health"
 
-# [metrics]                      # Prometheus text; without this, /metrics is tried on the ports that speak HTTP
-# port = "http"
-
 # [scaling]                      # targets for each instance, within `instances`
 # cpu = 0.5
 

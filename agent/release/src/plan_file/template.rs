@@ -1,4 +1,4 @@
-//! A plan file to start from, with every field explained.
+//! A plan file to start from, with its fields explained.
 
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::preset::Preset;
@@ -36,18 +36,9 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
         (time("stage", plan.stage_s), "how long an open machine may take to begin before another is opened"),
         (time("hold", plan.hold_s), "how long the rollout may stall; if left out, it grows to fit a wave"),
         (
-            format!("hold_permille = {}", plan.hold_permille),
-            "failed or doubtful thousandths of the open machines that hold it",
-        ),
-        (
-            format!("stop_permille = {}", plan.stop_permille),
-            "failed thousandths that stop it and send every machine back",
-        ),
-        (
             time("revert_spread", plan.revert_spread_s),
             "after a stop, healthy machines spread their reverts over this time",
         ),
-        (format!("beacon_ms = {}", plan.beacon_ms), "a machine that misses three beacons counts as silent"),
         (
             format!("lane = \"{}\"", plan.lane.as_str()),
             "critical, high, normal or low: which release goes first on a machine",
@@ -62,7 +53,7 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
 {mark}waves = {waves:?}
 {pace}
 {more}{GATES}
-# 2 judges by probes and measurements, and needs agent 0.2. 1 judges by probes alone. Without this line it is 2
+# 2 judges by probes and measurements. 1 judges by probes alone. Without this line it is 2
 # for a release with a component.toml, and for a plan with `preset`, `rules`, `without` or `objective`.
 {mark}judge = {judge}
 
@@ -116,7 +107,6 @@ const REST: &str = r#"# The usual rules of judge 2. Each applies on the machines
 # initial_delay_ms = 0
 # period_ms = 10000
 # timeout_ms = 1000
-# success_threshold = 1
 # failure_threshold = 3
 #
 # [[probes]]
