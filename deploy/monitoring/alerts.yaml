@@ -59,7 +59,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The fleet's policy expires within 30 days, or has expired
-          description: Run `swell fleet rotate --socket SOCKET` where the keys are.
+          description: Run `swell fleet rotate` where the keys are.
 
       - alert: GroundswellFleetAlarm
         expr: max by (fleet, case) (increase(groundswell_alarms_total{case=~"conflict|pin_lost"}[30m])) > 0
@@ -134,7 +134,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.component }} fails its probes on {{ $labels.instance }}'
-          description: Read the reason in `swell status` there, then `swell component logs {{ $labels.component }}`.
+          description: Read the reason in `swell status` there, then `swell logs {{ $labels.component }}`.
 
       - alert: GroundswellMachineBehind
         expr: max without (reason) (groundswell_component_behind{reason!~"pinned|window"}) == 1
@@ -151,14 +151,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A stop or hold rule of {{ $labels.component }} fires on {{ $labels.instance }}
-          description: Find the rule in `swell status` there, then read `swell component logs {{ $labels.component }}`.
+          description: Find the rule in `swell status` there, then read `swell logs {{ $labels.component }}`.
 
       - alert: GroundswellServiceTrouble
         expr: increase(groundswell_service_steps_total{case=~"failure|heal_.+"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: A component on {{ $labels.instance }} failed or needed healing ({{ $labels.case }})
-          description: Find the component in the agent's log, then read its output with `swell component logs`.
+          description: Find the component in the agent's log, then read its output with `swell logs`.
 
       - alert: GroundswellDiskRunningOut
         expr: groundswell_running_out{what="disk"} > 0
