@@ -8,7 +8,7 @@ use std::cell::Cell;
 use datalogic_rs::bumpalo::Bump;
 use datalogic_rs::operator::EvalContext;
 use datalogic_rs::{ArenaExt, CustomOperator, DataValue};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 pub(super) const OPERATOR: &str = "flagd_metered";
 const BYTES_MAX: usize = 16 << 20;
@@ -23,24 +23,16 @@ thread_local! {
     static LEFT: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// The same rule, counting.
-pub(super) fn metered(rule: &Value) -> Value {
+/// One operation of a rule, counting what it reads or what its loop yields.
+pub(super) fn metered(mut operation: Map<String, Value>) -> Value {
     let counted = |rule: Value| json!({ OPERATOR: [rule] });
-    match rule {
-        Value::Array(items) => items.iter().map(metered).collect(),
-        Value::Object(table) => {
-            let mut table = table.clone();
-            for (name, arguments) in &mut table {
-                *arguments = metered(arguments);
-                if let Some(body) = arguments.get_mut(1).filter(|_| LOOPS.contains(&name.as_str())) {
-                    *body = counted(body.take());
-                }
-            }
-            let reads = table.contains_key("var") || table.contains_key("val");
-            if reads { counted(table.into()) } else { table.into() }
+    for (name, arguments) in &mut operation {
+        if let Some(body) = arguments.get_mut(1).filter(|_| LOOPS.contains(&name.as_str())) {
+            *body = counted(body.take());
         }
-        other => other.clone(),
     }
+    let reads = operation.contains_key("var") || operation.contains_key("val");
+    if reads { counted(operation.into()) } else { operation.into() }
 }
 
 /// Runs one evaluation.

@@ -7,7 +7,7 @@ use datalogic_rs::operator::EvalContext;
 use datalogic_rs::{
     ArenaExt, CustomOperator, DataValue, DivisionByZeroHandling, Engine, EvaluationConfig, Logic,
 };
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::fractional::Fractional;
 use super::meter::{self, Meter, metered, within_limit};
@@ -69,15 +69,14 @@ pub(super) fn resolve(rule: &Value, document: &Value) -> Result<Value, String> {
     inner(rule, &document["$evaluators"], 0, &mut 0)
 }
 
-fn with_own_operators(rule: &Value) -> Value {
+/// The rule as the engine gets it: with our operators, and metered.
+fn prepare(rule: &Value) -> Value {
     let rename = |key: &str| OWN.iter().find(|(name, _)| *name == key).map_or(key, |(_, own)| own).to_owned();
     match rule {
-        Value::Array(items) => items.iter().map(with_own_operators).collect(),
-        Value::Object(table) => table
-            .iter()
-            .map(|(key, value)| (rename(key), with_own_operators(value)))
-            .collect::<Map<_, _>>()
-            .into(),
+        Value::Array(items) => items.iter().map(prepare).collect(),
+        Value::Object(table) => {
+            metered(table.iter().map(|(key, value)| (rename(key), prepare(value))).collect())
+        }
         other => other.clone(),
     }
 }
@@ -85,10 +84,7 @@ fn with_own_operators(rule: &Value) -> Value {
 impl Rule {
     pub(super) fn compile(rule: &Value, fractional: Fractional) -> Result<Self, String> {
         let engine = &ENGINES[fractional as usize];
-        engine
-            .compile(&metered(&with_own_operators(rule)))
-            .map(|logic| Self(logic, engine))
-            .map_err(|error| error.to_string())
+        engine.compile(&prepare(rule)).map(|logic| Self(logic, engine)).map_err(|error| error.to_string())
     }
 
     pub(super) fn evaluate(&self, context: &Value) -> Result<Value, String> {
