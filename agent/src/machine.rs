@@ -5,8 +5,8 @@
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use groundswell_cli::context::Context;
 use groundswell_cli::failure::CliError;
-use groundswell_cli::screen::Screen;
 use groundswell_running::model::proxy::PROXY_COMMAND;
 use groundswell_running::service::SHIM_COMMAND;
 use groundswell_running::service::systemd::PASS_SOCKETS_COMMAND;
@@ -31,12 +31,6 @@ pub(crate) enum MachineVerb {
     DemoService(run::DemoServiceArgs),
 }
 
-impl MachineVerb {
-    pub(crate) fn sets_up_this_machine(&self) -> bool {
-        matches!(self, Self::Join(_) | Self::Agent(_))
-    }
-}
-
 /// Comes before clap, since the shim's arguments belong to another program.
 pub(crate) fn run_shim() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
@@ -48,8 +42,10 @@ pub(crate) fn run_shim() -> Option<ExitCode> {
     }
 }
 
-pub(crate) fn run(verb: MachineVerb, screen: Screen) -> Result<ExitCode, CliError> {
-    if verb.sets_up_this_machine() {
+pub(crate) fn run(verb: MachineVerb, context: &Context) -> Result<ExitCode, CliError> {
+    let screen = context.screen;
+    if matches!(verb, MachineVerb::Join(_) | MachineVerb::Agent(_)) {
+        context.refuse_fleet_options()?;
         // Unlike operators, agents share no files with their group.
         umask(umask(Mode::WGRP) | Mode::WGRP);
     }

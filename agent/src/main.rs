@@ -8,52 +8,27 @@ mod check;
 mod delta;
 #[cfg(test)]
 mod examples;
+mod help;
 mod join;
 mod machine;
 mod manual;
 mod run;
+#[cfg(test)]
+mod spellings;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
-use groundswell_cli::screen::Screen;
-use groundswell_cli::{CliError, Code, daemon};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use groundswell_cli::CliError;
+use groundswell_cli::context::{CommonArgs, Context};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-const ABOUT: &str = "Server-less software updates for fleets.
-
-Every machine runs an agent. A signed release spreads by gossip, its binary deltas travel from peer to \
-peer, it goes live in canary waves, and the fleet itself decides, on evidence, to go on or to roll back.";
-
-const AFTER_HELP: &str = "EXIT CODES:
-  0  done
-  1  the result is negative (a stopped rollout, a demo that failed its checks)
-  2  the command line is wrong
-  3  a file or signature is bad
-  4  something named was not found
-  5  the agent cannot be reached
-  6  the fleet's rules refuse it
-  7  the disk is full, or another local error
-
-EXAMPLES:
-  swell demo                                       # a whole fleet right here
-  swell fleet init --name shop                     # keys, and a join token
-  swell fleet admit --all --agent ssh://web-1      # sign the machines in
-  swell release build --component web --release-version 1.2.0 --tree ./build
-  swell rollout explain                            # why is it where it is?
-  swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
-
 #[derive(Parser, Debug)]
-#[command(name = "swell", version, about = ABOUT, after_help = AFTER_HELP, arg_required_else_help = true)]
+#[command(name = "swell", version, about = help::ABOUT, after_help = help::AFTER_HELP, arg_required_else_help = true)]
 struct Cli {
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-    /// The agent to talk to: `ssh://[USER@]HOST[:PORT][/SOCKET]`, or a name from ~/.config/groundswell/agents.toml
-    /// [default: $SWELL_AGENT]
-    #[arg(long, global = true, value_name = "AGENT")]
-    agent: Option<String>,
+    #[command(flatten)]
+    common: CommonArgs,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -76,45 +51,29 @@ fn main() -> ExitCode {
     if let Some(code) = machine::run_shim() {
         return code;
     }
-    let cli = Cli::parse();
+    let cli = parse();
     // Never create world-writable files, whatever the inherited umask. Operators may share a group.
     umask(umask(Mode::WOTH) | Mode::WOTH);
-    let screen = Screen::new(cli.json);
-    match choose_agent(cli.agent, &cli.verb).and_then(|()| dispatch(cli.verb, screen)) {
-        Ok(code) => code,
-        Err(failure) => {
-            failure.print(cli.json);
-            ExitCode::from(failure.code as u8)
-        }
-    }
+    let context = Context::new(cli.common);
+    dispatch(cli.verb, &context).unwrap_or_else(|failure| context.screen.print_error(&failure))
 }
 
-fn choose_agent(agent: Option<String>, verb: &Verb) -> Result<(), CliError> {
-    let Some(agent) = agent else { return Ok(()) };
-    let is_local = match verb {
-        #[cfg(target_os = "linux")]
-        Verb::Machine(verb) => verb.sets_up_this_machine(),
-        Verb::Operator(verb) => matches!(**verb, groundswell_cli::Verb::Identity(_)),
-        _ => false,
-    };
-    if is_local {
-        let why = "this command sets up the machine that it runs on";
-        return Err(CliError::new(
-            Code::Usage,
-            "cannot use --agent",
-            why,
-            "run it there: ssh HOST swell ...",
-        ));
+/// Exits after help or a mistake.
+fn parse() -> Cli {
+    let mut command = Cli::command();
+    if std::env::args_os().nth(1).is_none_or(|first| first != "help") {
+        let overview = help::overview(&command);
+        command = command.override_help(overview);
     }
-    daemon::AGENT_OPTION.get_or_init(|| agent);
-    Ok(())
+    Cli::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
 }
 
-fn dispatch(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
+fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
+    let screen = context.screen;
     match verb {
-        Verb::Operator(verb) => groundswell_cli::run(*verb, screen),
+        Verb::Operator(verb) => groundswell_cli::run(*verb, context),
         #[cfg(target_os = "linux")]
-        Verb::Machine(verb) => machine::run(verb, screen),
+        Verb::Machine(verb) => machine::run(verb, context),
         Verb::Delta(verb) => screen.print(&delta::run(verb, screen)?),
         Verb::Completions(args) => screen.print(&manual::completions(&args, &Cli::command())),
         Verb::Manual(args) => screen.print(&manual::write_pages(&args, Cli::command())?),

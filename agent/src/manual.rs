@@ -24,7 +24,8 @@ pub(crate) struct CompletionsArgs {
 #[command(after_help = "EXAMPLES:\n  swell manual ~/.local/share/man/man1")]
 pub(crate) struct ManualArgs {
     /// The folder for the pages
-    dir: PathBuf,
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
 }
 
 pub(crate) fn completions(args: &CompletionsArgs, all: &Command) -> CommandOutput {
@@ -39,11 +40,11 @@ pub(crate) fn completions(args: &CompletionsArgs, all: &Command) -> CommandOutpu
 }
 
 pub(crate) fn write_pages(
-    ManualArgs { dir }: &ManualArgs,
+    ManualArgs { folder }: &ManualArgs,
     command: Command,
 ) -> Result<CommandOutput, Problem> {
-    std::fs::create_dir_all(dir)
-        .and_then(|()| clap_mangen::generate_to(command, dir))
-        .map_err(|error| Problem::writing(dir, &error))?;
-    Ok(CommandOutput::new(String::new(), &json!({ "directory": dir.to_string_lossy() })))
+    std::fs::create_dir_all(folder)
+        .and_then(|()| clap_mangen::generate_to(command, folder))
+        .map_err(|error| Problem::writing(folder, &error))?;
+    Ok(CommandOutput::new(String::new(), &json!({ "directory": folder.to_string_lossy() })))
 }

@@ -65,15 +65,15 @@ pub(crate) struct AgentArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell demo
-  swell demo --nodes 5 --json
+  swell demo --machines 5 --json
   swell demo --old ./tool-1.0 --new ./tool-1.1 --trial './bin/tool --version'")]
 pub(crate) struct DemoArgs {
     /// How many agents
-    #[arg(long, value_name = "N", default_value_t = 12)]
-    nodes: usize,
+    #[arg(long, alias = "nodes", value_name = "N", default_value_t = 12)]
+    machines: usize,
     /// Leave everything in this directory, which must not exist
-    #[arg(long, value_name = "DIR")]
-    keep: Option<PathBuf>,
+    #[arg(long, alias = "keep", value_name = "DIR")]
+    out: Option<PathBuf>,
     /// Your own first version
     #[arg(long, value_name = "DIR", requires_all = ["new", "trial"])]
     old: Option<PathBuf>,
@@ -121,7 +121,7 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
     if !args.launched
         && let Some(launcher) = Launcher::for_config(&args.config)
     {
-        let code = groundswell_cli::daemon::runtime()?.block_on(launcher.run());
+        let code = groundswell_cli::runtime::single_threaded("run the agent")?.block_on(launcher.run());
         return code.map(ExitCode::from).map_err(|source| {
             agent_failure(&AgentError::System { what: "cannot start its process", source }, &args.config)
         });
@@ -232,7 +232,7 @@ impl DemoArgs {
             }),
             _ => None,
         };
-        DemoOptions { nodes: self.nodes, json, keep: self.keep.clone(), own }
+        DemoOptions { nodes: self.machines, json, keep: self.out.clone(), own }
     }
 }
 

@@ -37,6 +37,7 @@ impl Workspace {
             .args(args)
             .current_dir(self.dir.path())
             .env_remove("SWELL_SOCKET")
+            .env_remove("SWELL_AGENT")
             .output()
             .expect("swell runs")
     }
@@ -301,7 +302,9 @@ fn invalid_command_lines_exit_with_the_usage_code() {
         "fleet enrol xyz",
         "release build --component Web --release-version 1 --tree one",
         "release build --component web --release-version 1 --tree one --kind servce",
-        "release sign web.release",
+        "fleet init --name x --key release=2",
+        "agent --config agent.toml --socket agent.sock",
+        "status --agent none",
         "demo --nodes 0",
         "demo --old one",
     ] {

@@ -65,8 +65,7 @@ impl CommandTarget {
                 return Err(ClientError {
                     what: what.to_owned(),
                     why: format!("the agent does not provide the signed release ({})", error.why),
-                    todo: "name the socket of another agent, or pass --trust-agent to skip verification"
-                        .to_owned(),
+                    todo: "name another agent, or pass --trust-agent to skip verification".to_owned(),
                     ..error
                 });
             }
@@ -122,7 +121,7 @@ pub async fn fleet_documents(client: &Client, own: Option<&FleetBundle>) -> Resu
     })?;
     let Some(own) = own else { return Ok(theirs) };
     own.clone().newer_of(&theirs).map_err(|why| {
-        let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
+        let todo = "name an agent of your fleet with --agent, or the right fleet directory with --dir";
         bad_input("your fleet bundle and the agent disagree", why, todo)
     })
 }

@@ -19,6 +19,7 @@ pub mod promotion;
 pub mod receivers;
 pub mod rollouts;
 pub mod settings;
+pub mod silence;
 pub mod snapshots;
 pub mod timeline;
 pub mod versions;

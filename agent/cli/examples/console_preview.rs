@@ -223,7 +223,7 @@ impl Operator for SampleOperator {
     }
 }
 
-fn explain(_: &Status, rollout: &RolloutStatus) -> String {
+fn explain(_: &Status, rollout: &RolloutStatus, _: &groundswell_explain::Wording) -> String {
     let (open, members) = (rollout.open.min(rollout.members), rollout.members);
     format!(
         "{} {} has opened {open} of {members} nodes.\n\nThe gate waits for more of them to prove healthy.",
@@ -240,6 +240,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         (Some("show"), Some(socket)) => {
             let no_color = std::env::var_os("NO_COLOR").is_some();
             let options = ConsoleOptions {
+                names: Default::default(),
                 client: groundswell_api::Client::new(socket),
                 operator: Box::new(SampleOperator),
                 no_color,

@@ -3,6 +3,7 @@
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 
 /// Most members listed by name.
@@ -30,11 +31,15 @@ impl OutdatedAgents {
     }
 }
 
-/// `3 members (1a2b3c4d, …)`.
-pub(crate) fn describe_members(nodes: &[NodeId]) -> String {
-    let names: Vec<String> = nodes.iter().take(NAMED_MAX).map(NodeId::short).collect();
+/// `3 members (web-1, 1a2b3c4d, …)`.
+pub(crate) fn describe_members(nodes: &[NodeId], names: &Admitted) -> String {
+    let shown: Vec<String> = nodes
+        .iter()
+        .take(NAMED_MAX)
+        .map(|node| names.name(node).map_or_else(|| node.short(), str::to_owned))
+        .collect();
     let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };
-    format!("{} ({}{more})", count(nodes.len() as u64, "member"), names.join(", "))
+    format!("{} ({}{more})", count(nodes.len() as u64, "member"), shown.join(", "))
 }
 
 /// Parses a version argument. Rejects versions newer than this program, whose features it cannot know.
@@ -66,7 +71,7 @@ mod tests {
         let agents = OutdatedAgents::of(&status, AgentVersion::EXTENSIBLE);
         assert_eq!(agents.older, [status.members[1].enrolment.node]);
         assert_eq!(agents.unknown, [status.members[2].enrolment.node]);
-        assert_eq!(describe_members(&agents.older), "1 member (01010101)");
+        assert_eq!(describe_members(&agents.older, &Admitted::default()), "1 member (01010101)");
         assert!(OutdatedAgents::of(&status, AgentVersion::FIRST).older.is_empty());
     }
 

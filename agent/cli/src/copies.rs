@@ -10,15 +10,14 @@ use groundswell_api::calls::Call;
 use groundswell_api::calls::permit::Order;
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_release::encryption::sealing::{seal, unseal};
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
 use groundswell_storage::copies::{Head, StateCopy};
 
+use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::Named;
-use crate::signers::PassphraseArgs;
 
 #[derive(Clone)]
 pub(crate) struct FoundCopy {
@@ -79,19 +78,15 @@ pub(crate) struct RecoveryArgs {
 /// Read when it is first needed.
 pub(crate) struct RecoveryKey<'a> {
     path: PathBuf,
-    passphrases: &'a PassphraseArgs,
+    context: &'a Context,
     key: OnceCell<Result<KeyPair, Problem>>,
 }
 
 impl RecoveryArgs {
-    pub(crate) fn key<'a>(
-        &self,
-        directory: &FleetDirectory,
-        passphrases: &'a PassphraseArgs,
-    ) -> RecoveryKey<'a> {
+    pub(crate) fn key<'a>(&self, context: &'a Context) -> RecoveryKey<'a> {
         RecoveryKey {
-            path: self.recovery_key.clone().unwrap_or_else(|| directory.recovery_key_path()),
-            passphrases,
+            path: self.recovery_key.clone().unwrap_or_else(|| context.directory.recovery_key_path()),
+            context,
             key: OnceCell::new(),
         }
     }
@@ -104,7 +99,7 @@ impl RecoveryKey<'_> {
         if !self.path.exists() {
             return Err(Problem::not_found(what, format!("there is no {}", self.path.display()), todo));
         }
-        let key = self.key.get_or_init(|| keys::unlock(&self.path, &*self.passphrases.all()?)).clone()?;
+        let key = self.key.get_or_init(|| keys::unlock(&self.path, &*self.context.passphrases()?)).clone()?;
         unseal(&head.sealed_secret, &key).ok_or_else(|| {
             Problem::bad_input(what, format!("it is not encrypted for {}", self.path.display()), todo)
         })

@@ -1,11 +1,9 @@
-//! Chooses the agent that a command talks to, and wraps its client in blocking calls.
+//! Wraps an agent's client in blocking calls.
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use futures::StreamExt as _;
 use groundswell_api::Client;
 use groundswell_api::calls::{Call, Caller};
@@ -25,112 +23,11 @@ use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
 use crate::failure::{CliError, Code};
-use crate::remote;
+use crate::runtime::single_threaded;
 
-const SOCKET_VARIABLE: &str = "SWELL_SOCKET";
-const LOCAL_SOCKET: &str = "data/agent.sock";
-const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
-const AGENT_VARIABLE: &str = "SWELL_AGENT";
 const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
 const LINKING_TIME: Duration = Duration::from_secs(10);
-
-/// The value of `--agent`, which every command takes.
-pub static AGENT_OPTION: OnceLock<String> = OnceLock::new();
-
-/// Selects the agent to talk to.
-#[derive(Args, Clone, Debug, Default)]
-pub struct SocketArgs {
-    /// The agent's control socket [default: $SWELL_SOCKET, else data/agent.sock, else
-    /// /var/lib/groundswell/agent.sock]
-    #[arg(long, value_name = "PATH")]
-    socket: Option<PathBuf>,
-}
-
-impl SocketArgs {
-    pub fn of(socket: Option<PathBuf>) -> Self {
-        Self { socket }
-    }
-
-    /// For an option that may stand before a subcommand or after it.
-    pub fn or(&self, other: &Self) -> Self {
-        Self::of(self.socket.clone().or_else(|| other.socket.clone()))
-    }
-
-    /// Logs in anew, as after ssh has ended. `None` if that fails, or the agent is behind a plain socket.
-    pub(crate) fn connect_again(&self) -> Option<Client> {
-        let is_socket = self.socket.is_some() || variable(SOCKET_VARIABLE).is_some();
-        let of_variable =
-            variable(AGENT_VARIABLE).filter(|_| !is_socket).map(|agent| agent.to_string_lossy().into_owned());
-        remote::connect(&AGENT_OPTION.get().cloned().or(of_variable)?).ok()
-    }
-
-    /// The socket of the options, or else the usual one, unless another kind of agent is named.
-    pub fn path(&self) -> Result<Option<PathBuf>, CliError> {
-        Ok(if named_agent(self.socket.as_deref())?.is_some() {
-            self.socket.clone()
-        } else {
-            Some(default_socket())
-        })
-    }
-
-    pub fn client(&self) -> Result<Client, CliError> {
-        Ok(named_agent(self.socket.as_deref())?.unwrap_or_else(|| Client::new(default_socket())))
-    }
-
-    pub fn daemon(&self) -> Result<Daemon, CliError> {
-        Daemon::new(self.client()?)
-    }
-
-    /// Whether one was named, or runs on this machine.
-    pub(crate) fn has_agent(&self) -> Result<bool, CliError> {
-        Ok(named_agent(self.socket.as_deref())?.is_some() || default_socket().exists())
-    }
-}
-
-pub(crate) fn default_socket() -> PathBuf {
-    variable(SOCKET_VARIABLE).map_or_else(
-        || if Path::new(LOCAL_SOCKET).exists() { LOCAL_SOCKET } else { SYSTEM_SOCKET }.into(),
-        PathBuf::from,
-    )
-}
-
-/// The agent of `--socket` or `--agent`.
-pub(crate) fn agent_of_options(socket: Option<&Path>) -> Result<Option<Client>, CliError> {
-    match (socket, AGENT_OPTION.get()) {
-        (Some(_), Some(_)) => Err(CliError::new(
-            Code::Usage,
-            "two agents are named",
-            "by --agent and by --socket",
-            "for a socket on another machine write --agent ssh://HOST/PATH/agent.sock",
-        )),
-        (None, Some(agent)) => connect(agent).map(Some),
-        (socket, None) => Ok(socket.map(Client::new)),
-    }
-}
-
-/// The agent of the options, else of `$SWELL_SOCKET`, else of `$SWELL_AGENT`.
-pub(crate) fn named_agent(socket: Option<&Path>) -> Result<Option<Client>, CliError> {
-    match agent_of_options(socket)?.or_else(|| variable(SOCKET_VARIABLE).map(Client::new)) {
-        None => agent_of_variable(),
-        client => Ok(client),
-    }
-}
-
-/// The agent of `$SWELL_AGENT`.
-pub(crate) fn agent_of_variable() -> Result<Option<Client>, CliError> {
-    variable(AGENT_VARIABLE).map(|agent| connect(&agent.to_string_lossy())).transpose()
-}
-
-/// A command logs in once, however often it asks.
-fn connect(agent: &str) -> Result<Client, CliError> {
-    static CONNECTED: OnceLock<Result<Client, CliError>> = OnceLock::new();
-    CONNECTED.get_or_init(|| remote::connect(agent)).clone()
-}
-
-fn variable(name: &str) -> Option<std::ffi::OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
-}
 
 /// A running agent.
 pub struct Daemon {
@@ -145,7 +42,7 @@ impl Daemon {
     }
 
     pub fn new(client: Client) -> Result<Self, CliError> {
-        Ok(Self { client, runtime: runtime()? })
+        Ok(Self { client, runtime: single_threaded("talk to the agent")? })
     }
 
     pub fn run<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
@@ -249,18 +146,6 @@ impl Daemon {
         }
         Ok(())
     }
-}
-
-/// One thread is enough, because requests are sequential.
-pub fn runtime() -> Result<Runtime, CliError> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-        CliError::new(
-            Code::Local,
-            "cannot talk to the agent",
-            error.to_string(),
-            "check the limits on processes and open files",
-        )
-    })
 }
 
 impl Recipient for Daemon {

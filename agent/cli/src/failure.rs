@@ -1,15 +1,12 @@
 //! The error type of all commands: a message, a hint and an exit code.
 
 use std::fmt;
-use std::io::Write;
 
 use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_release::problem::{Problem, ProblemKind};
 use serde::Serialize;
 
-use crate::screen::sanitise;
-
-/// The exit codes, as `swell --help` documents them.
+/// The exit codes, as `swell help` documents them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
     /// The command ran, but its result is negative.
@@ -74,18 +71,10 @@ impl CliError {
         Self::new(code, what, error.to_string(), todo)
     }
 
-    /// Prints to standard error, as text or one line of JSON. Write errors are ignored.
-    pub fn print(&self, json: bool) {
-        let mut out = std::io::stderr().lock();
+    pub(crate) fn to_json(&self) -> String {
         let Self { what, why, todo, code } = self;
-        let _ = if json {
-            let error = FailureView { what, why, todo, code: *code as u8 };
-            serde_json::to_writer(&mut out, &FailureJson { error })
-                .map_err(Into::into)
-                .and_then(|()| writeln!(out))
-        } else {
-            writeln!(out, "{}", sanitise(&self.to_string()))
-        };
+        let error = FailureView { what, why, todo, code: *code as u8 };
+        serde_json::to_string(&FailureJson { error }).expect("BUG: text must serialise to JSON")
     }
 }
 

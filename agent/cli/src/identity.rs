@@ -12,8 +12,9 @@ use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use serde::Serialize;
 
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 const KEY_FILE: &str = "identity.key";
 
@@ -36,7 +37,8 @@ struct Identity {
     made: bool,
 }
 
-pub(crate) fn run(args: &IdentityArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(args: &IdentityArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    context.refuse_fleet_options()?;
     // Parent folders keep the default mode, because services of other users must traverse them.
     args.data
         .parent()
@@ -47,7 +49,7 @@ pub(crate) fn run(args: &IdentityArgs, screen: Screen) -> Result<CommandOutput, 
     let (key, is_new) = keys::read_or_make(&key_file)?;
     let identity = Identity { node: key.public(), peer: peer_id(&key), key_file, made: is_new };
     let mut text = String::new();
-    let _ = writeln!(text, "node  {}", screen.strong(&identity.node.to_string()));
+    let _ = writeln!(text, "node  {}", context.screen.strong(&identity.node.to_string()));
     let _ = writeln!(text, "peer  {}", identity.peer);
     if is_new {
         let _ = writeln!(text, "made  {}", identity.key_file.display());

@@ -7,6 +7,7 @@ mod agents;
 pub mod clock;
 mod component;
 pub mod console;
+pub mod context;
 mod copies;
 pub mod daemon;
 pub mod failure;
@@ -16,10 +17,10 @@ mod identity;
 mod incident;
 mod maintenance;
 pub mod members;
-mod names;
 pub mod new_file;
 mod notifications;
 mod operator;
+mod options;
 mod own_bundle;
 pub mod picture;
 mod pin;
@@ -34,17 +35,16 @@ pub mod runtime;
 pub mod screen;
 mod secrets_key;
 mod settings;
-mod signers;
 mod snapshot;
 pub mod status;
 pub mod web;
 
+use crate::context::Context;
 use std::process::ExitCode;
 
 use clap::Subcommand;
 
 pub use failure::{CliError, Code};
-use screen::Screen;
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {
@@ -79,35 +79,36 @@ pub enum Verb {
     History(history::HistoryArgs),
     Notifications(notifications::NotificationsArgs),
     Incident(incident::IncidentArgs),
+    /// Serves `--agent ssh://`, whose ssh starts it
     #[command(hide = true)]
-    ControlBridge(remote::bridge::BridgeArgs),
+    ControlBridge,
 }
 
-pub fn run(verb: Verb, screen: Screen) -> Result<ExitCode, CliError> {
+pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
     let answer = match verb {
-        Verb::Fleet(verb) => fleet::run(verb, screen)?,
-        Verb::Config(verb) => settings::config::run(verb, screen)?,
-        Verb::Secret(verb) => settings::secret::run(verb, screen)?,
-        Verb::Flag(verb) => settings::flag::run(verb, screen)?,
-        Verb::Identity(args) => identity::run(&args, screen)?,
-        Verb::Reload(args) => reload::run(&args, screen)?,
-        Verb::Maintenance(verb) => maintenance::run(verb, screen)?,
-        Verb::Release(verb) => release::run(verb, screen)?,
-        Verb::Status(args) => status::run(&args, screen)?,
-        Verb::Rollout(verb) => rollout::run(verb, screen)?,
-        Verb::Rollback(args) => rollback::run(&args, screen)?,
-        Verb::Pin(args) => pin::pin(&args, screen)?,
-        Verb::Unpin(args) => pin::unpin(&args, screen)?,
-        Verb::Pins(args) => pin::list::run(&args, screen)?,
-        Verb::Snapshot(verb) => snapshot::run(verb, screen)?,
-        Verb::Notifications(args) => notifications::run(&args, screen)?,
-        Verb::Incident(args) => incident::run(&args, screen)?,
-        Verb::Logs(args) => return component::logs::run(&args, screen),
-        Verb::ControlBridge(args) => return remote::bridge::run(&args),
-        Verb::Component(verb) => return component::run(verb, screen),
-        Verb::Web(args) => return web::run(&args, screen),
-        Verb::History(args) => return history::run(&args, screen),
-        Verb::Console(args) => return console::command::run(&args),
+        Verb::Fleet(verb) => fleet::run(verb, context)?,
+        Verb::Config(verb) => settings::config::run(verb, context)?,
+        Verb::Secret(verb) => settings::secret::run(verb, context)?,
+        Verb::Flag(verb) => settings::flag::run(verb, context)?,
+        Verb::Identity(args) => identity::run(&args, context)?,
+        Verb::Reload(_) => reload::run(context)?,
+        Verb::Maintenance(verb) => maintenance::run(verb, context)?,
+        Verb::Release(verb) => release::run(verb, context)?,
+        Verb::Status(args) => status::run(&args, context)?,
+        Verb::Rollout(verb) => rollout::run(verb, context)?,
+        Verb::Rollback(args) => rollback::run(&args, context)?,
+        Verb::Pin(args) => pin::pin(&args, context)?,
+        Verb::Unpin(args) => pin::unpin(&args, context)?,
+        Verb::Pins(args) => pin::list::run(&args, context)?,
+        Verb::Snapshot(verb) => snapshot::run(verb, context)?,
+        Verb::Notifications(args) => notifications::run(&args, context)?,
+        Verb::Incident(args) => incident::run(&args, context)?,
+        Verb::Logs(args) => return component::logs::run(&args, context),
+        Verb::ControlBridge => return remote::bridge::run(&context::local_socket(context)),
+        Verb::Component(verb) => return component::run(verb, context),
+        Verb::Web(args) => return web::run(&args, context),
+        Verb::History(args) => return history::run(&args, context),
+        Verb::Console(args) => return console::command::run(&args, context),
     };
-    screen.print(&answer)
+    context.screen.print(&answer)
 }

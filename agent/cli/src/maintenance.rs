@@ -7,7 +7,7 @@ use groundswell_api::maintenance::{JobView, MaintenanceView, Outcome, Run, RunRe
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::{bytes, span, when};
 
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::progress::spinner;
 use crate::screen::{CommandOutput, Screen, literal, table};
@@ -26,10 +26,7 @@ pub enum MaintenanceVerb {
   swell maintenance list --agent ssh://web-1 --json
 
 Jobs are the [[maintenance]] sections of agent.toml. The JSON has the last ten runs of each.")]
-pub struct ListArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
-}
+pub struct ListArgs;
 
 /// Runs a job now, whatever its window, and waits for the result
 #[derive(Args, Debug)]
@@ -45,21 +42,19 @@ pub struct RunArgs {
     /// Only if it is due on this machine now; the job's systemd timer uses this
     #[arg(long)]
     if_due: bool,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
-pub(crate) fn run(verb: MaintenanceVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: MaintenanceVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        MaintenanceVerb::List(args) => {
-            let status = args.socket.daemon()?.status()?;
-            let text = render(&status.maintenance, status.now_unix_ms / 1_000, screen);
+        MaintenanceVerb::List(_) => {
+            let status = context.machine_daemon()?.status()?;
+            let text = render(&status.maintenance, status.now_unix_ms / 1_000, context.screen);
             Ok(CommandOutput::new(text, &status.maintenance))
         }
-        MaintenanceVerb::Run(RunArgs { name, if_due, socket }) => {
-            let _spinner = spinner("running", screen);
-            let answer = socket
-                .daemon()?
+        MaintenanceVerb::Run(RunArgs { name, if_due }) => {
+            let _spinner = spinner("running", context.screen);
+            let answer = context
+                .machine_daemon()?
                 .request(async |client| client.run_job(name.as_str(), RunRequest { if_due }).await)?;
             let text = match &answer.run {
                 Some(run) => format!(

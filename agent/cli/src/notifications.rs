@@ -7,7 +7,8 @@ use groundswell_api::receivers::ReceiverView;
 use groundswell_units::formatting::when;
 use serde::Serialize;
 
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::progress::ProgressDisplay;
 use crate::screen::{CommandOutput, Screen, literal, table};
@@ -20,8 +21,6 @@ EXAMPLES:
   swell notifications
   swell notifications test")]
 pub struct NotificationsArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
     #[command(subcommand)]
     verb: Option<Verb>,
 }
@@ -37,8 +36,6 @@ EXAMPLES:
     Test {
         /// A receiver [default: all]
         name: Option<String>,
-        #[command(flatten)]
-        socket: SocketArgs,
     },
 }
 
@@ -51,14 +48,12 @@ struct Tested {
 
 const NONE: &str = "add a [[receiver]] to its agent.toml, and run `swell reload`";
 
-pub(crate) fn run(args: &NotificationsArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(args: &NotificationsArgs, context: &Context) -> Result<CommandOutput, CliError> {
     match &args.verb {
-        Some(Verb::Test { name, socket }) => {
-            test(&socket.or(&args.socket).daemon()?, name.as_deref(), screen)
-        }
+        Some(Verb::Test { name }) => test(&context.machine_daemon()?, name.as_deref(), context.screen),
         None => {
-            let agent = args.socket.daemon()?.status()?;
-            let text = render(&agent.receivers, agent.now_unix_ms / 1000, screen);
+            let agent = context.machine_daemon()?.status()?;
+            let text = render(&agent.receivers, agent.now_unix_ms / 1000, context.screen);
             let is_well = agent.receivers.iter().all(|one| one.warning().is_none());
             Ok(CommandOutput::new(text, &serde_json::json!({ "receivers": agent.receivers }))
                 .with_success(is_well))

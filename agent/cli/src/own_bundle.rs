@@ -1,5 +1,6 @@
 //! Finds the operator's own fleet bundle, against which an agent's claims are verified before signing.
 
+use crate::context::Context;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -11,16 +12,13 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 
-const DEFAULT_DIRECTORY: &str = "fleet";
-
 /// Selects how the agent's claims are verified.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct LocalBundleArgs {
-    /// Your own fleet bundle, used to verify the release before signing [default: the one in the key's fleet directory,
-    /// else fleet/fleet.bundle]
-    #[arg(long, value_name = "FILE")]
+    /// An older way to say what --dir does.
+    #[arg(long, value_name = "FILE", hide = true)]
     bundle: Option<PathBuf>,
-    /// Sign without verifying the agent's claims. Agents before 0.2.0 cannot supply the signed documents
+    /// Take the agent's word instead of verifying it against your fleet bundle
     #[arg(long, conflicts_with = "bundle")]
     trust_agent: bool,
 }
@@ -37,13 +35,13 @@ impl LocalBundle {
 }
 
 impl LocalBundleArgs {
-    /// Reads `--bundle`, else the bundle next to `key_files`, else the default one. `None` if there is none, or with
+    /// Reads the one in `--dir`, else the one next to `--key`, else the usual one. `None` if there is none, or with
     /// `--trust-agent`.
     pub(crate) fn read(
         &self,
-        key_files: &[PathBuf],
         keys: &[PublicKey],
         agent_fleet: FleetId,
+        context: &Context,
     ) -> Result<Option<LocalBundle>, Problem> {
         if self.trust_agent {
             return Ok(None);
@@ -52,11 +50,12 @@ impl LocalBundleArgs {
             let path = if path.is_dir() { FleetDirectory::at(path).bundle_path() } else { path.clone() };
             return LocalBundle::read(path).map(Some);
         }
-        if let Some(path) = key_files.iter().flat_map(|key| bundle_paths_near(key)).find(|path| path.exists())
-        {
+        let (key_files, path) = (context.named_key_files(), context.directory.bundle_path());
+        let named = context.is_directory_named().then(|| path.clone());
+        let mut candidates = named.into_iter().chain(key_files.iter().flat_map(|key| bundle_paths_near(key)));
+        if let Some(path) = candidates.find(|path| path.exists()) {
             return LocalBundle::read(path).map(Some);
         }
-        let path = FleetDirectory::at(Path::new(DEFAULT_DIRECTORY)).bundle_path();
         if !path.exists() {
             return Ok(None);
         }
@@ -71,7 +70,7 @@ impl LocalBundleArgs {
     pub(crate) fn warn_unverified(&self, has_bundle: bool) {
         let why = match has_bundle {
             true => "since it is too old to show it: update it",
-            false => "since no fleet bundle is here: name yours with --bundle FILE",
+            false => "since no fleet bundle is here: name your fleet directory with --dir",
         };
         if !self.trust_agent {
             let _ = writeln!(io::stderr(), "note: the agent's word was taken for what was signed, {why}");

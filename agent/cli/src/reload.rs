@@ -4,25 +4,21 @@ use std::fmt::Write;
 
 use clap::Args;
 
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 /// Reloads the agent's configuration without a restart
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell reload
-  swell reload --socket data/agent.sock
 
 Caps of [transfer], maintenance jobs and the settings of components change at once; a component whose settings changed is restarted, \
 as with a new version. Changes that need an agent restart are listed. A configuration with mistakes changes nothing.")]
-pub struct ReloadArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
-}
+pub struct ReloadArgs;
 
-pub(crate) fn run(args: &ReloadArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let reloaded = args.socket.daemon()?.reload()?;
+pub(crate) fn run(context: &Context) -> Result<CommandOutput, CliError> {
+    let reloaded = context.machine_daemon()?.reload()?;
     let mut text = String::new();
     if reloaded.changed.is_empty() && reloaded.restart.is_empty() {
         text.push_str("nothing has changed\n");
@@ -31,7 +27,7 @@ pub(crate) fn run(args: &ReloadArgs, screen: Screen) -> Result<CommandOutput, Cl
         let _ = writeln!(text, "changed        {what}");
     }
     for what in &reloaded.restart {
-        let _ = writeln!(text, "needs restart  {}", screen.warn(what));
+        let _ = writeln!(text, "needs restart  {}", context.screen.warn(what));
     }
     Ok(CommandOutput::new(text, &reloaded))
 }

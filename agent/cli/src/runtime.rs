@@ -1,17 +1,23 @@
-//! The runtime of commands that do several things at once.
+//! The async runtimes of commands.
 
 use tokio::runtime::{Builder, Runtime};
 
 use crate::failure::{CliError, Code};
 
-/// A multi-threaded runtime. `what` completes the error message "cannot ...".
+/// For a command that does several things at once. `what` completes the error message "cannot ...".
 pub fn runtime(what: &str) -> Result<Runtime, CliError> {
-    Builder::new_multi_thread().enable_all().build().map_err(|error| {
-        CliError::new(
-            Code::Local,
-            format!("cannot {what}"),
-            error.to_string(),
-            "check the limits on processes and open files",
-        )
-    })
+    build(Builder::new_multi_thread(), what)
+}
+
+/// For a command whose requests are sequential.
+pub fn single_threaded(what: &str) -> Result<Runtime, CliError> {
+    build(Builder::new_current_thread(), what)
+}
+
+fn build(mut builder: Builder, what: &str) -> Result<Runtime, CliError> {
+    let todo = "check the limits on processes and open files";
+    builder
+        .enable_all()
+        .build()
+        .map_err(|error| CliError::new(Code::Local, format!("cannot {what}"), error.to_string(), todo))
 }

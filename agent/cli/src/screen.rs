@@ -66,6 +66,13 @@ impl Screen {
         self.wrap("31", text)
     }
 
+    /// Prints to standard error, as text or one line of JSON, and returns the error's exit code.
+    pub fn print_error(self, error: &CliError) -> ExitCode {
+        let text = if self.json { error.to_json() } else { sanitise(&error.to_string()) };
+        let _ = writeln!(io::stderr(), "{text}");
+        ExitCode::from(error.code as u8)
+    }
+
     /// A closed pipe is not an error.
     pub fn print(self, answer: &CommandOutput) -> Result<ExitCode, CliError> {
         let text = if self.json { format!("{:#}\n", answer.json) } else { sanitise(&answer.human) };

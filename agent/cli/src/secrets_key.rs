@@ -4,12 +4,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_release::encryption::source::{FileSource, KeySource, ProgramSource};
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 
+use crate::context::Context;
 use crate::prompt;
-use crate::signers::PassphraseArgs;
 
 const VARIABLE: &str = "SWELL_SECRETS_KEY";
 
@@ -21,10 +20,10 @@ pub(crate) struct SecretsKeyArgs {
     secrets_key: Option<String>,
 }
 
-pub(crate) fn open(written: &str, passphrases: &PassphraseArgs) -> Result<Box<dyn KeySource>, Problem> {
+pub(crate) fn open(written: &str, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
     Ok(match written.strip_prefix("command:") {
         Some(command) => Box::new(ProgramSource::new(command)),
-        None => Box::new(FileSource::open(Path::new(written), &passphrases.all()?)?),
+        None => Box::new(FileSource::open(Path::new(written), &context.passphrases()?)?),
     })
 }
 
@@ -36,28 +35,20 @@ pub(crate) fn make(path: &Path) -> Result<(), Problem> {
 
 impl SecretsKeyArgs {
     /// `None` if none is named, and the fleet directory has none.
-    pub(crate) fn existing(
-        &self,
-        fleet: &FleetDirectory,
-        passphrases: &PassphraseArgs,
-    ) -> Result<Option<Box<dyn KeySource>>, Problem> {
+    pub(crate) fn existing(&self, context: &Context) -> Result<Option<Box<dyn KeySource>>, Problem> {
         let named =
             self.secrets_key.clone().or_else(|| std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()));
         let usual = || {
-            Some(fleet.secrets_key_path())
+            Some(context.directory.secrets_key_path())
                 .filter(|path: &PathBuf| path.exists())
                 .map(|path| path.display().to_string())
         };
-        named.or_else(usual).map(|written| open(&written, passphrases)).transpose()
+        named.or_else(usual).map(|written| open(&written, context)).transpose()
     }
 
-    pub(crate) fn needed(
-        &self,
-        fleet: &FleetDirectory,
-        passphrases: &PassphraseArgs,
-    ) -> Result<Box<dyn KeySource>, Problem> {
-        self.existing(fleet, passphrases)?.ok_or_else(|| {
-            let why = format!("there is no {}", fleet.secrets_key_path().display());
+    pub(crate) fn needed(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
+        self.existing(context)?.ok_or_else(|| {
+            let why = format!("there is no {}", context.directory.secrets_key_path().display());
             Problem::not_found(
                 "cannot decrypt the secrets",
                 why,
@@ -66,17 +57,13 @@ impl SecretsKeyArgs {
         })
     }
 
-    pub(crate) fn existing_or_new(
-        &self,
-        fleet: &FleetDirectory,
-        passphrases: &PassphraseArgs,
-    ) -> Result<Box<dyn KeySource>, Problem> {
-        if let Some(source) = self.existing(fleet, passphrases)? {
+    pub(crate) fn existing_or_new(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
+        if let Some(source) = self.existing(context)? {
             return Ok(source);
         }
         // Not in a folder that only happens to have the name.
-        fleet.read_bundle()?;
-        make(&fleet.secrets_key_path())?;
-        self.needed(fleet, passphrases)
+        context.directory.read_bundle()?;
+        make(&context.directory.secrets_key_path())?;
+        self.needed(context)
     }
 }

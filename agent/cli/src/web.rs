@@ -1,11 +1,9 @@
 //! `swell web`, and the page that an agent serves.
 
-use std::cell::Cell;
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,12 +23,13 @@ use groundswell_web::feed::{Feed, Reconnect};
 use groundswell_web::server::{self, Site};
 use groundswell_web::signing::Signing;
 
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::CliError;
-use crate::names::NamesArgs;
-use crate::operator::{ConsoleOperator, OperatorArgs};
+use crate::operator::ConsoleOperator;
+use crate::own_bundle::LocalBundleArgs;
 use crate::runtime::runtime;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 /// An agent's own page may have 9747.
 const USUAL_PORT: u16 = 9748;
@@ -47,8 +46,6 @@ EXAMPLES:
   swell web --listen 0.0.0.0:9748 --certificate web.pem \\
       --certificate-key web.key --token-file readers --operator-token-file ops")]
 pub struct WebArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
     /// Any address but loopback needs TLS [default: 127.0.0.1:9748, or a free port]
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listen)]
     listen: Option<SocketAddr>,
@@ -77,9 +74,7 @@ pub struct WebArgs {
     #[arg(long, value_name = "FILE")]
     operator_authority: Option<PathBuf>,
     #[command(flatten)]
-    operator: OperatorArgs,
-    #[command(flatten)]
-    names: NamesArgs,
+    own: LocalBundleArgs,
 }
 
 impl WebArgs {
@@ -100,7 +95,11 @@ impl WebArgs {
     }
 
     /// The inner error says why the page can only show. Keys that were asked for must work.
-    fn operator(&self, daemon: &Daemon) -> Result<Result<ConsoleOperator, String>, Problem> {
+    fn operator(
+        &self,
+        daemon: &Daemon,
+        context: &Context,
+    ) -> Result<Result<ConsoleOperator, String>, Problem> {
         if self.read_only {
             return Ok(Err("--read-only".to_owned()));
         }
@@ -110,9 +109,8 @@ impl WebArgs {
                 "without --operator-token-file or --operator-authority all visitors are readers".to_owned()
             ));
         }
-        let args = self.operator.with_keys_in(&self.names.directory());
-        let operator = ConsoleOperator::new(&args, &Rc::new(Cell::new(false)))?;
-        let is_wanted = self.operator.is_given() || lets_operators_in;
+        let operator = ConsoleOperator::new(&self.own, context)?;
+        let is_wanted = context.has_named_keys() || lets_operators_in;
         let bundle = daemon.bundle();
         let may_sign = |keys: Vec<AnySigner>| match &bundle {
             Ok(bundle) => {
@@ -132,13 +130,14 @@ impl WebArgs {
     }
 }
 
-pub fn run(args: &WebArgs, screen: Screen) -> Result<ExitCode, CliError> {
-    let (config, operator) = (args.config()?, args.operator(&args.socket.daemon()?)?);
+pub fn run(args: &WebArgs, context: &Context) -> Result<ExitCode, CliError> {
+    let screen = context.screen;
+    let (config, operator) = (args.config()?, args.operator(&context.daemon()?, context)?);
     let role = if operator.is_ok() { Role::Operator } else { Role::Reader };
     // Other users of this machine can reach loopback too.
     let token = (!config.has_credentials()).then(groundswell_web::random_token);
     let access = Access::new(config.clone(), token.clone().map(|token| (token, role)))?;
-    let (client, runtime) = (args.socket.client()?, runtime("serve the page")?);
+    let (client, runtime) = (context.client()?, runtime("serve the page")?);
     let fleet = runtime.block_on(client.status())?.node.fleet_name;
     let listener = match runtime.block_on(server::bind(config.listen)) {
         Err(_) if args.listen.is_none() => runtime.block_on(server::bind((config.listen.ip(), 0).into())),
@@ -162,8 +161,8 @@ pub fn run(args: &WebArgs, screen: Screen) -> Result<ExitCode, CliError> {
     let _ = logging::init(if screen.json { LogFormat::Json } else { LogFormat::Text }, "info");
     let _link = args.open.then(|| open_browser(&url));
 
-    let (socket, directory) = (args.socket.clone(), args.names.directory());
-    let reconnect: Reconnect = Arc::new(move || socket.connect_again());
+    let directory = context.directory.clone();
+    let reconnect: Reconnect = Arc::new(context.reconnector());
     let feed = Feed::new(client, Some(reconnect));
     let (signing, signs) = operator.ok().map(|operator| Signing::new(operator, Arc::clone(&feed))).unzip();
     let names = Arc::new(move || Admitted::read(&directory).unwrap_or_default());

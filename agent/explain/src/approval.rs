@@ -33,7 +33,7 @@ pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Ve
             let line = format!("ring {} ({}): {}", ring.plan.name, describe_ring(ring), facts.join("; "));
             lines.push(with_part(parts, part, &line));
         }
-        lines.extend(measured::findings(part).iter().map(|line| with_part(parts, part, line)));
+        lines.extend(measured::findings(part, wording).iter().map(|line| with_part(parts, part, line)));
     }
     if lines.is_empty() {
         lines.push("none, since no ring comes before it".to_owned());

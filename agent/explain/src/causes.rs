@@ -1,12 +1,14 @@
 //! Explains delays that the tally does not show: unmet requirements, trials not yet started, doubtful failures.
 
-use groundswell_protocol::bounds::{ATTEMPTS_MAX, JURY_MAX};
+use groundswell_api::silence::is_silent;
+use groundswell_protocol::bounds::ATTEMPTS_MAX;
 use groundswell_protocol::facts::{Failure, VoteState};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status, VoteStatus};
 use groundswell_units::formatting::{count, seconds, truncated_list};
 
+use crate::Wording;
 use crate::describe::{describe_ending, describe_hold};
 use crate::{NODES_SHOWN, name};
 
@@ -69,7 +71,7 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
 }
 
 /// Other open nodes that have not begun. Their votes do not say why.
-pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<String> {
+pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> Option<String> {
     let waiting = rollout
         .votes
         .iter()
@@ -79,15 +81,13 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus) -> Option<Stri
     if rollout.hold != Hold::WaitingForHealth || are_explained {
         return None;
     }
-    // Beyond a jury's size, a machine may be neither heard nor linked and yet at work.
     let is_off = |vote: &&VoteStatus| {
-        let mut members = status.members.iter().filter(|_| status.members.len() <= JURY_MAX);
-        let member = members.find(|member| member.enrolment.node == vote.node);
-        member.is_some_and(|member| !member.linked && member.silent_ms.is_none_or(|ms| ms > OFF_AFTER_MS))
+        let member = status.members.iter().find(|member| member.enrolment.node == vote.node);
+        member.is_some_and(|member| is_silent(status, member, OFF_AFTER_MS))
     };
     let (off, others): (Vec<_>, Vec<_>) = waiting.partition(is_off);
     let names = |votes: &[&VoteStatus]| {
-        truncated_list(&votes.iter().map(|vote| vote.node.short()).collect::<Vec<_>>(), NODES_SHOWN)
+        truncated_list(&votes.iter().map(|vote| wording.machine(&vote.node)).collect::<Vec<_>>(), NODES_SHOWN)
     };
     let id = rollout.rollout.0.short();
     let of_off = (!off.is_empty()).then(|| {

@@ -482,7 +482,7 @@ impl Gates<'_> {
         match reason.ends_at {
             _ if expires <= self.wording.now => None,
             Some(end) if end >= expires => Some(format!(
-                "The release expires before that, on {time}: build it again with a larger --expires-days."
+                "The release expires before that, on {time}: build it again with a larger --expires."
             )),
             Some(end) if expires - end > PIN_ENDS_SOON_S => None,
             None if stops_first => None,

@@ -60,19 +60,23 @@ pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording)
         Some(reason) if rollout.ballots.iter().all(|ballot| ballot.stop.is_none()) => {
             lines.push(reason.sentence.clone());
         }
-        Some(reason) => lines.push(format!("{} {}", reason.sentence, describe_ballots(rollout))),
+        Some(reason) => lines.push(format!("{} {}", reason.sentence, describe_ballots(rollout, wording))),
         None if rollout.ending.is_some() => {}
-        None => lines.push(format!("{} {}", describe_hold(status, rollout), describe_ballots(rollout))),
+        None => lines.push(format!(
+            "{} {}",
+            describe_hold(status, rollout, wording),
+            describe_ballots(rollout, wording)
+        )),
     }
     lines.extend(gates.background(reason.as_ref()));
     lines.extend(causes::requirements(status, rollout));
-    lines.extend(measured::findings(rollout));
-    lines.extend(describe_votes(rollout));
+    lines.extend(measured::findings(rollout, wording));
+    lines.extend(describe_votes(rollout, wording));
     lines.extend(measured::unwatched(rollout));
     if rollout.ending.is_some() {
         lines.push(advice_after_ending(status, rollout));
     } else {
-        lines.extend(causes::not_begun(status, rollout).filter(|_| reason.is_none()));
+        lines.extend(causes::not_begun(status, rollout, wording).filter(|_| reason.is_none()));
         lines.extend(causes::doubt(rollout));
         lines.extend(causes::shut_down(rollout));
         lines.extend([describe_stop_conditions(rollout), gates.advice(reason.as_ref())]);
@@ -267,7 +271,7 @@ fn good_needed(status: &Status, rollout: &RolloutStatus) -> u32 {
     by_target.max(by_step)
 }
 
-fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
+fn describe_hold(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let tally = &rollout.tally;
     match rollout.hold {
         Hold::None => format!(
@@ -289,7 +293,7 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
             tally.fresh_jurors,
             rollout.quorum.jurors,
             rollout.quorum.quorum,
-            silent_jurors(rollout)
+            silent_jurors(rollout, wording)
         ),
         Hold::Failures => format!(
             "It is held by failures: {} bad and {} doubtful of {} open nodes, and {} hold it ({} bad ones stop it).{}",
@@ -338,7 +342,7 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus) -> String {
         Hold::Comparison => measured::held_by_comparison(rollout),
         Hold::NotKnown => measured::held_by_missing_values(rollout),
         Hold::BudgetUsedUp => measured::held_by_budget(rollout),
-        Hold::WaitingForLeader => describe_leader_wait(status, rollout),
+        Hold::WaitingForLeader => describe_leader_wait(status, rollout, wording),
         Hold::Ended => "It has ended.".to_owned(),
         // `Gates::reason` explains these, unless what held it has only just ended.
         Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::CheckFailed | Hold::NoGoodMachine | Hold::Bundle => {
@@ -355,7 +359,7 @@ fn describe_allowed(rollout: &RolloutStatus) -> String {
     }
 }
 
-fn describe_leader_wait(status: &Status, rollout: &RolloutStatus) -> String {
+fn describe_leader_wait(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let silent = status
         .members
         .iter()
@@ -373,7 +377,7 @@ fn describe_leader_wait(status: &Status, rollout: &RolloutStatus) -> String {
     format!(
         "It waits for its leader: this juror allows {}, and {}, who leads term {}, {heard} and {proposed}; a leader that stays silent is replaced.",
         describe_allowed(rollout),
-        rollout.leader.short(),
+        wording.machine(&rollout.leader),
         rollout.term
     )
 }
@@ -398,14 +402,18 @@ fn describe_zone_outage(rollout: &RolloutStatus) -> String {
     }
 }
 
-fn silent_jurors(rollout: &RolloutStatus) -> String {
-    let silent: Vec<String> =
-        rollout.ballots.iter().filter(|ballot| !ballot.fresh).map(|ballot| ballot.juror.short()).collect();
+fn silent_jurors(rollout: &RolloutStatus, wording: &Wording) -> String {
+    let silent: Vec<String> = rollout
+        .ballots
+        .iter()
+        .filter(|ballot| !ballot.fresh)
+        .map(|ballot| wording.machine(&ballot.juror))
+        .collect();
     if silent.is_empty() { "none".to_owned() } else { truncated_list(&silent, NODES_SHOWN) }
 }
 
 /// Describes how close the jury is to opening more ranks, or to stopping.
-fn describe_ballots(rollout: &RolloutStatus) -> String {
+fn describe_ballots(rollout: &RolloutStatus, wording: &Wording) -> String {
     let next = rollout.proposed.into_iter().chain([rollout.allowed]).find(|number| *number > rollout.open);
     let quorum = rollout.quorum.quorum;
     let mut text = match next {
@@ -424,7 +432,9 @@ fn describe_ballots(rollout: &RolloutStatus) -> String {
         .ballots
         .iter()
         .filter_map(|ballot| {
-            ballot.stop.map(|reason| format!("{} ({})", ballot.juror.short(), describe_stop_reason(reason)))
+            ballot.stop.map(|reason| {
+                format!("{} ({})", wording.machine(&ballot.juror), describe_stop_reason(reason))
+            })
         })
         .collect();
     if !stops.is_empty() {
@@ -439,11 +449,11 @@ fn describe_ballots(rollout: &RolloutStatus) -> String {
 }
 
 /// Groups the open nodes by vote.
-fn describe_votes(rollout: &RolloutStatus) -> Option<String> {
+fn describe_votes(rollout: &RolloutStatus, wording: &Wording) -> Option<String> {
     let mut groups: BTreeMap<(u8, &str), Vec<String>> = BTreeMap::new();
     for vote in rollout.votes.iter().filter(|vote| vote.rank < rollout.open) {
         let text = vote.state.map_or("without a vote", describe_vote);
-        groups.entry((sort_key(vote.state), text)).or_default().push(voter(rollout, vote));
+        groups.entry((sort_key(vote.state), text)).or_default().push(voter(rollout, vote, wording));
     }
     if groups.is_empty() {
         return None;
@@ -468,12 +478,16 @@ fn sort_key(state: Option<VoteState>) -> u8 {
     }
 }
 
-fn voter(rollout: &RolloutStatus, vote: &VoteStatus) -> String {
+fn voter(rollout: &RolloutStatus, vote: &VoteStatus, wording: &Wording) -> String {
     let note = match vote.state {
         Some(VoteState::Failed(_) | VoteState::Skip(SkipReason::NoSpace)) => vote.note.clone(),
         _ => measured::concern_of(rollout, vote).unwrap_or_default(),
     };
-    if note.is_empty() { vote.node.short() } else { format!("{} ({note})", vote.node.short()) }
+    if note.is_empty() {
+        wording.machine(&vote.node)
+    } else {
+        format!("{} ({note})", wording.machine(&vote.node))
+    }
 }
 
 fn describe_stop_conditions(rollout: &RolloutStatus) -> String {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::facts::{StopReason, VoteState};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::compare::{ODDS_TO_DECIDE, Verdict};
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::measure::words::amount;
@@ -12,6 +13,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_units::formatting::{count, seconds, truncated_list};
 
+use crate::Wording;
 use crate::describe::rule_concern;
 use crate::rules::{unwatched_in, why_unwatched};
 use crate::{NODES_SHOWN, open_count};
@@ -133,37 +135,35 @@ fn remedy_for(cause: Missing) -> &'static str {
 }
 
 /// The machines with the release that lack the rule's value, by cause. The summary has only the commonest.
-fn causes(rollout: &RolloutStatus, rule: &RuleSummary) -> BTreeMap<Missing, Vec<String>> {
+fn causes(rollout: &RolloutStatus, rule: &RuleSummary) -> BTreeMap<Missing, Vec<NodeId>> {
     let index = rules(rollout).position(|one| one.rule == rule.rule);
     let has_tried = |vote: &&VoteStatus| vote.rank < rollout.open && vote.state != Some(VoteState::Staged);
-    let mut causes: BTreeMap<Missing, Vec<String>> = BTreeMap::new();
+    let mut causes: BTreeMap<Missing, Vec<NodeId>> = BTreeMap::new();
     for vote in rollout.votes.iter().filter(has_tried) {
         let reading =
             vote.readings.as_ref().zip(index).and_then(|(readings, index)| readings.rules.get(index));
         if let Some(cause) = reading.and_then(|reading| reading.state.why_not_known()) {
-            causes.entry(cause).or_default().push(vote.node.short());
+            causes.entry(cause).or_default().push(vote.node);
         }
     }
     causes
 }
 
-fn finding(rollout: &RolloutStatus, one: &RuleSummary) -> String {
+fn finding(rollout: &RolloutStatus, one: &RuleSummary, wording: &Wording) -> String {
     let causes = causes(rollout, one);
     if causes.len() < 2 {
         return format!("Measured: {one}.");
     }
-    let causes: Vec<String> = causes
-        .iter()
-        .map(|(cause, nodes)| format!("on {} {cause}", truncated_list(nodes, NODES_SHOWN)))
-        .collect();
+    let causes: Vec<String> =
+        causes.iter().map(|(cause, nodes)| format!("on {} {cause}", wording.machines(nodes))).collect();
     format!("Measured: {one}. The causes differ: {}.", causes.join("; "))
 }
 
 /// A sentence for each rule that has something to say, the most urgent first.
-pub(super) fn findings(rollout: &RolloutStatus) -> Vec<String> {
+pub(super) fn findings(rollout: &RolloutStatus, wording: &Wording) -> Vec<String> {
     let Some(summary) = &rollout.measured else { return Vec::new() };
     if !summary.is_counted_here {
-        return vec![whom_to_ask(rollout)];
+        return vec![whom_to_ask(rollout, wording)];
     }
     let is_compared_worse = rules(rollout).any(|one| verdict(one) == Some(Verdict::Worse));
     let has_evidence = |one: &&RuleSummary| match rollout.ending {
@@ -176,7 +176,7 @@ pub(super) fn findings(rollout: &RolloutStatus) -> Vec<String> {
     };
     let mut shown: Vec<&RuleSummary> = summary.rules.iter().filter(has_evidence).collect();
     shown.sort_by_key(|one| std::cmp::Reverse(rule_concern(one)));
-    let mut lines: Vec<String> = shown.iter().map(|one| finding(rollout, one)).collect();
+    let mut lines: Vec<String> = shown.iter().map(|one| finding(rollout, one, wording)).collect();
     lines.extend(liars(&shown));
     if rollout.ending.is_none() {
         lines.extend(doubtful_by_rules(rollout));
@@ -198,13 +198,13 @@ pub(super) fn concern_of(rollout: &RolloutStatus, vote: &VoteStatus) -> Option<S
     })
 }
 
-fn whom_to_ask(rollout: &RolloutStatus) -> String {
+fn whom_to_ask(rollout: &RolloutStatus, wording: &Wording) -> String {
     let mut jurors: Vec<_> = rollout.ballots.iter().collect();
     jurors.sort_by_key(|ballot| (!ballot.fresh, ballot.juror != rollout.leader));
     let mut names: Vec<String> =
-        jurors.iter().take(NODES_SHOWN / 2).map(|ballot| ballot.juror.short()).collect();
+        jurors.iter().take(NODES_SHOWN / 2).map(|ballot| wording.machine(&ballot.juror)).collect();
     if names.is_empty() {
-        names.push(rollout.leader.short());
+        names.push(wording.machine(&rollout.leader));
     }
     format!(
         "Measurements go to its jurors alone, and this node is none: for the numbers, ask the agent on {} with --agent.",

@@ -6,17 +6,18 @@ use groundswell_api::rollouts::{RolloutRecord, Stopper};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::clock::unix_ms;
 use groundswell_units::formatting::{count, span, when};
 
-pub fn explain(record: &RolloutRecord) -> String {
+pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let how = match record.ending {
         Some(Ending::Done) => "was done".to_owned(),
         Some(Ending::Superseded) => "was superseded by a later release".to_owned(),
         Some(Ending::Stopped) => {
             let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
-            format!("was stopped: {why}{}", stoppers(record))
+            format!("was stopped: {why}{}", stoppers(record, machines))
         }
         None => "was in progress when this agent last heard of it".to_owned(),
     };
@@ -49,12 +50,12 @@ pub fn times(record: &RolloutRecord) -> String {
 }
 
 /// The jurors or operators who stopped it, as a suffix for the reason.
-pub fn stoppers(record: &RolloutRecord) -> String {
+pub fn stoppers(record: &RolloutRecord, machines: &Admitted) -> String {
     let names: Vec<String> = record
         .stopped_by
         .iter()
         .map(|stopper| match stopper {
-            Stopper::Juror(node) => format!("juror {}", node.short()),
+            Stopper::Juror(node) => format!("juror {}", machines.describe(node)),
             Stopper::Operator(key) => format!("operator key {}", key.short()),
         })
         .collect();

@@ -58,7 +58,7 @@ impl Wording {
     }
 
     pub fn machine(&self, node: &NodeId) -> String {
-        self.names.name(node).map_or_else(|| node.short(), |name| format!("{name} ({})", node.short()))
+        self.names.describe(node)
     }
 
     pub fn machines(&self, nodes: &[NodeId]) -> String {

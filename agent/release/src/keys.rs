@@ -204,6 +204,11 @@ pub fn read_or_make(path: &Path) -> Result<(KeyPair, bool), Problem> {
 
 /// Reads all `*.key` files in a directory, sorted by name. Fails if any is unusable.
 pub fn read_all(directory: &Path) -> Result<Vec<(PathBuf, KeyFile)>, Problem> {
+    files_in(directory)?.into_iter().map(|path| read_file(&path).map(|key| (path, key))).collect()
+}
+
+/// The paths of a directory's key files, sorted.
+pub fn files_in(directory: &Path) -> Result<Vec<PathBuf>, Problem> {
     let entries = std::fs::read_dir(directory).map_err(|error| Problem::reading(directory, &error))?;
     let mut paths = Vec::new();
     for entry in entries {
@@ -220,7 +225,7 @@ pub fn read_all(directory: &Path) -> Result<Vec<(PathBuf, KeyFile)>, Problem> {
         }
     }
     paths.sort();
-    paths.into_iter().map(|path| read_file(&path).map(|key| (path, key))).collect()
+    Ok(paths)
 }
 
 #[cfg(test)]

@@ -234,7 +234,7 @@ pub fn check_lane(policy: &Policy, lane: Lane, what: &str) -> Result<(), Problem
             "a critical release is also signed by the emergency role, and policy {} has none",
             policy.version
         ),
-        "create it with `swell fleet rotate --new emergency --socket SOCKET`, which needs the root key; or use --lane high",
+        "create it with `swell fleet rotate --new emergency`, which needs the root key; or use --lane high",
     ))
 }
 

@@ -26,7 +26,7 @@ use crate::text;
 
 pub use estimate::{estimate, fitting_expiry};
 pub use fleet::{
-    Fleet, await_live_probe, boot_warnings, default_boot_plan, default_plan, default_settings_plan,
+    Fleet, boot_warnings, default_boot_plan, default_plan, default_settings_plan, lengthen_trial_for_probe,
 };
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;

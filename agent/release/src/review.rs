@@ -229,7 +229,7 @@ pub fn policy_of<'a>(
                 release.manifest().policy,
                 bundle.newest_policy().version
             ),
-            "get the newest fleet bundle first, with `swell fleet sync --socket SOCKET`",
+            "get the newest fleet bundle first, with `swell fleet sync`",
         )
     })
 }
@@ -363,8 +363,7 @@ fn warn_of_policy(manifest: &Manifest, bundle: &FleetBundle, now: UnixSeconds, w
     }
     if newest.expires <= now {
         warnings.push(
-            "the policy has expired: nothing stops, but rotate it with `swell fleet rotate --socket SOCKET`"
-                .to_owned(),
+            "the policy has expired: nothing stops, but rotate it with `swell fleet rotate`".to_owned(),
         );
     }
     if manifest.expires <= now {

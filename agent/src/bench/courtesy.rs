@@ -36,13 +36,13 @@ pub(crate) struct CourtesyArgs {
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(5..=60))]
     seconds: u32,
     /// Directory for temporary blobs [default: memory]
-    #[arg(long, value_name = "DIR")]
-    directory: Option<PathBuf>,
+    #[arg(long, alias = "directory", value_name = "DIR")]
+    scratch: Option<PathBuf>,
 }
 
 pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     require_root()?;
-    let (swell, directory) = (this_program()?, blob_directory(args.directory.as_ref()));
+    let (swell, directory) = (this_program()?, blob_directory(args.scratch.as_ref()));
     let progress = ProgressDisplay::new(screen);
     let stop = stop_on_signal()?;
     let done = std::cell::Cell::new(0);

@@ -27,8 +27,8 @@ pub(crate) struct ScaleArgs {
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
     /// Directory for the test fleets [default: the temporary directory]
-    #[arg(long, value_name = "DIR")]
-    directory: Option<PathBuf>,
+    #[arg(long, alias = "directory", value_name = "DIR")]
+    scratch: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
@@ -64,7 +64,7 @@ struct ScaleRow {
 
 pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let all = if args.only.is_empty() { Dimension::value_variants() } else { &args.only };
-    let directory = args.directory.clone().unwrap_or_else(std::env::temp_dir);
+    let directory = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
     if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
         check_free_space(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
     }
@@ -96,7 +96,7 @@ fn check_free_space(all: &[Dimension], percent: u8, directory: &Path, free: u64)
         Code::Local,
         format!("cannot measure in {}", directory.display()),
         format!("it needs about {} of disk, and {} are free", bytes(need(percent)), bytes(free)),
-        format!("{smaller}, or name another disk with --directory"),
+        format!("{smaller}, or name another disk with --scratch"),
     ))
 }
 

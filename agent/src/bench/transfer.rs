@@ -29,7 +29,7 @@ Needs root, Linux, iproute2 and util-linux. Cleans up afterwards, even when inte
 
 EXAMPLES:
   swell bench transfer --against aria2,libtorrent
-  swell bench transfer --case 8x16MiB --runs 3 --picture swarm.svg
+  swell bench transfer --case 8x16MiB --runs 3 --svg swarm.svg
   swell bench transfer --case 1x1GiB:cap=none --against stream,libtorrent --json"
 )]
 pub(crate) struct TransferArgs {
@@ -43,11 +43,11 @@ pub(crate) struct TransferArgs {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
     /// Draw how the blob fills each node over time
-    #[arg(long, value_name = "FILE")]
-    picture: Option<PathBuf>,
+    #[arg(long, alias = "picture", value_name = "FILE")]
+    svg: Option<PathBuf>,
     /// Directory for temporary blobs [default: memory]
-    #[arg(long, value_name = "DIR")]
-    directory: Option<PathBuf>,
+    #[arg(long, alias = "directory", value_name = "DIR")]
+    scratch: Option<PathBuf>,
     /// Run swell over TCP instead of QUIC
     #[arg(long)]
     tcp: bool,
@@ -92,13 +92,13 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
         unless_interrupted(&stop, CliError::new(Code::Local, "cannot measure", why, todo))
     })?;
     drop(progress);
-    if let Some(path) = &args.picture {
+    if let Some(path) = &args.svg {
         std::fs::write(path, draw(&measured)).map_err(|error| {
             CliError::new(
                 Code::Local,
                 format!("cannot write {}", path.display()),
                 error.to_string(),
-                "choose another path with --picture",
+                "choose another path with --svg",
             )
         })?;
     }
@@ -123,7 +123,7 @@ impl TransferArgs {
         let default =
             || CASES.iter().map(|case| case.parse().expect("BUG: the default cases parse")).collect();
         let cases = if self.case.is_empty() { default() } else { self.case.clone() };
-        let directory = blob_directory(self.directory.as_ref());
+        let directory = blob_directory(self.scratch.as_ref());
         let options =
             Options { cases, against, runs: self.runs, directory, swell, tcp: self.tcp, warm: self.warm };
         Ok((skipped, options))

@@ -34,8 +34,8 @@ pub(crate) struct ApplyArgs {
     /// The delta
     delta: PathBuf,
     /// Where to put the new version [default: DELTA's name without .delta, here]
-    #[arg(short, long, value_name = "NEW")]
-    output: Option<PathBuf>,
+    #[arg(short, long, alias = "output", value_name = "NEW")]
+    out: Option<PathBuf>,
     /// Replace an existing file (directories are never replaced)
     #[arg(long)]
     force: bool,
@@ -110,7 +110,7 @@ fn check_old(old: &Path, kind: DeltaKind, delta: &Path) -> Result<(), CliError> 
 
 impl ApplyArgs {
     fn target(&self) -> Result<PathBuf, CliError> {
-        if let Some(target) = &self.output {
+        if let Some(target) = &self.out {
             return Ok(target.clone());
         }
         let name = self.delta.file_name().map(Path::new);

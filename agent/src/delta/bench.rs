@@ -30,7 +30,7 @@ the file exactly. The whole corpus takes hours, most of them for other tools: be
 
 EXAMPLES:
   swell delta bench --corpus
-  swell delta bench --corpus --only libcrypto,esbuild --peers bsdiff,zstd
+  swell delta bench --corpus --only libcrypto,esbuild --against bsdiff,zstd
   swell delta bench --pair app-1.0 app-1.1 --pair app-1.1 app-1.2 --json"
 )]
 pub(crate) struct BenchArgs {
@@ -44,14 +44,14 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', requires = "corpus")]
     only: Vec<String>,
     /// Compare with these: bsdiff, xdelta3, zstd, hdiffpatch [default: all that are installed]
-    #[arg(long, value_name = "NAME,...", value_delimiter = ',', value_parser = parse_peer)]
-    peers: Option<Vec<Tool>>,
+    #[arg(long, alias = "peers", value_name = "NAME,...", value_delimiter = ',', value_parser = parse_peer)]
+    against: Option<Vec<Tool>>,
     /// Apply each delta this many times; the fastest run counts
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
     /// Timeout for one run of a tool
-    #[arg(long, value_name = "SECONDS", default_value_t = 1_800, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    limit: u64,
+    #[arg(long, alias = "limit", value_name = "SECONDS", default_value_t = 1_800, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    delta_seconds: u64,
     /// Where fetched files are kept [default: groundswell/corpus in your cache directory]
     #[arg(long, value_name = "DIR")]
     cache: Option<PathBuf>,
@@ -94,8 +94,8 @@ impl BenchArgs {
             pairs: pairs.iter().map(|[old, new]| (old.clone(), new.clone())).collect(),
             runs: self.runs,
             cache: self.cache.clone().map_or_else(default_cache, Ok)?,
-            peers: self.peers.clone().unwrap_or_else(|| Tool::PEERS.to_vec()),
-            limit: Duration::from_secs(self.limit),
+            peers: self.against.clone().unwrap_or_else(|| Tool::PEERS.to_vec()),
+            limit: Duration::from_secs(self.delta_seconds),
             swell,
         })
     }

@@ -30,13 +30,13 @@ pub(crate) struct DiffArgs {
     /// The new file or directory
     new: PathBuf,
     /// Where to put the delta [default: NEW's name and .delta, here]
-    #[arg(short, long, value_name = "FILE")]
-    output: Option<PathBuf>,
+    #[arg(short, long, alias = "output", value_name = "FILE")]
+    out: Option<PathBuf>,
     /// Favour speed over size
     #[arg(long, conflicts_with = "best")]
     fast: bool,
     /// The smallest delta (the default)
-    #[arg(long)]
+    #[arg(long, hide = true)]
     best: bool,
     /// Maximum number of threads [default: one per processor]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -123,7 +123,7 @@ fn are_directories(old: &Path, new: &Path) -> Result<bool, CliError> {
 
 impl DiffArgs {
     fn target(&self) -> Result<PathBuf, CliError> {
-        if let Some(target) = &self.output {
+        if let Some(target) = &self.out {
             return Ok(target.clone());
         }
         let Some(name) = self.new.file_name() else {

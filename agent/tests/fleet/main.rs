@@ -6,5 +6,6 @@ mod fixture;
 mod joining;
 mod recovery;
 mod relays;
+mod remembered_agent;
 mod remote;
 mod self_update;

@@ -8,7 +8,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::values::{Size, Time};
 use groundswell_units::formatting::{bytes, count};
 
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::progress::spinner;
 use crate::screen::{CommandOutput, Screen, literal, table};
@@ -38,17 +38,15 @@ pub struct CleanArgs {
     /// Keep at most this much of a component's old versions
     #[arg(long, value_name = "SIZE", value_parser = from_text::<Size>)]
     bytes: Option<Size>,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
-pub(super) fn run(args: CleanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let CleanArgs { component, dry_run, versions, age, bytes, socket } = args;
+pub(super) fn run(args: CleanArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let CleanArgs { component, dry_run, versions, age, bytes } = args;
     let age_ms = age.map(|age| age.0.as_millis().try_into().unwrap_or(u64::MAX));
     let what = CleanRequest { component, dry_run, versions, age_ms, bytes: bytes.map(|size| size.0) };
-    let _spinner = spinner("cleaning", screen);
-    let report = socket.daemon()?.request(async |client| client.clean(&what).await)?;
-    Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.errors.is_empty()))
+    let _spinner = spinner("cleaning", context.screen);
+    let report = context.machine_daemon()?.request(async |client| client.clean(&what).await)?;
+    Ok(CommandOutput::new(render(&report, context.screen), &report).with_success(report.errors.is_empty()))
 }
 
 /// Reads a value as `component.toml` does.

@@ -7,6 +7,7 @@ use groundswell_api::diff::{Change, Diff, DiffRequest, Omitted, Side, VersionDif
 use groundswell_units::formatting::bytes;
 
 use super::Target;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::progress::spinner;
 use crate::screen::{CommandOutput, Screen, literal, table};
@@ -31,12 +32,12 @@ pub struct DiffArgs {
     stat: bool,
 }
 
-pub(super) fn run(args: DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let DiffArgs { target: Target { component, socket }, from, to, path, stat } = args;
+pub(super) fn run(args: DiffArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let DiffArgs { target: Target { component }, from, to, path, stat } = args;
     let which = DiffRequest { from, to, path: path.unwrap_or_default(), stat };
-    let _spinner = spinner("comparing", screen);
-    let answer = socket.daemon()?.request(async |client| client.diff(&component, &which).await)?;
-    Ok(CommandOutput::new(render(&answer, screen), &answer))
+    let _spinner = spinner("comparing", context.screen);
+    let answer = context.machine_daemon()?.request(async |client| client.diff(&component, &which).await)?;
+    Ok(CommandOutput::new(render(&answer, context.screen), &answer))
 }
 
 fn render(VersionDiff { from, to, diff }: &VersionDiff, screen: Screen) -> String {

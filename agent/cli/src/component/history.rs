@@ -8,8 +8,9 @@ use groundswell_units::formatting::bytes;
 
 use super::Target;
 use crate::clock::local_time;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen, literal, table};
+use crate::screen::{CommandOutput, literal, table};
 
 /// Shows a component's versions, and its switches, hooks, commands and healing
 #[derive(Args, Debug)]
@@ -21,19 +22,23 @@ pub struct HistoryArgs {
     target: Target,
 }
 
-pub(super) fn run(args: &HistoryArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let Target { component, socket } = &args.target;
-    let history = socket.daemon()?.request(async |client| client.history(component).await)?;
+pub(super) fn run(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let Target { component } = &args.target;
+    let history = context.machine_daemon()?.request(async |client| client.history(component).await)?;
     let mut text = if history.versions.is_empty() {
         format!("{component} has had no version here\n")
     } else {
         let rows: Vec<_> = history.versions.iter().map(version_row).collect();
-        table(screen, ["VERSION", "TREE", "HERE", "SIZE", "CONFIRMED", "LAST SWITCH", "SNAPSHOT"], &rows)
+        table(
+            context.screen,
+            ["VERSION", "TREE", "HERE", "SIZE", "CONFIRMED", "LAST SWITCH", "SNAPSHOT"],
+            &rows,
+        )
     };
     if !history.entries.is_empty() {
         let rows: Vec<_> = history.entries.iter().map(entry_row).collect();
         text.push('\n');
-        text.push_str(&table(screen, ["TIME", "STEP", "WHAT"], &rows));
+        text.push_str(&table(context.screen, ["TIME", "STEP", "WHAT"], &rows));
     }
     Ok(CommandOutput::new(text, &history))
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use groundswell_api::components::{ComponentState, ComponentView, InstanceState};
 use groundswell_release::definition::Port;
 
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, literal, table};
 
@@ -19,12 +19,11 @@ pub struct ListArgs {
     /// Also list each instance
     #[arg(long)]
     instances: bool,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
-pub(crate) fn run(args: &ListArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let list = args.socket.daemon()?.request(async |client| client.components().await)?;
+pub(crate) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
+    let list = context.machine_daemon()?.request(async |client| client.components().await)?;
     let all = &list.components;
     if all.is_empty() {
         return Ok(CommandOutput::new("agent.toml names no components\n".to_owned(), &list));

@@ -1,8 +1,7 @@
-//! `swell logs`, also `swell component logs`: what a component's programs and hooks print.
+//! `swell logs`: what a component's programs and hooks print.
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, value_parser};
@@ -10,7 +9,7 @@ use groundswell_api::Client;
 use groundswell_api::calls::permit::{Order, Permit};
 use groundswell_api::calls::{Call, Caller, message};
 use groundswell_api::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogRequest};
-use groundswell_release::fleet::FleetDirectory;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::signed::Signed;
@@ -19,11 +18,11 @@ use tokio::net::unix::pipe;
 
 use super::Target;
 use crate::clock::local_time;
+use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::members::{Named, find, members_of};
 use crate::screen::{Screen, literal};
-use crate::signers::SignerArgs;
 
 /// Shows what a component's programs and hooks print
 #[derive(Args, Debug)]
@@ -31,7 +30,7 @@ use crate::signers::SignerArgs;
   swell logs web
   swell logs web -f -n 0                           # only what comes
   swell logs web --json                            # one object a line
-  swell logs web --on web-7 --agent ssh://web-1    # of another machine")]
+  swell logs web --machine web-7                   # of another machine")]
 pub struct LogsArgs {
     #[command(flatten)]
     target: Target,
@@ -43,26 +42,23 @@ pub struct LogsArgs {
     #[arg(value_parser = value_parser!(u32).range(..=i64::from(LINES_MAX)))]
     lines: u32,
     /// Another member, by name or id. Its `log_readers` must allow your key
-    #[arg(long, value_name = "NODE")]
-    on: Option<String>,
-    /// The fleet directory, for names and keys
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-    /// The key to sign the request with [default: an operator key in the fleet directory]
-    #[arg(long, value_name = "FILE", requires = "on")]
-    key: Option<PathBuf>,
-    #[command(flatten)]
-    signers: SignerArgs,
+    #[arg(long, alias = "on", value_name = "MACHINE")]
+    machine: Option<String>,
 }
 
-pub(crate) fn run(args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError> {
-    let daemon = args.target.socket.daemon()?;
-    let remote = args.on.as_ref().map(|on| args.permit(on, &daemon)).transpose()?;
+pub(crate) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
+    let daemon = match args.machine {
+        Some(_) => context.daemon()?,
+        None => context
+            .machine_daemon()
+            .map_err(|error| CliError { todo: error.todo + "; or name a member with --machine", ..error })?,
+    };
+    let remote = args.machine.as_ref().map(|machine| args.permit(machine, &daemon, context)).transpose()?;
     daemon.request(async |client| {
         let printing = async {
             match remote {
-                Some((machine, call)) => print_remote(client, &machine, &call, screen).await,
-                None => print(client, args, screen).await,
+                Some((machine, call)) => print_remote(client, &machine, &call, context.screen).await,
+                None => print(client, args, context.screen).await,
             }
         };
         tokio::select! {
@@ -74,15 +70,14 @@ pub(crate) fn run(args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError>
 }
 
 impl LogsArgs {
-    fn permit(&self, on: &str, daemon: &Daemon) -> Result<(Named, Call), CliError> {
-        let directory = FleetDirectory::at(&self.dir);
-        let admitted = Admitted::read(&directory)?;
+    fn permit(&self, machine: &str, daemon: &Daemon, context: &Context) -> Result<(Named, Call), CliError> {
+        let admitted = Admitted::read(&context.directory)?;
         let machine = find(
-            on,
+            machine,
             members_of(&daemon.status()?.node).into_iter().map(|node| Named::of(node, &admitted)),
             "member",
         )?;
-        let key = reader_key(&self.signers, self.key.as_ref(), &directory, daemon)?;
+        let key = reader_key(daemon, context)?;
         let challenge =
             daemon.call(machine.node, Call::Challenge).map_err(|error| unreadable(&machine, &error))?;
         let order =
@@ -93,20 +88,15 @@ impl LogsArgs {
 }
 
 /// The key that signs a request for another machine's output: the one that was named, else an operator's.
-pub(crate) fn reader_key(
-    signers: &SignerArgs,
-    file: Option<&PathBuf>,
-    directory: &FleetDirectory,
-    daemon: &Daemon,
-) -> Result<AnySigner, CliError> {
-    let (keys, bundle) = (signers.read_or_all(file.cloned().as_slice(), directory)?, daemon.bundle()?);
-    let is_named = file.is_some() || signers.has_program();
+pub(crate) fn reader_key(daemon: &Daemon, context: &Context) -> Result<AnySigner, CliError> {
+    let (keys, bundle) = (context.keys(RoleName::Operator)?, daemon.bundle()?);
+    let is_named = context.has_named_keys();
     keys.into_iter()
         .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))
         .ok_or_else(|| {
             let why = format!(
                 "there is no operator key of the agent's fleet in {}",
-                directory.keys_path().display()
+                context.directory.keys_path().display()
             );
             CliError::new(Code::NotFound, "cannot sign the request", why, "name your key with --key")
         })

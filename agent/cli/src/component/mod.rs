@@ -14,10 +14,10 @@ use clap::{Args, Subcommand};
 use groundswell_api::components::Action;
 use groundswell_protocol::trust::names::ComponentName;
 
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::progress::spinner;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 /// Defines components, and steers those on this machine
 #[derive(Subcommand, Debug)]
@@ -52,6 +52,8 @@ A number holds against [scaling], across restarts and releases, until `auto`.")]
         #[arg(value_parser = scale_action)]
         instances: Action,
     },
+    /// Another spelling of `swell logs`.
+    #[command(hide = true)]
     Logs(logs::LogsArgs),
     History(history::HistoryArgs),
     Diff(diff::DiffArgs),
@@ -63,23 +65,22 @@ pub struct Target {
     /// The component
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
-pub(crate) fn run(verb: ComponentVerb, screen: Screen) -> Result<ExitCode, CliError> {
+pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, CliError> {
+    let screen = context.screen;
     let output = match verb {
         ComponentVerb::New(args) => new::run(&args, screen),
         ComponentVerb::Check(args) => return check::run(&args, screen),
-        ComponentVerb::List(args) => list::run(&args, screen),
-        ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", screen),
-        ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", screen),
-        ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", screen),
-        ComponentVerb::Scale { target, instances } => act(&target, &instances, "scaling", screen),
-        ComponentVerb::Logs(args) => return logs::run(&args, screen),
-        ComponentVerb::History(args) => history::run(&args, screen),
-        ComponentVerb::Diff(args) => diff::run(args, screen),
-        ComponentVerb::Clean(args) => clean::run(args, screen),
+        ComponentVerb::List(args) => list::run(&args, context),
+        ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", context),
+        ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", context),
+        ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", context),
+        ComponentVerb::Scale { target, instances } => act(&target, &instances, "scaling", context),
+        ComponentVerb::Logs(args) => return logs::run(&args, context),
+        ComponentVerb::History(args) => history::run(&args, context),
+        ComponentVerb::Diff(args) => diff::run(args, context),
+        ComponentVerb::Clean(args) => clean::run(args, context),
     };
     screen.print(&output?)
 }
@@ -92,9 +93,9 @@ fn scale_action(text: &str) -> Result<Action, &'static str> {
     Ok(Action::Scale { instances })
 }
 
-fn act(target: &Target, action: &Action, label: &str, screen: Screen) -> Result<CommandOutput, CliError> {
-    let _spinner = spinner(label, screen);
+fn act(target: &Target, action: &Action, label: &str, context: &Context) -> Result<CommandOutput, CliError> {
+    let _spinner = spinner(label, context.screen);
     let outcome =
-        target.socket.daemon()?.request(async |client| client.act(&target.component, action).await)?;
+        context.machine_daemon()?.request(async |client| client.act(&target.component, action).await)?;
     Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
 }

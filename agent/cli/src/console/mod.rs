@@ -19,6 +19,7 @@ use std::io;
 use groundswell_api::Client;
 use groundswell_api::command::Operator;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_release::joining::admitted::Admitted;
 use tokio::signal::unix::{SignalKind, signal};
 
 use commands::{CommandQueue, CommandStep};
@@ -33,6 +34,8 @@ pub struct ConsoleOptions {
     /// Use only bold, dim and symbols.
     pub no_color: bool,
     pub explain: Explain,
+    /// The names of machines.
+    pub names: Admitted,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -51,6 +54,7 @@ pub async fn run(options: ConsoleOptions) -> Result<(), ConsoleError> {
     let mut updates = feed::follow(client.clone());
     let mut queue = CommandQueue::new(client, options.operator);
     let mut model = Model::new(!options.no_color, options.explain);
+    model.names = options.names;
     loop {
         screen.terminal.draw(|frame| screen::draw(frame, &model))?;
         tokio::select! {

@@ -5,13 +5,16 @@ use std::collections::VecDeque;
 
 use groundswell_api::approval;
 use groundswell_api::messages::{AgentStatus, EventLine, StreamLine};
+use groundswell_explain::Wording;
 use groundswell_explain::describe::needs_operator;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{Event, Status};
+use groundswell_release::joining::admitted::Admitted;
 
 /// Explains a rollout's state in sentences.
-pub type Explain = fn(&Status, &RolloutStatus) -> String;
+pub type Explain = fn(&Status, &RolloutStatus, &Wording) -> String;
 
 /// Lines that each tail keeps.
 pub const TAIL_MAX: usize = 512;
@@ -116,6 +119,8 @@ pub struct Model {
     pub overlay: Overlay,
     pub notice: Option<Notice>,
     pub colour: bool,
+    /// The names of machines.
+    pub names: Admitted,
     explain: Explain,
 }
 
@@ -130,6 +135,7 @@ impl Model {
             overlay: Overlay::None,
             notice: None,
             colour,
+            names: Admitted::default(),
             explain,
         }
     }
@@ -196,9 +202,19 @@ impl Model {
         })
     }
 
+    /// Its name, or else the start of its id: there is no room for both.
+    pub fn machine(&self, node: &NodeId) -> String {
+        self.names.name(node).map_or_else(|| node.short(), str::to_owned)
+    }
+
     pub fn explanation(&self) -> String {
         match (&self.status, self.selected()) {
-            (Some(status), Some(rollout)) => (self.explain)(&status.node, rollout),
+            (Some(status), Some(rollout)) => (self.explain)(
+                &status.node,
+                rollout,
+                &Wording { names: self.names.clone(), ..Wording::of(&status.node) },
+            ),
+
             _ => "There is no rollout to explain.".to_owned(),
         }
     }

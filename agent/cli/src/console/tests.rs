@@ -17,7 +17,7 @@ use super::screen;
 
 const START_UNIX_MS: u64 = 1_800_000_000_000;
 
-fn explain(_: &Status, rollout: &RolloutStatus) -> String {
+fn explain(_: &Status, rollout: &RolloutStatus, _: &groundswell_explain::Wording) -> String {
     format!(
         "{} {} is done: all of its {} members were opened.",
         rollout.component, rollout.version, rollout.members

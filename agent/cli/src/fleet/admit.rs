@@ -1,16 +1,19 @@
 //! `swell fleet admit`: lists the machines that wait, and signs them into the census.
 
+use super::agent;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use clap::Args;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::joining::Machine;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 use serde_json::json;
 
 use super::arguments::LabelChanges;
-use super::editor::{Applicant, Editor, EditorArgs};
+use super::editor::{Applicant, Editor};
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::members::{find, fingerprint};
 use crate::progress::spinner;
@@ -41,8 +44,6 @@ pub struct AdmitArgs {
     /// They may not sit on juries
     #[arg(long)]
     no_elector: bool,
-    #[command(flatten)]
-    fleet: EditorArgs,
 }
 
 #[derive(Serialize)]
@@ -54,8 +55,9 @@ struct Listed<'a> {
     problem: Option<String>,
 }
 
-pub(super) fn run(args: &AdmitArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let mut editor = args.fleet.open()?;
+pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
+    let mut editor = Editor::of(context)?;
     let waiting = {
         let _spinner = spinner("asking who waits", screen);
         editor.applicants()?
@@ -68,14 +70,18 @@ pub(super) fn run(args: &AdmitArgs, screen: Screen) -> Result<CommandOutput, Cli
     }
     if !chosen.is_empty() {
         let coming: Vec<_> = chosen.iter().map(|one| one.request.machine.enrolment()).collect();
-        editor.change(&coming, &BTreeSet::new(), &args.fleet.keys()?)?;
+        editor.change(&coming, &BTreeSet::new(), &context.keys(RoleName::Enrol)?)?;
     } else if (args.all || !args.machines.is_empty()) && editor.is_member(&editor.status.node.node) {
         // An earlier run may have been cut off after it had signed.
         editor.hand_over()?;
     }
     let census = editor.bundle.census().map(|census| census.version);
     let report = json!({ "admitted": listed(&chosen), "waiting": listed(&left), "census": census, "nodes": editor.members().len() });
-    Ok(CommandOutput::new(render(&chosen, &left, &editor, screen), &report))
+    let mut text = render(&chosen, &left, &editor, screen);
+    if editor.is_member(&editor.status.node.node) {
+        text += &agent::remember_first(context);
+    }
+    Ok(CommandOutput::new(text, &report))
 }
 
 impl AdmitArgs {

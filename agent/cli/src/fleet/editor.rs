@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::PathBuf;
 
-use clap::Args;
 use groundswell_api::calls::Call;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::Waiting;
@@ -21,38 +19,10 @@ use groundswell_units::formatting::count;
 
 use super::handover;
 use crate::clock;
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::members::Named;
-use crate::signers::SignerArgs;
-
-#[derive(Args, Debug)]
-pub(super) struct EditorArgs {
-    /// The fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-    /// Key files of the enrol role [default: those in the fleet directory]
-    #[arg(long, value_name = "FILE")]
-    key: Vec<PathBuf>,
-    #[command(flatten)]
-    pub(super) signers: SignerArgs,
-    #[command(flatten)]
-    pub(super) socket: SocketArgs,
-}
-
-impl EditorArgs {
-    pub(super) fn directory(&self) -> FleetDirectory {
-        FleetDirectory::at(&self.dir)
-    }
-
-    pub(super) fn keys(&self) -> Result<Vec<AnySigner>, Problem> {
-        self.signers.read_or_all(&self.key, &self.directory())
-    }
-
-    pub(super) fn open(&self) -> Result<Editor, CliError> {
-        Editor::open(self.directory(), self.socket.daemon()?)
-    }
-}
 
 pub(super) struct Editor {
     pub(super) daemon: Daemon,
@@ -82,6 +52,10 @@ impl Applicant {
 }
 
 impl Editor {
+    pub(super) fn of(context: &Context) -> Result<Self, CliError> {
+        Self::open(context.directory.clone(), context.daemon()?)
+    }
+
     pub(super) fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, CliError> {
         let lock = directory.lock();
         let (mut bundle, status) = (directory.read_bundle()?, daemon.status()?);

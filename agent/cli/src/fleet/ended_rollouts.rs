@@ -8,6 +8,7 @@ use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::policy::{EndedRollout, RoleName};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::roles::KeyRole;
 
 use crate::agents::{OutdatedAgents, describe_members};
@@ -41,6 +42,7 @@ impl PolicyEndings {
         bundle: &FleetBundle,
         status: Option<&Status>,
         without_old_agents: bool,
+        names: &Admitted,
     ) -> Self {
         let before = bundle.newest_policy().ended.clone();
         let removes = remove.iter().any(|(role, _)| ROLLOUT_ROLES.iter().any(|one| role == one))
@@ -51,17 +53,22 @@ impl PolicyEndings {
         };
         let Some(status) = status else {
             return unchanged(
-                "removed keys can still stop what runs: run `swell fleet rotate --socket SOCKET`, so that the policy can \
+                "removed keys can still stop what runs: run `swell fleet rotate --agent AGENT`, so that the policy can \
                  say what had ended",
             );
         };
         let agents = OutdatedAgents::of(status, AgentVersion::EXTENSIBLE);
-        let doubtful = [agents.older, agents.unknown].concat();
-        if before.is_none() && !(removes && (without_old_agents || doubtful.is_empty())) {
+        let are_all_known_and_new = agents.older.is_empty() && agents.unknown.is_empty();
+        if before.is_none() && !(removes && (without_old_agents || are_all_known_and_new)) {
+            let why = match agents.older.is_empty() {
+                true => format!("the agent has not met {}", describe_members(&agents.unknown, names)),
+                false => format!(
+                    "agents before 0.2.0 run on {}, and would wait until they are updated",
+                    describe_members(&agents.older, names)
+                ),
+            };
             return unchanged(&format!(
-                "removed keys can still stop what runs, because {} may have an agent before 0.2.0. End that now with `swell \
-                 fleet rotate --force --socket SOCKET`: older agents then wait until they are updated",
-                describe_members(&doubtful)
+                "removed keys can still stop what runs, because {why}. End that now with `swell fleet rotate --force`"
             ));
         }
         let ended = ended(status, before.unwrap_or_default());
@@ -127,8 +134,13 @@ mod tests {
         let mut status = sample::status(Vec::new());
         status.members[2].agent = None;
         let remove = [(RoleName::Release.into(), sample::node(9))];
-        let careful = PolicyEndings::for_rotation(&remove, &bundle, Some(&status), false);
+        let careful =
+            PolicyEndings::for_rotation(&remove, &bundle, Some(&status), false, &Admitted::default());
         assert!(careful.ended.is_none() && careful.advice[0].contains("--force"), "{:?}", careful.advice);
-        assert!(PolicyEndings::for_rotation(&remove, &bundle, Some(&status), true).ended.is_some());
+        assert!(
+            PolicyEndings::for_rotation(&remove, &bundle, Some(&status), true, &Admitted::default())
+                .ended
+                .is_some()
+        );
     }
 }

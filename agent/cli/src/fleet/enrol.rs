@@ -4,19 +4,20 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::census::{CensusChange, enrol};
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
-use super::handover::Handover;
+use super::arguments::LabelChanges;
+use super::handover::{self, Handover};
 use super::min_agent::MinAgentArgs;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::members::find_nodes;
 use crate::screen::CommandOutput;
-use crate::signers::SignerArgs;
 
 const DEFAULT_LABEL: &str = "default";
 
@@ -24,25 +25,24 @@ const DEFAULT_LABEL: &str = "default";
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell fleet enrol 3b1f...                        # as swell identity prints it
-  swell fleet enrol 12D3KooW... --zone rack-7 --ring production
-  swell fleet enrol 3b1f... --no-elector --socket data/agent.sock
+  swell fleet enrol 12D3KooW... --labels zone=rack-7,ring=production
+  swell fleet enrol web-4 --no-elector
 
-Without --socket an agent sees the change only after it restarts with the new bundle.")]
+The change goes to the fleet's agent. If none answers, the last line says how to send it.")]
 pub struct EnrolArgs {
     /// Nodes: 64 hexadecimal digits, or libp2p peer ids; members also by name
-    #[arg(required = true, value_name = "NODE")]
+    #[arg(required = true, value_name = "MACHINE")]
     nodes: Vec<String>,
-    /// The fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-    /// Failure domain: a rack, a site, a region [default: as before, else `default`]
-    #[arg(long)]
+    /// Labels to give them: zone is a rack or a site, ring an environment, class a type [default: as before, else
+    /// `default`]
+    #[arg(long, value_name = "zone=Z,ring=R,class=C")]
+    labels: Option<LabelChanges>,
+    // These three are older spellings of --labels.
+    #[arg(long, hide = true)]
     zone: Option<String>,
-    /// Environment: test, staging, production [default: as before, else `default`]
-    #[arg(long)]
+    #[arg(long, hide = true)]
     ring: Option<String>,
-    /// Machine type [default: as before, else `default`]
-    #[arg(long)]
+    #[arg(long, hide = true)]
     class: Option<String>,
     /// May sit on juries: a machine that is always on [default: as before, else yes]
     #[arg(long, conflicts_with = "no_elector")]
@@ -50,14 +50,6 @@ pub struct EnrolArgs {
     /// May not sit on juries: a machine that is often off
     #[arg(long)]
     no_elector: bool,
-    /// Key files of the enrol role [default: those in the fleet directory]
-    #[arg(long, value_name = "FILE")]
-    key: Vec<PathBuf>,
-    /// Submit the new census to the agent at this socket
-    #[arg(long, value_name = "PATH")]
-    socket: Option<PathBuf>,
-    #[command(flatten)]
-    signers: SignerArgs,
     #[command(flatten)]
     least_agent: MinAgentArgs,
 }
@@ -73,29 +65,30 @@ pub(super) struct CensusReport {
     handed_over: bool,
 }
 
-pub(super) fn run(args: &EnrolArgs) -> Result<CommandOutput, CliError> {
-    let directory = FleetDirectory::at(&args.dir);
-    let handover = Handover::to(args.socket.as_deref())?;
+pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let directory = &context.directory;
+    let handover = Handover::to(context)?;
     let _lock = directory.lock()?;
     let mut bundle = handover.newest(directory.read_bundle()?)?;
-    let keys = args.signers.read_or_all(&args.key, &directory)?;
+    let keys = context.keys(RoleName::Enrol)?;
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-    let needs = args.least_agent.resolve(before, &handover, &[])?;
-    let nodes: Vec<Enrolment> = find_nodes(&args.nodes, &bundle, &directory)?
+    let needs = args.least_agent.resolve(before, &handover, &[], &context.names())?;
+    let nodes: Vec<Enrolment> = find_nodes(&args.nodes, &bundle, directory)?
         .iter()
         .map(|node| args.enrolment(*node, &bundle))
         .collect();
     let change = enrol(&mut bundle, &nodes, needs, &keys)?;
-    finish(&directory, &bundle, change, &handover)
+    finish(&bundle, change, &handover, context)
 }
 
 /// Writes the bundle, submits it to the agent and reports the changes.
 pub(super) fn finish(
-    directory: &FleetDirectory,
     bundle: &FleetBundle,
     change: CensusChange,
     handover: &Handover,
+    context: &Context,
 ) -> Result<CommandOutput, CliError> {
+    let directory = &context.directory;
     bundle.write(&directory.bundle_path())?;
     let handed_over = handover.submit(bundle)?;
     let census = bundle.census().expect("BUG: a census was just made");
@@ -108,7 +101,7 @@ pub(super) fn finish(
         bundle: directory.bundle_path(),
         handed_over,
     };
-    Ok(CommandOutput::new(render(&answer, change), &answer))
+    Ok(CommandOutput::new(render(&answer, change) + &handover::describe(handed_over, context), &answer))
 }
 
 fn render(answer: &CensusReport, change: CensusChange) -> String {
@@ -121,21 +114,13 @@ fn render(answer: &CensusReport, change: CensusChange) -> String {
             answer.census, change.added, change.changed, change.removed
         )
     };
-    let next = if answer.handed_over {
-        "the agent has it and spreads it".to_owned()
-    } else {
-        format!(
-            "{} is for every node; this command's --socket updates running agents",
-            answer.bundle.display()
-        )
-    };
     let settings = match change.changed {
         0 => "",
         _ => {
             "with other labels, a machine gets its new overlays and secrets at the next `swell config publish`\n"
         }
     };
-    format!("{what}\n{settings}{next}\n")
+    format!("{what}\n{settings}")
 }
 
 impl EnrolArgs {
@@ -148,12 +133,14 @@ impl EnrolArgs {
             given.as_ref().or(before).cloned().unwrap_or_else(|| DEFAULT_LABEL.to_owned())
         };
         let before = before.as_ref();
-        Enrolment {
-            node,
+        let mut labels = Labels {
             zone: label(&self.zone, before.map(|before| &before.zone)),
             ring: label(&self.ring, before.map(|before| &before.ring)),
             class: label(&self.class, before.map(|before| &before.class)),
-            elector: self.elector || (!self.no_elector && before.is_none_or(|before| before.elector)),
-        }
+        };
+        self.labels.iter().for_each(|changes| changes.apply(&mut labels));
+        let Labels { zone, ring, class } = labels;
+        let elector = self.elector || (!self.no_elector && before.is_none_or(|before| before.elector));
+        Enrolment { node, zone, ring, class, elector }
     }
 }

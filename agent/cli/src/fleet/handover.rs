@@ -1,29 +1,21 @@
 //! Syncs with a running agent around a fleet change: reads its documents before, and submits the result after.
 
-use std::path::Path;
-
 use groundswell_api::messages::AgentStatus;
 use groundswell_release::bundle::FleetBundle;
 
-use crate::daemon::{Daemon, agent_of_options, agent_of_variable};
+use crate::context::{AgentSource, Context};
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 
-/// The agent given with `--socket`, `--agent` or `$SWELL_AGENT`, if any.
+/// The agent that a change goes to, if there is one.
 pub(super) struct Handover {
     daemon: Option<Daemon>,
 }
 
 impl Handover {
-    pub(super) fn to(socket: Option<&Path>) -> Result<Self, CliError> {
-        let client = match agent_of_options(socket)? {
-            None => agent_of_variable()?,
-            client => client,
-        };
-        Ok(Self { daemon: client.map(Daemon::new).transpose()? })
-    }
-
-    pub(super) fn with(daemon: Daemon) -> Self {
-        Self { daemon: Some(daemon) }
+    pub(super) fn to(context: &Context) -> Result<Self, CliError> {
+        // Scripts that set $SWELL_SOCKET enrol their first machines before any agent runs.
+        Ok(Self { daemon: context.daemon_if_any(AgentSource::AgentVariable)? })
     }
 
     pub(super) fn status(&self) -> Result<Option<AgentStatus>, CliError> {
@@ -38,7 +30,7 @@ impl Handover {
         }
     }
 
-    /// Returns false if no agent was given.
+    /// Returns false if there is no agent.
     pub(super) fn submit(&self, bundle: &FleetBundle) -> Result<bool, CliError> {
         let Some(daemon) = &self.daemon else { return Ok(false) };
         submit(daemon, bundle)?;
@@ -66,4 +58,18 @@ pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliErr
         );
         failure
     })
+}
+
+/// The last line of a command that changes the fleet's documents: who has them now.
+pub(super) fn describe(is_handed_over: bool, context: &Context) -> String {
+    if is_handed_over {
+        return "the agent has it and spreads it\n".to_owned();
+    }
+    let named =
+        context.is_directory_named().then(|| format!(" --dir {}", context.directory.path().display()));
+    format!(
+        "only {} has it, and no agent: send it with `swell fleet sync{} --agent AGENT`\n",
+        context.directory.bundle_path().display(),
+        named.unwrap_or_default()
+    )
 }

@@ -7,9 +7,10 @@ use std::rc::Rc;
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
-use groundswell_release::fleet::{FleetDirectory, NewRole};
+use groundswell_release::fleet::NewRole;
 use groundswell_release::joining::Token;
 use groundswell_release::keys::{Passphrases, open};
+use groundswell_release::problem::Problem;
 use groundswell_release::roles::KeyRole;
 use serde::Serialize;
 
@@ -17,9 +18,10 @@ use super::arguments::{parse_role_key, parse_role_number};
 use super::questions::{NewKeyArgs, prompt_for_missing};
 use super::token::{Terms, describe};
 use crate::clock;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
-use crate::signers::PassphraseArgs;
+use crate::options::parse_days;
+use crate::screen::CommandOutput;
 
 /// Makes the fleet's keys and its first policy
 #[derive(Args, Debug)]
@@ -32,7 +34,7 @@ EXAMPLES:
   swell fleet init --name shop --peer web-1 --machines 50
   swell fleet init --name shop --threshold release=2
   swell fleet init --name shop --emergency
-  swell fleet init --name shop --trust operator=3b1f... --threshold operator=1
+  swell fleet init --name shop --add operator=3b1f... --threshold operator=1
   swell fleet init --name shop --root-keys /media/usb --passphrase-file secret
 
 On a terminal it asks how many keys must sign, and where root keys go, unless options say so."
@@ -41,30 +43,25 @@ pub struct InitArgs {
     /// The fleet's display name
     #[arg(long)]
     name: String,
-    /// Where to make the fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
     /// How many keys of a role must sign [default: 1]
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
     threshold: Vec<(KeyRole, u8)>,
-    /// How many keys of a role to make here [default: as many as must sign, less those that are trusted]
+    /// How many keys of a role to make here [default: as many as must sign, less those of --add]
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
     keys: Vec<(KeyRole, u8)>,
-    /// A public key that somebody else holds
-    #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
-    trust: Vec<(KeyRole, PublicKey)>,
-    /// Also make the emergency role, for `release build --lane critical`; all agents must be 0.2.0 or later
+    /// Add a public key that somebody else holds
+    #[arg(long, alias = "trust", value_name = "ROLE=KEY", value_parser = parse_role_key)]
+    add: Vec<(KeyRole, PublicKey)>,
+    /// Also make the emergency role, for `release build --lane critical`
     #[arg(long)]
     emergency: bool,
-    /// Days until the policy is due for rotation
-    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    /// How long until the policy is due for rotation
+    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", default_value = "365d", value_parser = parse_days::<36_500>)]
     expires_days: u32,
     #[command(flatten)]
     places: NewKeyArgs,
     #[command(flatten)]
     terms: Terms,
-    #[command(flatten)]
-    passphrases: PassphraseArgs,
 }
 
 #[derive(Serialize)]
@@ -79,10 +76,16 @@ struct InitReport {
     token: Option<Token>,
 }
 
-pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let directory = FleetDirectory::at(&args.dir);
-    let may_ask = !screen.json && args.keys.is_empty() && args.trust.is_empty();
-    let choices = prompt_for_missing(&args.threshold, &args.places, &args.passphrases, &directory, may_ask)?;
+pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let (directory, screen) = (&context.directory, context.screen);
+    if context.has_named_keys() {
+        let todo = "say how many to make with --keys ROLE=N, or add a public key with --add ROLE=KEY";
+        return Err(
+            Problem::usage("cannot use --key or --signer", "a new fleet makes its own keys", todo).into()
+        );
+    }
+    let may_ask = !screen.json && args.keys.is_empty() && args.add.is_empty();
+    let choices = prompt_for_missing(&args.threshold, &args.places, may_ask, context)?;
     let role = |role| args.role(role, &choices.thresholds);
     let roles: Vec<_> = KeyRole::all().filter(|role| args.wants(*role)).map(role).collect();
     let expires = clock::in_days(args.expires_days);
@@ -90,11 +93,11 @@ pub(super) fn run(args: &InitArgs, screen: Screen) -> Result<CommandOutput, CliE
     let passphrases = Rc::new(Passphrases::new(choices.storage.passphrase.into_iter().collect(), None));
     let signers: Result<Vec<_>, _> = keys.iter().map(|path| open(path, &passphrases)).collect();
     let token =
-        signers.and_then(|signers| args.terms.sign(&directory, &bundle, &signers, clock::in_days(1), false));
+        signers.and_then(|signers| args.terms.sign(directory, &bundle, &signers, clock::in_days(1), false));
     let report = InitReport {
         fleet: bundle.fleet(),
         name: args.name.clone(),
-        directory: args.dir.clone(),
+        directory: directory.path().to_owned(),
         bundle: directory.bundle_path(),
         keys,
         recovery_key: directory.recovery_key_path(),
@@ -126,14 +129,14 @@ impl InitArgs {
         role != KeyRole::Emergency
             || self.emergency
             || self.threshold.iter().chain(&self.keys).any(|(of, _)| *of == role)
-            || self.trust.iter().any(|(of, _)| *of == role)
+            || self.add.iter().any(|(of, _)| *of == role)
     }
 
     fn role(&self, role: KeyRole, thresholds: &[(KeyRole, u8)]) -> NewRole<KeyRole> {
         let given =
             |list: &[(KeyRole, u8)]| list.iter().rev().find(|(of, _)| *of == role).map(|(_, number)| *number);
         let trusted: Vec<PublicKey> =
-            self.trust.iter().filter(|(of, _)| *of == role).map(|(_, key)| *key).collect();
+            self.add.iter().filter(|(of, _)| *of == role).map(|(_, key)| *key).collect();
         let threshold = given(thresholds).unwrap_or(1);
         // The first policy is signed right now, so a full threshold of root keys must be local.
         let elsewhere =

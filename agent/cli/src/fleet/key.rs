@@ -4,18 +4,18 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_release::keys::{self, ProgramSigner, Signer};
+use groundswell_release::keys::{self, Signer};
 use serde::Serialize;
 
 use super::questions::{NewKeyArgs, new_key_storage};
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
-use crate::signers::PassphraseArgs;
+use crate::screen::CommandOutput;
 
 /// Makes a key file, or prints a public key
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The public key goes to whoever holds the root key: for `fleet init --trust`, `fleet rotate \
+    after_help = "The public key goes to whoever holds the root key: for `fleet init --add`, `fleet rotate \
 --add` and `--remove`, or an approval.
 
 EXAMPLES:
@@ -25,16 +25,11 @@ EXAMPLES:
 )]
 pub struct KeyArgs {
     /// The key file
-    #[arg(value_name = "FILE", required_unless_present = "signer")]
+    #[arg(value_name = "FILE", required_unless_present = "signer", conflicts_with = "signer")]
     file: Option<PathBuf>,
     /// Create the key; an existing file is never replaced
-    #[arg(long)]
+    #[arg(long, requires = "file")]
     new: bool,
-    /// Get the public key from an external signing program
-    #[arg(long, value_name = "COMMAND", conflicts_with_all = ["file", "new"])]
-    signer: Option<String>,
-    #[command(flatten)]
-    passphrases: PassphraseArgs,
 }
 
 #[derive(Serialize)]
@@ -42,16 +37,18 @@ struct KeyReport {
     key: PublicKey,
 }
 
-pub(super) fn run(args: &KeyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &KeyArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let key = match &args.file {
         Some(file) if args.new => {
-            let storage = new_key_storage(&NewKeyArgs::default(), &args.passphrases, !screen.json)?;
+            let storage = new_key_storage(&NewKeyArgs::default(), context, !context.screen.json)?;
             let key = keys::generate()?;
             keys::write_locked(file, &key, storage.passphrase.as_deref())?;
             key.public()
         }
         Some(file) => keys::read_file(file)?.public(),
-        None => ProgramSigner::new(args.signer.as_deref().unwrap_or_default(), true)?.public(),
+        None => {
+            context.signing_programs(true)?.first().expect("BUG: clap asks for a file or a program").public()
+        }
     };
     Ok(CommandOutput::new(format!("{key}\n"), &KeyReport { key }))
 }

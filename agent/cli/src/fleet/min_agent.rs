@@ -3,6 +3,7 @@
 use clap::Args;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::joining::admitted::Admitted;
 
 use super::handover::Handover;
 use crate::agents::{OutdatedAgents, describe_members, parse_agent};
@@ -33,6 +34,7 @@ impl MinAgentArgs {
         before: AgentVersion,
         handover: &Handover,
         leaving: &[NodeId],
+        names: &Admitted,
     ) -> Result<AgentVersion, CliError> {
         let needs = self.needs_agent.unwrap_or(before);
         let refused = |why: String, todo: &str| {
@@ -47,7 +49,7 @@ impl MinAgentArgs {
         let asked = status.as_ref().map(|status| status.version.parse::<AgentVersion>().unwrap_or_default());
         if let Some(asked) = asked.filter(|asked| *asked < needs) {
             let why = format!("the receiving agent is {asked}, and could not read the document");
-            return Err(refused(why, "name the socket of a newer agent"));
+            return Err(refused(why, "name a newer one with --agent"));
         }
         if needs == before || self.force {
             return Ok(needs);
@@ -56,16 +58,16 @@ impl MinAgentArgs {
             return Err(refused(
                 "older agents could not follow the fleet any more, and the members' versions are unknown"
                     .to_owned(),
-                "name an agent with --socket, or exclude older agents with --force",
+                "name an agent with --agent, or exclude older agents with --force",
             ));
         };
         let mut agents = OutdatedAgents::of(&status.node, needs);
         agents.older.retain(|node| !leaving.contains(node));
         agents.unknown.retain(|node| !leaving.contains(node));
         let older = (!agents.older.is_empty())
-            .then(|| format!("older agents run on {}", describe_members(&agents.older)));
+            .then(|| format!("older agents run on {}", describe_members(&agents.older, names)));
         let unknown = (!agents.unknown.is_empty())
-            .then(|| format!("it is not known what runs on {}", describe_members(&agents.unknown)));
+            .then(|| format!("it is not known what runs on {}", describe_members(&agents.unknown, names)));
         let left_out: Vec<String> = older.into_iter().chain(unknown).collect();
         if left_out.is_empty() {
             return Ok(needs);

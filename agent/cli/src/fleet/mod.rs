@@ -1,6 +1,7 @@
 //! `swell fleet`: manages membership, keys and the signing policy.
 
 mod admit;
+mod agent;
 pub mod arguments;
 mod editor;
 mod ended_rollouts;
@@ -22,15 +23,17 @@ mod token;
 use clap::Subcommand;
 
 use self::recovery::{backup, replace, restore};
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
-/// Founds a fleet, admits and replaces machines, changes keys, backs up and restores
+/// Founds a fleet, admits machines, changes keys, backs up, restores
 #[derive(Subcommand, Debug)]
 pub enum FleetVerb {
     Init(init::InitArgs),
     Token(token::TokenArgs),
     Admit(admit::AdmitArgs),
+    Agent(agent::AgentArgs),
     Enrol(enrol::EnrolArgs),
     Retire(retire::RetireArgs),
     Replace(replace::ReplaceArgs),
@@ -45,22 +48,23 @@ pub enum FleetVerb {
     Passphrase(passphrase::LockArgs),
 }
 
-pub fn run(verb: FleetVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub fn run(verb: FleetVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        FleetVerb::Init(args) => init::run(&args, screen),
-        FleetVerb::Token(args) => token::run(&args, screen),
-        FleetVerb::Admit(args) => admit::run(&args, screen),
-        FleetVerb::Replace(args) => replace::run(&args, screen),
-        FleetVerb::Backup(args) => backup::run(&args, screen),
-        FleetVerb::Restore(args) => restore::run(&args, screen),
+        FleetVerb::Init(args) => init::run(&args, context),
+        FleetVerb::Token(args) => token::run(&args, context),
+        FleetVerb::Admit(args) => admit::run(&args, context),
+        FleetVerb::Replace(args) => replace::run(&args, context),
+        FleetVerb::Backup(args) => backup::run(&args, context),
+        FleetVerb::Restore(args) => restore::run(&args, context),
         #[cfg(target_os = "linux")]
-        FleetVerb::Drill(args) => recovery::drill::run(&args, screen),
-        FleetVerb::Enrol(args) => enrol::run(&args),
-        FleetVerb::Retire(args) => retire::run(&args),
-        FleetVerb::Rotate(args) => rotate::run(&args, screen),
-        FleetVerb::Show(args) => show::run(&args, screen),
-        FleetVerb::Sync(args) => sync::run(&args),
-        FleetVerb::Key(args) => key::run(&args, screen),
-        FleetVerb::Passphrase(args) => passphrase::run(&args),
+        FleetVerb::Drill(args) => recovery::drill::run(&args, context),
+        FleetVerb::Agent(args) => agent::run(&args, context),
+        FleetVerb::Enrol(args) => enrol::run(&args, context),
+        FleetVerb::Retire(args) => retire::run(&args, context),
+        FleetVerb::Rotate(args) => rotate::run(&args, context),
+        FleetVerb::Show(_) => show::run(context),
+        FleetVerb::Sync(args) => sync::run(&args, context),
+        FleetVerb::Key(args) => key::run(&args, context),
+        FleetVerb::Passphrase(args) => passphrase::run(&args, context),
     }
 }

@@ -7,10 +7,10 @@ use groundswell_protocol::identity::KeyPair;
 use groundswell_release::keys;
 use serde::Serialize;
 
+use crate::context::{Context, read_passphrase};
 use crate::failure::{CliError, Code};
 use crate::prompt;
 use crate::screen::CommandOutput;
-use crate::signers::{PassphraseArgs, read_passphrase};
 
 /// File name of an agent's own key.
 const IDENTITY: &str = "identity.key";
@@ -26,15 +26,13 @@ EXAMPLES:
 pub struct LockArgs {
     /// The key files
     #[arg(required = true, value_name = "FILE")]
-    key: Vec<PathBuf>,
+    files: Vec<PathBuf>,
     /// A file with the new passphrase [default: prompt]
     #[arg(long, value_name = "FILE")]
     new_passphrase_file: Option<PathBuf>,
     /// Remove the passphrase
     #[arg(long, conflicts_with = "new_passphrase_file")]
     remove: bool,
-    #[command(flatten)]
-    given: PassphraseArgs,
 }
 
 #[derive(Serialize)]
@@ -43,23 +41,23 @@ struct PassphraseReport {
     locked: bool,
 }
 
-pub(super) fn run(args: &LockArgs) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &LockArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let is_identity = |path: &&PathBuf| path.file_name().is_some_and(|name| name == IDENTITY);
-    if let Some(path) = args.key.iter().find(is_identity).filter(|_| !args.remove) {
+    if let Some(path) = args.files.iter().find(is_identity).filter(|_| !args.remove) {
         return Err(usage_error(
             format!("cannot lock {}", path.display()),
             "an agent starts unattended and cannot ask for a passphrase",
             "keep the machine's disk encrypted instead",
         ));
     }
-    let passphrases = args.given.all()?;
+    let passphrases = context.passphrases()?;
     let unlock = |path: &PathBuf| keys::unlock(path, &passphrases);
-    let opened: Vec<KeyPair> = args.key.iter().map(unlock).collect::<Result<_, _>>()?;
+    let opened: Vec<KeyPair> = args.files.iter().map(unlock).collect::<Result<_, _>>()?;
     let new = args.new_passphrase()?;
-    for (path, key) in args.key.iter().zip(&opened) {
+    for (path, key) in args.files.iter().zip(&opened) {
         keys::replace(path, key, new.as_deref())?;
     }
-    let changed = PassphraseReport { keys: args.key.clone(), locked: new.is_some() };
+    let changed = PassphraseReport { keys: args.files.clone(), locked: new.is_some() };
     let what = if changed.locked { "locked with the new passphrase" } else { "no passphrase any more" };
     let line = |path: &Path| format!("{}: {what}\n", path.display());
     Ok(CommandOutput::new(changed.keys.iter().map(|path| line(path)).collect(), &changed))

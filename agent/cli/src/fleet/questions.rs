@@ -8,9 +8,9 @@ use groundswell_release::fleet::{FleetDirectory, KeyStorage};
 use groundswell_release::problem::Problem;
 use groundswell_release::roles::KeyRole;
 
+use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::prompt;
-use crate::signers::PassphraseArgs;
 
 /// Where new keys go, and how they are locked.
 #[derive(Args, Debug, Default)]
@@ -28,14 +28,13 @@ pub(super) struct InitChoices {
 pub(super) fn prompt_for_missing(
     thresholds: &[(KeyRole, u8)],
     locations: &NewKeyArgs,
-    passphrases: &PassphraseArgs,
-    directory: &FleetDirectory,
     may_ask: bool,
+    context: &Context,
 ) -> Result<InitChoices, CliError> {
     let mut thresholds = thresholds.to_vec();
     let mut storage = KeyStorage {
         root_keys: locations.root_keys.clone(),
-        passphrase: passphrases.given()?.into_iter().next(),
+        passphrase: context.given_passphrases()?.into_iter().next(),
     };
     if !may_ask || !prompt::is_interactive() {
         return Ok(InitChoices { thresholds, storage });
@@ -56,7 +55,7 @@ pub(super) fn prompt_for_missing(
         prompt::print_note(
             "\nRoot keys decide who holds all others, and are rarely needed: they are safest on a medium that you lock away.",
         );
-        storage.root_keys = ask_root_key_folder(directory)?;
+        storage.root_keys = ask_root_key_folder(&context.directory)?;
     }
     if storage.passphrase.is_none() {
         prompt::print_note("\nWith a passphrase a stolen key file is of no use.");
@@ -68,10 +67,10 @@ pub(super) fn prompt_for_missing(
 /// Chooses the folder and passphrase for new keys, prompting if needed.
 pub(super) fn new_key_storage(
     locations: &NewKeyArgs,
-    passphrases: &PassphraseArgs,
+    context: &Context,
     makes_keys: bool,
 ) -> Result<KeyStorage, Problem> {
-    let mut passphrase = passphrases.given()?.into_iter().next();
+    let mut passphrase = context.given_passphrases()?.into_iter().next();
     if makes_keys && passphrase.is_none() && prompt::is_interactive() {
         passphrase = prompt::new_passphrase("Passphrase for the new keys [none]: ")?;
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
-use groundswell_release::fleet::{FleetDirectory, NewKeys};
+use groundswell_release::fleet::NewKeys;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{Rotation, rotate};
 use groundswell_release::roles::KeyRole;
@@ -15,14 +15,15 @@ use serde::Serialize;
 
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
 use super::ended_rollouts::PolicyEndings;
-use super::handover::Handover;
+use super::handover::{self, Handover};
 use super::min_agent::MinAgentArgs;
 use super::notes;
 use super::questions::{NewKeyArgs, new_key_storage};
 use crate::clock;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
-use crate::signers::SignerArgs;
+use crate::options::parse_days;
+use crate::screen::CommandOutput;
 
 /// Makes the next policy, with new keys, thresholds or expiry
 #[derive(Args, Debug)]
@@ -31,8 +32,8 @@ use crate::signers::SignerArgs;
 a change it is the same one with a later expiry. Releases name the policy that they were built under: \
 build and sign those again that are not published yet.
 
-If a key was stolen, remove it and name an agent with --socket: the policy then records how rollouts had ended, and \
-all other signatures of that key are void. Add --force if some members are offline, or have older agents.
+If a key was stolen, remove it while an agent answers: the policy then records how rollouts had ended, and \
+all other signatures of that key are void. Add --force if some members are offline.
 
 LIMITS:
   A release's plan, and so its pace, is signed with the release key alone. Limits are signed with the root key: \
@@ -55,18 +56,12 @@ no machine starts a release outside them, even one signed earlier, unless an ope
 
 EXAMPLES:
   swell fleet rotate                               # another year, same keys
-  swell fleet rotate --limits limits.toml --socket data/agent.sock
-  swell fleet rotate --new release --remove release=3b1f... \\
-      --socket data/agent.sock
-  swell fleet rotate --new emergency --socket data/agent.sock
-  swell fleet rotate --needs-agent 0.2.0 --socket data/agent.sock
-  swell fleet rotate --new root --remove root=9c04... \\
-      --root-keys /media/usb --socket data/agent.sock"
+  swell fleet rotate --limits limits.toml
+  swell fleet rotate --new release --remove release=3b1f...
+  swell fleet rotate --new emergency
+  swell fleet rotate --new root --remove root=9c04... --root-keys /media/usb"
 )]
 pub struct RotateArgs {
-    /// The fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
     /// Make a new key for a role: root, release, operator, enrol or emergency
     #[arg(long, value_name = "ROLE", value_parser = parse_role)]
     new: Vec<KeyRole>,
@@ -82,8 +77,8 @@ pub struct RotateArgs {
     /// Begin a new epoch, to get past a sequence that a stolen release key drove up
     #[arg(long)]
     raise_epoch: bool,
-    /// Days until the policy is due for rotation
-    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    /// How long until the policy is due for rotation
+    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", default_value = "365d", value_parser = parse_days::<36_500>)]
     expires_days: u32,
     /// Limits that every release must meet, whoever signs it
     #[arg(long, value_name = "FILE")]
@@ -91,14 +86,6 @@ pub struct RotateArgs {
     /// Remove the release limits; the emergency role keeps its keys
     #[arg(long, conflicts_with = "limits")]
     no_limits: bool,
-    /// Root key files, in addition to those in the fleet directory
-    #[arg(long, value_name = "FILE")]
-    key: Vec<PathBuf>,
-    /// Submit the new policy to the agent at this socket
-    #[arg(long, value_name = "PATH")]
-    socket: Option<PathBuf>,
-    #[command(flatten)]
-    signers: SignerArgs,
     #[command(flatten)]
     places: NewKeyArgs,
     #[command(flatten)]
@@ -118,26 +105,35 @@ struct RotateReport {
     advice: Vec<String>,
 }
 
-pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let directory = FleetDirectory::at(&args.dir);
-    let handover = Handover::to(args.socket.as_deref())?;
+pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let directory = &context.directory;
+    let handover = Handover::to(context)?;
     let _lock = directory.lock()?;
     let own = directory.read_bundle()?;
     let mut bundle = handover.newest(own.clone())?;
     let limits = args.limits.as_deref().map(limits::read).transpose()?;
-    let folders = [directory.keys_path()].into_iter().chain(args.places.root_keys.clone());
-    let mut signers = args.signers.read(&args.key, &folders.collect::<Vec<_>>())?;
+    let mut signers = context.all_keys(args.places.root_keys.as_deref())?;
     let before = bundle.newest_policy();
     // Agents that cannot read limits could not enforce the policy.
     let mut with_new_keys = args.new.iter().chain(args.add.iter().map(|(role, _)| role));
     let has_limits = limits.is_some() || with_new_keys.any(|role| *role == KeyRole::Emergency);
     let needs_of_limits = has_limits.then_some(AgentVersion::EXTENSIBLE);
     let had_emergency = before.emergency().is_some();
-    let needs_agent =
-        args.least_agent.at_least(needs_of_limits).resolve(before.needs_agent, &handover, &[])?;
+    let needs_agent = args.least_agent.at_least(needs_of_limits).resolve(
+        before.needs_agent,
+        &handover,
+        &[],
+        &context.names(),
+    )?;
     let without_old_agents = needs_agent >= AgentVersion::EXTENSIBLE || args.least_agent.force;
     let status = handover.status()?.map(|status| status.node);
-    let endings = PolicyEndings::for_rotation(&args.remove, &bundle, status.as_ref(), without_old_agents);
+    let endings = PolicyEndings::for_rotation(
+        &args.remove,
+        &bundle,
+        status.as_ref(),
+        without_old_agents,
+        &context.names(),
+    );
     let mut rotation = Rotation {
         add: args.add.clone(),
         remove: args.remove.clone(),
@@ -148,8 +144,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Cl
         limits: if args.no_limits { Some(None) } else { limits.map(Some) },
     };
     let mut new_keys = NewKeys::default();
-    let storage =
-        new_key_storage(&args.places, args.signers.passphrases(), !args.new.is_empty() && !screen.json)?;
+    let storage = new_key_storage(&args.places, context, !args.new.is_empty() && !context.screen.json)?;
     for role in &args.new {
         let key = directory.add_key(*role, &storage, &mut new_keys)?;
         rotation.add.push((*role, key.public()));
@@ -162,7 +157,7 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Cl
     // A census under the new policy outranks anything that a removed enrol key signs.
     let census_renewed = census::renew(&mut bundle, &signers).unwrap_or_else(|_| {
         advice.push(
-            "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE --socket SOCKET`"
+            "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE`"
                 .to_owned(),
         );
         false
@@ -189,21 +184,13 @@ pub(super) fn run(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, Cl
         census_renewed,
         advice,
     };
-    Ok(CommandOutput::new(render(&rotated), &rotated))
+    Ok(CommandOutput::new(render(&rotated) + &handover::describe(handed_over, context), &rotated))
 }
 
 fn render(rotated: &RotateReport) -> String {
     let mut text = format!("policy {} holds, epoch {}\n", rotated.policy, rotated.epoch);
     for path in &rotated.new_keys {
         text.push_str(&format!("new key {}\n", path.display()));
-    }
-    if rotated.handed_over {
-        text.push_str("the agent has it and spreads it\n");
-    } else {
-        text.push_str(&format!(
-            "{} is for every node; this command's --socket updates running agents\n",
-            rotated.bundle.display()
-        ));
     }
     if rotated.census_renewed {
         text.push_str("the census was signed again\n");

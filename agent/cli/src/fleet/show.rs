@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_explain::describe::KINDS;
@@ -14,7 +13,7 @@ use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::policy::{FleetId, Role};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_release::problem::ProblemKind;
 use groundswell_release::roles::KeyRole;
@@ -22,6 +21,7 @@ use groundswell_units::formatting::{count, seconds, thousandths, when};
 use serde::Serialize;
 
 use crate::clock;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, table};
 
@@ -30,11 +30,7 @@ use crate::screen::{CommandOutput, Screen, table};
 #[command(after_help = "EXAMPLES:
   swell fleet show
   swell fleet show --dir /secure/fleet --json")]
-pub struct ShowArgs {
-    /// The fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-}
+pub struct ShowArgs;
 
 #[derive(Serialize)]
 struct FleetReport {
@@ -61,8 +57,8 @@ struct RoleReport {
     here: Vec<PublicKey>,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let directory = FleetDirectory::at(&args.dir);
+pub(super) fn run(context: &Context) -> Result<CommandOutput, CliError> {
+    let directory = &context.directory;
     let bundle = directory.read_bundle()?;
     let here = match keys::read_all(&directory.keys_path()) {
         Ok(keys) => keys.iter().map(|(_, key)| key.public()).collect(),
@@ -71,7 +67,7 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliE
         Err(problem) => return Err(problem.into()),
     };
     let shown = FleetReport::of(&bundle, &here);
-    Ok(CommandOutput::new(render(&shown, screen), &shown))
+    Ok(CommandOutput::new(render(&shown, &context.names(), context.screen), &shown))
 }
 
 impl FleetReport {
@@ -132,7 +128,7 @@ fn describe_emergency(emergency: &Emergency) -> String {
     format!("any waves; {}; {windows}", times.as_deref().unwrap_or("any times"))
 }
 
-fn render(report: &FleetReport, screen: Screen) -> String {
+fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
     let expires = when(report.expires, clock::now());
@@ -182,12 +178,13 @@ fn render(report: &FleetReport, screen: Screen) -> String {
         count(report.nodes.len() as u64, "node"),
         count(electors as u64, "elector")
     );
-    let rows: Vec<[String; 5]> = report
+    let rows: Vec<[String; 6]> = report
         .nodes
         .iter()
         .map(|node| {
             let elector = if node.elector { "yes" } else { "no" };
             [
+                names.name(&node.node).unwrap_or("-").to_owned(),
                 node.node.to_string(),
                 node.zone.clone(),
                 node.ring.clone(),
@@ -196,6 +193,6 @@ fn render(report: &FleetReport, screen: Screen) -> String {
             ]
         })
         .collect();
-    text.push_str(&table(screen, ["NODE", "ZONE", "RING", "CLASS", "ELECTOR"], &rows));
+    text.push_str(&table(screen, ["NAME", "NODE", "ZONE", "RING", "CLASS", "ELECTOR"], &rows));
     text
 }

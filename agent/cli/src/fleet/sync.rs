@@ -1,15 +1,11 @@
 //! `swell fleet sync`: exchanges newer policies and censuses between a fleet directory and an agent.
 
-use std::path::PathBuf;
-
 use clap::Args;
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 use serde::Serialize;
 
-use super::handover::Handover;
-use super::notes;
-use crate::daemon::SocketArgs;
+use super::{agent, handover, notes};
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::CommandOutput;
 
@@ -19,18 +15,13 @@ use crate::screen::CommandOutput;
     after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
 
 EXAMPLES:
-  swell fleet sync --socket data/agent.sock
+  swell fleet sync
   swell fleet sync --agent ssh://web-1 --trust-agent    # without a bundle yet"
 )]
 pub struct SyncArgs {
-    /// The fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
     /// If there is no fleet bundle here yet, take the agent's on trust
     #[arg(long)]
     trust_agent: bool,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
 #[derive(Serialize)]
@@ -40,21 +31,21 @@ struct SyncReport {
     advice: Vec<String>,
 }
 
-pub(super) fn run(args: &SyncArgs) -> Result<CommandOutput, CliError> {
-    let directory = FleetDirectory::at(&args.dir);
-    let daemon = args.socket.daemon()?;
+pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let directory = &context.directory;
+    let daemon = context.daemon()?;
     let is_first = args.trust_agent && !directory.bundle_path().exists();
     if is_first {
         let bundle = daemon.bundle()?;
-        std::fs::create_dir_all(&args.dir).map_err(|error| Problem::writing(&args.dir, &error))?;
+        std::fs::create_dir_all(directory.path())
+            .map_err(|error| Problem::writing(directory.path(), &error))?;
         bundle.write(&directory.bundle_path())?;
     }
-    let handover = Handover::with(daemon);
     let _lock = directory.lock()?;
     let own = directory.read_bundle()?;
-    let bundle = handover.newest(own.clone())?;
+    let bundle = handover::newest(&daemon, own.clone())?;
     bundle.write(&directory.bundle_path())?;
-    handover.submit(&bundle)?;
+    handover::submit(&daemon, &bundle)?;
     let (policy, census) = (bundle.newest_policy().version, bundle.census().map(|census| census.version));
     let mut advice = notes::of_census(&own, &bundle);
     advice.extend(is_first.then(|| {
@@ -63,5 +54,6 @@ pub(super) fn run(args: &SyncArgs) -> Result<CommandOutput, CliError> {
     let mut text =
         format!("this directory and the agent have policy {policy}, census {}\n", census.unwrap_or(0));
     text.extend(advice.iter().map(|line| format!("note: {line}\n")));
+    text += &agent::remember_first(context);
     Ok(CommandOutput::new(text, &SyncReport { policy, census, advice }))
 }

@@ -1,7 +1,5 @@
 //! `swell fleet token`: signs a token with which machines ask to join.
 
-use std::path::PathBuf;
-
 use clap::{Args, value_parser};
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
@@ -16,10 +14,10 @@ use groundswell_units::formatting::{count, when};
 use serde_json::json;
 
 use crate::clock;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::prompt::print_note;
-use crate::screen::{CommandOutput, Screen};
-use crate::signers::SignerArgs;
+use crate::screen::CommandOutput;
 
 /// Prints a line to paste on machines that are to join
 #[derive(Args, Debug)]
@@ -33,9 +31,6 @@ EXAMPLES:
   swell fleet token --guest --machines 30 --expires 90d --peer fleet.example"
 )]
 pub struct TokenArgs {
-    /// The fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
     #[command(flatten)]
     terms: Terms,
     /// How long it is valid
@@ -44,11 +39,6 @@ pub struct TokenArgs {
     /// For short-lived machines: they take completed releases without being admitted, and have no vote
     #[arg(long)]
     guest: bool,
-    /// Key files of the enrol role [default: those in the fleet directory]
-    #[arg(long, value_name = "FILE")]
-    key: Vec<PathBuf>,
-    #[command(flatten)]
-    signers: SignerArgs,
 }
 
 #[derive(Args, Debug)]
@@ -96,15 +86,15 @@ impl Terms {
     }
 }
 
-pub(super) fn run(args: &TokenArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let directory = FleetDirectory::at(&args.dir);
-    let (bundle, keys) = (directory.read_bundle()?, args.signers.read_or_all(&args.key, &directory)?);
+pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let directory = &context.directory;
+    let (bundle, keys) = (directory.read_bundle()?, context.keys(RoleName::Enrol)?);
     let expires = clock::now().saturating_add(args.expires.0.as_secs());
-    let token = args.terms.sign(&directory, &bundle, &keys, expires, args.guest)?;
-    if !screen.json {
+    let token = args.terms.sign(directory, &bundle, &keys, expires, args.guest)?;
+    if !context.screen.json {
         print_note(&describe(&token));
     }
-    if !screen.json && args.terms.peer.is_empty() {
+    if !context.screen.json && args.terms.peer.is_empty() {
         print_note("note: without --peer, machines look for the fleet only in their local network");
     }
     if !args.guest && token.invitation.recovery_key.is_none() {

@@ -10,6 +10,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use crate::context::Context;
 use crate::new_file::NewFile;
 use clap::{Args, Subcommand};
 use groundswell_explain::describe::describe_signers;
@@ -27,7 +28,6 @@ use groundswell_web::page::report::Report;
 
 use self::filter::Filter;
 use self::log::Log;
-use crate::daemon::SocketArgs;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, literal, table};
 
@@ -45,11 +45,8 @@ pub struct HistoryArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
     /// How many of the latest entries to show
-    #[arg(short = 'n', long, value_name = "N", default_value_t = SHOWN)]
+    #[arg(short = 'n', long = "lines", alias = "entries", value_name = "N", default_value_t = SHOWN)]
     entries: usize,
-    /// The agent's control socket [default: $SWELL_SOCKET, else data/agent.sock, else /var/lib/groundswell/agent.sock]
-    #[arg(long, value_name = "PATH", global = true)]
-    socket: Option<PathBuf>,
     /// Ask no agent, and read this: an export, an agent's audit.jsonl, or its data folder
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "socket")]
     file: Option<PathBuf>,
@@ -64,7 +61,7 @@ enum Verb {
 
 EXAMPLES:
   swell history verify --agent ssh://web-1
-  swell history verify web-1.jsonl --bundle fleet.bundle
+  swell history verify web-1.jsonl --dir /etc/groundswell
   swell history verify web-1.jsonl --head 3b1f...")]
     Verify {
         /// The same as --file
@@ -107,8 +104,8 @@ EXAMPLES:
 
 #[derive(Args, Debug)]
 struct TrustArgs {
-    /// The fleet's bundle [default: fleet/fleet.bundle, else the agent's]
-    #[arg(long, value_name = "FILE")]
+    /// An older way to say what --dir does.
+    #[arg(long, value_name = "FILE", hide = true)]
     bundle: Option<PathBuf>,
     /// A hash from an earlier verification, which must still be in the chain
     #[arg(long, value_name = "HASH", value_parser = |text: &str| text.trim().to_lowercase().parse::<Digest>())]
@@ -151,10 +148,10 @@ impl HistoryArgs {
         }
     }
 
-    fn log(&self, screen: Screen) -> Result<Log, CliError> {
+    fn log(&self, context: &Context) -> Result<Log, CliError> {
         match self.path() {
-            Some(path) => Ok(Log::open(path, screen)?),
-            None => Log::fetch(&SocketArgs::of(self.socket.clone()).daemon()?, screen),
+            Some(path) => Ok(Log::open(path, context.screen)?),
+            None => Log::fetch(&context.daemon()?, context.screen),
         }
     }
 
@@ -163,20 +160,19 @@ impl HistoryArgs {
         &self,
         trust: &TrustArgs,
         log: &mut Log,
+        context: &Context,
     ) -> Result<(Verification, FleetBundle, String), CliError> {
-        let path = trust.bundle.clone().unwrap_or_else(|| "fleet".into());
+        let path = trust.bundle.clone().unwrap_or_else(|| context.directory.bundle_path());
         let path = if path.is_dir() { FleetDirectory::at(&path).bundle_path() } else { path };
-        let (bundle, source) = match (trust.bundle.is_some() || path.is_file(), self.path()) {
+        let (bundle, source) = match (trust.bundle.is_some() || context.has_directory(), self.path()) {
             (true, _) => (FleetBundle::read(&path)?, path.display().to_string()),
-            (false, None) => {
-                (SocketArgs::of(self.socket.clone()).daemon()?.bundle()?, "the agent's own bundle".to_owned())
-            }
+            (false, None) => (context.daemon()?.bundle()?, "the agent's own bundle".to_owned()),
             (false, Some(_)) => {
                 let why = "there is no fleet/fleet.bundle here";
                 return Err(Problem::not_found(
                     "cannot verify the history",
                     why,
-                    "name the fleet's bundle with --bundle FILE",
+                    "name the folder with the fleet's bundle with --dir",
                 )
                 .into());
             }
@@ -198,10 +194,11 @@ impl HistoryArgs {
     }
 }
 
-pub(crate) fn run(args: &HistoryArgs, screen: Screen) -> Result<ExitCode, CliError> {
+pub(crate) fn run(args: &HistoryArgs, context: &Context) -> Result<ExitCode, CliError> {
+    let screen = context.screen;
     args.filter.check()?;
     match &args.verb {
-        None => screen.print(&list(args, screen)?),
+        None => screen.print(&list(args, context)?),
         Some(Verb::Verify { trust, .. }) => {
             if !args.filter.is_empty() {
                 return Err(Problem::usage(
@@ -211,7 +208,7 @@ pub(crate) fn run(args: &HistoryArgs, screen: Screen) -> Result<ExitCode, CliErr
                 )
                 .into());
             }
-            let (verification, _, source) = args.verify(trust, &mut args.log(screen)?)?;
+            let (verification, _, source) = args.verify(trust, &mut args.log(context)?, context)?;
             screen.print(
                 &CommandOutput::new(verdict(&verification, &source, screen), &verification)
                     .with_success(verification.ok),
@@ -222,12 +219,12 @@ pub(crate) fn run(args: &HistoryArgs, screen: Screen) -> Result<ExitCode, CliErr
             Err(Problem::usage("cannot export the history", "it needs either --csv or --json", todo).into())
         }
         Some(Verb::Export { csv: true, out }) => {
-            let mut log = args.log(screen)?;
+            let mut log = args.log(context)?;
             out.write(|out| csv::write_entries(&mut log, |entry| args.filter.takes(entry), out))?;
             Ok(ExitCode::SUCCESS)
         }
         Some(Verb::Export { csv: false, out }) => {
-            let mut log = args.log(screen)?;
+            let mut log = args.log(context)?;
             out.write(|out| match args.filter.is_empty() {
                 true => log.lines("exporting", |line| out.write_all(line)),
                 false => log
@@ -238,9 +235,9 @@ pub(crate) fn run(args: &HistoryArgs, screen: Screen) -> Result<ExitCode, CliErr
             }
             Ok(ExitCode::SUCCESS)
         }
-        Some(Verb::Report { trust, out }) => report(args, trust, out, screen),
+        Some(Verb::Report { trust, out }) => report(args, trust, out, context),
         Some(Verb::Dora) => {
-            let figures = args.dora(&mut args.log(screen)?)?;
+            let figures = args.dora(&mut args.log(context)?)?;
             let heading = Figures::HEADINGS.map(str::to_uppercase);
             let text = match figures.is_empty() {
                 true => "no rollout has ended in this part of the history\n".to_owned(),
@@ -255,9 +252,9 @@ pub(crate) fn run(args: &HistoryArgs, screen: Screen) -> Result<ExitCode, CliErr
     }
 }
 
-fn list(args: &HistoryArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let (mut latest, mut all) = (VecDeque::new(), 0);
-    args.log(screen)?.entries(|entry| {
+    args.log(context)?.entries(|entry| {
         if args.filter.takes(&entry) {
             all += 1;
             latest.push_back(entry);
@@ -280,7 +277,7 @@ fn list(args: &HistoryArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         ]
     };
     let mut text = table(
-        screen,
+        context.screen,
         ["ENTRY", "TIME (UTC)", "KIND", "RELEASE", "WHAT"],
         &latest.iter().map(row).collect::<Vec<_>>(),
     );
@@ -290,7 +287,7 @@ fn list(args: &HistoryArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         let _ = writeln!(
             text,
             "{}",
-            screen.faint(&format!("and {} earlier: -n {all} shows them", all - latest.len()))
+            context.screen.faint(&format!("and {} earlier: -n {all} shows them", all - latest.len()))
         );
     }
     Ok(CommandOutput::new(text, &serde_json::json!({ "entries": latest })))
@@ -317,8 +314,9 @@ fn report(
     args: &HistoryArgs,
     trust: &TrustArgs,
     out: &OutArgs,
-    screen: Screen,
+    context: &Context,
 ) -> Result<ExitCode, CliError> {
+    let screen = context.screen;
     if screen.json && out.out.is_none() {
         return Err(Problem::usage(
             "cannot write the report",
@@ -327,8 +325,8 @@ fn report(
         )
         .into());
     }
-    let (mut log, mut entries) = (args.log(screen)?, Vec::new());
-    let (verification, bundle, source) = args.verify(trust, &mut log)?;
+    let (mut log, mut entries) = (args.log(context)?, Vec::new());
+    let (verification, bundle, source) = args.verify(trust, &mut log, context)?;
     let is_wanted = |entry: &Entry| {
         args.filter.takes(entry)
             && !matches!(entry.kind, Kind::Wave | Kind::Vote | Kind::Service | Kind::Start)

@@ -20,10 +20,11 @@ use groundswell_release::signed::Signed;
 
 use super::{Archive, IncidentArgs};
 use crate::component::logs::reader_key;
+use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Named, find, members_of};
 use crate::progress::ProgressDisplay;
-use crate::screen::{Screen, literal};
+use crate::screen::literal;
 
 const AT_ONCE: usize = 8;
 const TIME_LIMIT: Duration = Duration::from_secs(60);
@@ -47,7 +48,8 @@ pub(super) fn concerned(
     let mut tried: Vec<_> = votes.iter().filter_map(urgency).collect();
     tried.sort_unstable();
     tried.extend(tried.is_empty().then_some((0, 0, status.node)));
-    let asked = args.on.iter().map(|on| find(on, members_of(status).into_iter().map(named), "member"));
+    let asked =
+        args.machine.iter().map(|text| find(text, members_of(status).into_iter().map(named), "member"));
     for machine in asked.chain(tried.into_iter().take(args.machines).map(|(.., node)| Ok(named(node)))) {
         machines.extend(Some(machine?).filter(|machine| !machines.contains(machine)));
     }
@@ -60,13 +62,11 @@ pub(super) fn add(
     daemon: &Daemon,
     machines: &[Named],
     (own, component): (NodeId, &ComponentName),
-    screen: Screen,
+    context: &Context,
 ) -> io::Result<()> {
     let order = || Order::RedactedLogs { component: component.clone(), lines: args.lines };
     // The agent's own machine needs no key.
-    let key = std::cell::LazyCell::new(|| {
-        reader_key(&args.signers, args.key.as_ref(), &args.names.directory(), daemon)
-    });
+    let key = std::cell::LazyCell::new(|| reader_key(daemon, context));
     if machines.iter().any(|machine| machine.node != own) {
         std::cell::LazyCell::force(&key);
     }
@@ -84,7 +84,7 @@ pub(super) fn add(
         };
         tokio::time::timeout(TIME_LIMIT, read(client, node, &call)).await?
     };
-    let progress = ProgressDisplay::new(screen);
+    let progress = ProgressDisplay::new(context.screen);
     daemon.run(async |client| {
         let fetches = machines.iter().map(async |machine| (machine, fetch(client, machine.node).await));
         let mut fetched = futures::stream::iter(fetches).buffered(AT_ONCE).enumerate();

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::context::Context;
 use crate::new_file::NewFile;
 use clap::{Args, value_parser};
 use flate2::Compression;
@@ -31,10 +32,8 @@ use crate::daemon::Daemon;
 use crate::failure::CliError;
 use crate::history::csv::{Sheet, write_entries};
 use crate::history::log::Log;
-use crate::names::NamesArgs;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
 use crate::screen::{CommandOutput, Screen, literal};
-use crate::signers::SignerArgs;
 
 /// Writes one archive about a rollout: timeline, votes, numbers, logs and versions
 #[derive(Args, Debug)]
@@ -42,8 +41,8 @@ use crate::signers::SignerArgs;
 
 EXAMPLES:
   swell incident web                               # its newest rollout
-  swell incident 1.2.0 --on web-7 --out web.tar.gz
-  swell incident web --agent ssh://web-1 --key operator.key")]
+  swell incident 1.2.0 --machine web-7 --out web.tar.gz
+  swell incident web --agent ssh://web-1")]
 pub struct IncidentArgs {
     #[command(flatten)]
     which: RolloutSelector,
@@ -54,8 +53,8 @@ pub struct IncidentArgs {
     #[arg(long)]
     force: bool,
     /// Also take this machine's logs, by name or id
-    #[arg(long, value_name = "NODE")]
-    on: Vec<String>,
+    #[arg(long, alias = "on", value_name = "MACHINE")]
+    machine: Vec<String>,
     /// Take the logs of so many machines that tried the release, the failed ones first
     #[arg(long, value_name = "N", default_value_t = 20)]
     machines: usize,
@@ -63,13 +62,6 @@ pub struct IncidentArgs {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 2_000)]
     #[arg(value_parser = value_parser!(u32).range(..=i64::from(LINES_MAX)))]
     lines: u32,
-    /// The key that asks other machines for logs [default: an operator key in the fleet directory]
-    #[arg(long, value_name = "FILE")]
-    key: Option<PathBuf>,
-    #[command(flatten)]
-    signers: SignerArgs,
-    #[command(flatten)]
-    names: NamesArgs,
 }
 
 /// A part that cannot be had is named, and keeps no other out.
@@ -97,17 +89,19 @@ impl Archive {
     }
 }
 
-pub(crate) fn run(args: &IncidentArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let daemon = args.which.socket.daemon()?;
+pub(crate) fn run(args: &IncidentArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let daemon = context.daemon()?;
     let snapshot = daemon.request(async |client| Snapshot::take(client).await)?;
-    let (status, wording) = (&snapshot.agent.node, args.names.wording(&snapshot.agent.node));
+    let (status, wording) = (&snapshot.agent.node, context.wording(&snapshot.agent.node));
     args.which.check_unique(&snapshot.records)?;
     let (record, votes, explanation, numbers) =
         match args.which.find(status, || Ok(snapshot.records.to_vec()))? {
             RolloutMatch::Tracked(one) => {
                 (RolloutRecord::of(one), one.votes.clone(), explain_with(status, one, &wording), json!(one))
             }
-            RolloutMatch::Past(one) => ((*one).clone(), one.votes.clone(), past::explain(&one), json!(one)),
+            RolloutMatch::Past(one) => {
+                ((*one).clone(), one.votes.clone(), past::explain(&one, &wording.names), json!(one))
+            }
         };
     let machines = logs::concerned(args, &votes, status, &wording)?;
     let folder = format!("incident-{}-{}", record.component, record.rollout.0.short());
@@ -124,7 +118,7 @@ pub(crate) fn run(args: &IncidentArgs, screen: Screen) -> Result<CommandOutput, 
         archive.add("rollout.html", rollout_file(&snapshot, &wording, record.rollout, &steps).as_bytes())?;
         archive.add_json("rollout.json", &numbers)?;
         archive.add("votes.csv", &vote_sheet(&votes, &steps, &wording)?)?;
-        match Log::fetch(&daemon, screen) {
+        match Log::fetch(&daemon, context.screen) {
             Ok(mut log) => archive.add("timeline.csv", &timeline(&mut log, &record, &snapshot)?)?,
             Err(error) => archive.missing.push(format!("timeline: {}: {}", error.what, error.why)),
         }
@@ -136,7 +130,7 @@ pub(crate) fn run(args: &IncidentArgs, screen: Screen) -> Result<CommandOutput, 
                 .push(format!("the files that differ: this agent no longer has both versions; {todo}"));
         }
         archive.add_json("versions.json", &versions)?;
-        logs::add(&mut archive, args, &daemon, &machines, (status.node, &record.component), screen)?;
+        logs::add(&mut archive, args, &daemon, &machines, (status.node, &record.component), context)?;
         let summary = summary(&archive, &record, &snapshot, &explanation);
         archive.add("README.txt", summary.as_bytes())
     };
@@ -144,7 +138,7 @@ pub(crate) fn run(args: &IncidentArgs, screen: Screen) -> Result<CommandOutput, 
     fill().map_err(failed)?;
     let Archive { tar, files, missing, .. } = archive;
     tar.into_inner().and_then(GzEncoder::finish).map_err(failed)?.finish()?;
-    let text = outcome(&path, &record, &snapshot, (&files, &missing), screen);
+    let text = outcome(&path, &record, &snapshot, (&files, &missing), context.screen);
     Ok(CommandOutput::new(
         text,
         &json!({ "path": path.display().to_string(), "rollout": record.rollout, "files": files, "missing": missing }),

@@ -12,9 +12,8 @@ use groundswell_protocol::trust::pin::{Keeps, Machines};
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::names::NamesArgs;
 use crate::screen::{CommandOutput, Screen, table};
 
 const RELEASES_SHOWN: usize = 3;
@@ -28,10 +27,6 @@ pub struct PinsArgs {
     /// Also those that have ended or were lifted, until their places are used again
     #[arg(long)]
     all: bool,
-    #[command(flatten)]
-    socket: SocketArgs,
-    #[command(flatten)]
-    names: NamesArgs,
 }
 
 #[derive(Serialize)]
@@ -46,11 +41,11 @@ struct PinReport<'a> {
     blocks: Vec<RolloutId>,
 }
 
-pub(crate) fn run(args: &PinsArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let status = super::status_with_pins(&args.socket.daemon()?)?;
+pub(crate) fn run(args: &PinsArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let status = super::status_with_pins(&context.daemon()?)?;
     let mut pins = pins_in_force(&status);
     pins.extend(status.pins.iter().filter(|one| args.all && !one.in_force));
-    let text = render(&pins, &status, &args.names.wording(&status), screen);
+    let text = render(&pins, &status, &context.wording(&status), context.screen);
     let blocked = blocked(&status);
     let blocks = |one: &PinStatus| {
         blocked.get(&one.pin.register).into_iter().flatten().map(|one| one.rollout).collect()

@@ -22,11 +22,11 @@ use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::names::NamesArgs;
-use crate::operator::OperatorArgs;
-use crate::screen::{CommandOutput, Screen};
+use crate::own_bundle::LocalBundleArgs;
+use crate::screen::CommandOutput;
 use scope::ScopeArgs;
 use submit::{PinSigner, of_same_scope};
 
@@ -63,7 +63,7 @@ pub struct PinArgs {
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
-    common: CommonArgs,
+    own: LocalBundleArgs,
 }
 
 /// Lifts a pin before its end
@@ -77,17 +77,7 @@ pub struct UnpinArgs {
     #[command(flatten)]
     scope: ScopeArgs,
     #[command(flatten)]
-    common: CommonArgs,
-}
-
-#[derive(Args, Debug)]
-struct CommonArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
-    #[command(flatten)]
-    names: NamesArgs,
-    #[command(flatten)]
-    operator: OperatorArgs,
+    own: LocalBundleArgs,
 }
 
 fn parse_reason(text: &str) -> Result<String, String> {
@@ -140,13 +130,13 @@ fn draft(machines: Machines, component: Option<ComponentName>, signer: &PinSigne
     }
 }
 
-pub(crate) fn pin(args: &PinArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let daemon = args.common.socket.daemon()?;
+pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let daemon = context.daemon()?;
     let status = status_with_pins(&daemon)?;
-    let wording = args.common.names.wording(&status);
+    let wording = context.wording(&status);
     let until = until::read(&args.until, &wording)?;
     let (machines, component) = args.scope.find(&status, &wording)?;
-    let signer = PinSigner::new(&args.common.operator, &daemon, &status)?;
+    let signer = PinSigner::new(&args.own, &daemon, &status, context)?;
     let mut wanted = Pin { reason: args.reason.clone(), until, ..draft(machines, component, &signer) };
     let mut releases = Vec::new();
     if let (Some(component), Some(version)) = (&wanted.component, args.at.as_ref().or(args.skip.as_ref())) {
@@ -174,7 +164,7 @@ pub(crate) fn pin(args: &PinArgs, screen: Screen) -> Result<CommandOutput, CliEr
     let replaced = seen.into_iter().find(|old| old.register == pin.register);
     let mut text = format!("pinned: {}\n", wording.pin(&pin));
     text.extend(replaced.iter().map(|old| format!("before: {}\n", wording.pin(old))));
-    text.extend(warnings.iter().map(|warning| screen.warn(&format!("warning: {warning}")) + "\n"));
+    text.extend(warnings.iter().map(|warning| context.screen.warn(&format!("warning: {warning}")) + "\n"));
     Ok(CommandOutput::new(text, &PinReport { pin, replaced, warnings }))
 }
 
@@ -198,12 +188,12 @@ fn releases_of(
     Ok(Past::verify(component, &archived, bundle).releases)
 }
 
-pub(crate) fn unpin(args: &UnpinArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let daemon = args.common.socket.daemon()?;
+pub(crate) fn unpin(args: &UnpinArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let daemon = context.daemon()?;
     let status = status_with_pins(&daemon)?;
-    let wording = args.common.names.wording(&status);
+    let wording = context.wording(&status);
     let (machines, component) = args.scope.find(&status, &wording)?;
-    let signer = PinSigner::new(&args.common.operator, &daemon, &status)?;
+    let signer = PinSigner::new(&args.own, &daemon, &status, context)?;
     let scope = draft(machines, component, &signer);
     let lifted: Vec<Pin> = of_same_scope(&status, &scope).cloned().collect();
     if lifted.is_empty() {
@@ -217,7 +207,7 @@ pub(crate) fn unpin(args: &UnpinArgs, screen: Screen) -> Result<CommandOutput, C
         .iter()
         .map(|pin| format!("lifted: {}\n", describe_pin(pin, |node| wording.machine(node))))
         .collect();
-    let still = |pin: &Pin| screen.warn(&format!("still pinned: {}", wording.pin(pin))) + "\n";
+    let still = |pin: &Pin| context.screen.warn(&format!("still pinned: {}", wording.pin(pin))) + "\n";
     text.extend(remaining.iter().take(PINS_SHOWN).map(still));
     if remaining.len() > PINS_SHOWN {
         text.push_str(&format!("and {} more: `swell pins` shows them\n", remaining.len() - PINS_SHOWN));

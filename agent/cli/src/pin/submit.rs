@@ -13,9 +13,11 @@ use groundswell_release::keys::{self, AnySigner};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
 
+use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::CliError;
-use crate::operator::OperatorArgs;
+use crate::operator::keys_and_documents;
+use crate::own_bundle::LocalBundleArgs;
 
 /// Time for a pin that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(2);
@@ -30,8 +32,13 @@ pub(super) struct PinSigner {
 }
 
 impl PinSigner {
-    pub(super) fn new(operator: &OperatorArgs, daemon: &Daemon, status: &Status) -> Result<Self, CliError> {
-        let (keys, bundle) = operator.with_documents(daemon, status.fleet)?;
+    pub(super) fn new(
+        own: &LocalBundleArgs,
+        daemon: &Daemon,
+        status: &Status,
+        context: &Context,
+    ) -> Result<Self, CliError> {
+        let (keys, bundle) = keys_and_documents(own, daemon, status.fleet, context)?;
         Ok(Self { keys, bundle })
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
 use groundswell_explain::Wording;
 use groundswell_explain::describe::gates::{takes_no_part, urgency};
 use groundswell_protocol::facts::{RolloutId, VoteState};
@@ -12,8 +13,6 @@ use groundswell_protocol::trust::pin::{Keeps, Pin};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::rollback::PastRelease;
 
-/// Three times the longest time between beacons.
-const SILENT_AFTER_MS: u64 = 180_000;
 /// Rollouts that get warnings of their own.
 const ROLLOUTS_SHOWN: usize = 8;
 
@@ -38,11 +37,7 @@ pub(super) fn of(pin: &Pin, status: &Status, releases: &[PastRelease], wording: 
             "agents before 0.2.0 know nothing of pins: as jurors, {old} take a pinned machine for a late one, and may stop a rollout that waits for it"
         ));
     }
-    let is_silent = |member: &&MemberStatus| {
-        member.enrolment.node != status.node
-            && !member.linked
-            && member.silent_ms.is_none_or(|ms| ms > SILENT_AFTER_MS)
-    };
+    let is_silent = |member: &&MemberStatus| is_silent(status, member, SILENT_AFTER_MS);
     warnings.extend(named(&mut status.members.iter().filter(is_silent)).map(|silent| {
         format!("this agent does not hear {silent}: the pin arrives there only later, and pins set there meanwhile may replace it")
     }));

@@ -10,6 +10,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::{self, describe};
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 
 use super::known_releases;
@@ -103,7 +104,7 @@ pub(super) fn check_bound(node: &Status, manifest: &Manifest, what: &str) -> Res
 }
 
 /// Older agents drop a release as soon as a higher one is done, whomever that is for.
-pub(super) fn describe_older_agents(node: &Status, manifest: &Manifest) -> Option<String> {
+pub(super) fn describe_older_agents(node: &Status, manifest: &Manifest, names: &Admitted) -> Option<String> {
     let older = OutdatedAgents::of(node, AgentVersion::AUDIENCES).older;
     let mut others = node.rollouts.iter().filter(|one| one.component == manifest.component);
     let other = others.rfind(|one| {
@@ -117,7 +118,7 @@ pub(super) fn describe_older_agents(node: &Status, manifest: &Manifest) -> Optio
             manifest.component,
             other.version,
             describe(&other.select),
-            describe_members(&older)
+            describe_members(&older, names)
         )
     })
 }
@@ -179,13 +180,17 @@ mod tests {
         let mut node = sample::status(vec![done(2, ring("staging"))]);
         let (id, production) = (sample::rollout("other", 1).rollout, manifest(2, ring("production")));
         assert_eq!(twin(&node, id, &production), None);
-        assert_eq!(describe_older_agents(&node, &production), None);
+        assert_eq!(describe_older_agents(&node, &production, &Admitted::default()), None);
         assert!(twin(&node, id, &manifest(2, Select::default())).is_some());
         assert!(!is_overtaken(&node, id, &manifest(1, ring("production"))));
         assert!(is_overtaken(&node, id, &manifest(1, Select::default())));
         node.members[1].agent = Some(AgentVersion::EXTENSIBLE);
         assert!(twin(&node, id, &production).is_some());
-        assert!(describe_older_agents(&node, &production).unwrap().contains("is for ring staging"));
+        assert!(
+            describe_older_agents(&node, &production, &Admitted::default())
+                .unwrap()
+                .contains("is for ring staging")
+        );
     }
 
     #[test]

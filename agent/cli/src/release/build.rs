@@ -20,6 +20,8 @@ use groundswell_release::build::{
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::contents::name_some;
 use groundswell_release::definition::{Definition, DefinitionSource, is_foreign};
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::plan_file::{self, PlanFile};
 use groundswell_release::review::members_of;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -29,33 +31,35 @@ use serde::Serialize;
 
 use crate::agents::{OutdatedAgents, describe_members};
 use crate::clock;
-use crate::daemon::{Daemon, named_agent};
+use crate::context::{AgentSource, Context};
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
+use crate::members::find_nodes;
 use crate::progress::ProgressDisplay;
 use crate::release::build_args::{BuildArgs, Required};
 use crate::release::component_checks::{check_component, check_needed, check_required, check_written};
 use crate::release::predecessors::Predecessors;
 use crate::release::surroundings::Surroundings;
 use crate::release::{check_agent_knows_all_releases, known_releases, precautions, render_warnings, sealed};
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 /// Describes the minimum agent version and the members that it excludes.
 pub(super) fn describe_min_agent(
     needs: AgentVersion,
     left_out: usize,
     agents: Option<&OutdatedAgents>,
-    screen: Screen,
+    context: &Context,
 ) -> String {
     let mut text = format!("agents  {needs} or later; {} left out\n", count(left_out as u64, "member"));
     let warning = match agents {
-        None => "nobody was asked which agents the members run: name an agent with --socket, or old ones with --leave-out".to_owned(),
+        None => "nobody was asked which agents the members run: name an agent with --agent, or old ones with --leave-out".to_owned(),
         Some(agents) if agents.unknown.is_empty() => return text,
         Some(agents) => format!(
             "the agent does not know what is run by {}: they count as able to take part",
-            describe_members(&agents.unknown)
+            describe_members(&agents.unknown, &context.names())
         ),
     };
-    let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
+    let _ = writeln!(text, "{}", context.screen.warn(&format!("warning: {warning}")));
     text
 }
 
@@ -92,19 +96,23 @@ pub(crate) struct Built {
     ignored: Vec<String>,
 }
 
-pub(crate) fn run(args: &BuildArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    Ok(build_output(&build_release(args, screen)?, screen))
+pub(crate) fn run(args: &BuildArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let daemon = context.daemon_if_any(AgentSource::SocketVariable)?;
+    Ok(build_output(&build_release(args, daemon.as_ref(), context)?, args, context))
 }
 
-pub(crate) fn build_release(args: &BuildArgs, screen: Screen) -> Result<Built, CliError> {
+pub(crate) fn build_release(
+    args: &BuildArgs,
+    daemon: Option<&Daemon>,
+    context: &Context,
+) -> Result<Built, CliError> {
     let written = args.plan.as_deref().map(super::plan::read_file).transpose()?;
-    let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
-    let fleet = super::documents(&args.dir, daemon.as_ref())?;
+    let fleet = super::documents(&context.directory, daemon)?;
     let (mut node, mut warnings) = (None, Vec::new());
     let definition = read_definition(args, written.as_ref().map(|file| &file.plan), &mut warnings)?;
     let defined = definition.as_ref().map(|source| &source.definition);
     warnings.extend(defined.iter().flat_map(|definition| definition.warnings()).map(str::to_owned));
-    if let Some(daemon) = &daemon {
+    if let Some(daemon) = daemon {
         let status = daemon.settled_status()?;
         warnings.extend(check_against_agent(args, defined, &status)?);
         node = Some(status.node);
@@ -112,9 +120,9 @@ pub(crate) fn build_release(args: &BuildArgs, screen: Screen) -> Result<Built, C
     let out = args.out.clone().unwrap_or_else(|| {
         PathBuf::from(format!("{}-{}.release", args.component, args.release_version.replace('/', "_")))
     });
-    let mut surroundings = Surroundings::new(&fleet, daemon.as_ref().zip(node.as_ref())).beside(&out);
+    let mut surroundings = Surroundings::new(&fleet, daemon.zip(node.as_ref())).beside(&out);
     args.from.iter().for_each(|path| surroundings.add(path));
-    let select = Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() };
+    let select = args.audience.select();
     let resolve = |required: &Required| match required {
         Required::Sequence(requirement) => Ok(requirement.clone()),
         Required::Version(need) => surroundings.requirement_for(need, &select),
@@ -129,7 +137,7 @@ pub(crate) fn build_release(args: &BuildArgs, screen: Screen) -> Result<Built, C
         .then_some(AgentVersion::EXTENSIBLE);
     let needs_agent =
         min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
-    check_members(&fleet, &args.leave_out)?;
+    let leave_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
     if needs_agent.is_first() && !args.leave_out.is_empty() {
         return Err(CliError::new(
             Code::Usage,
@@ -140,26 +148,20 @@ pub(crate) fn build_release(args: &BuildArgs, screen: Screen) -> Result<Built, C
     }
     let agents = node.as_ref().map(|node| OutdatedAgents::of(node, needs_agent));
     if let Some(agents) = agents.as_ref().filter(|_| !needs_agent.is_first()) {
-        check_jury(&fleet, agents, &args.leave_out, needs_agent)?;
+        check_jury(&fleet, agents, &leave_out, needs_agent, &context.names())?;
     }
-    let mut left_out = args.leave_out.clone();
+    let mut left_out = leave_out;
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
-    let (mut plan, expires) =
-        choose_plan(args, written, defined, (&fleet, &select, &left_out), &mut warnings)?;
+    let (plan, expires) =
+        choose_plan(args, written, defined, &surroundings, (&fleet, &select, &left_out), &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
-    if defined.is_some_and(Definition::is_settings) {
-        for (reader, live) in surroundings.live_probes_of_readers(&args.component, &select) {
-            warnings.extend(plan_file::await_live_probe(&mut plan, &live, Some(&reader)));
-        }
-    } else {
-        let live = defined.and_then(|definition| definition.live.as_ref());
-        warnings.extend(live.and_then(|live| plan_file::await_live_probe(&mut plan, live, None)));
+    if !defined.is_some_and(Definition::is_settings) {
         warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
     }
     let before = Predecessors::find((&args.component, &select), &fleet, surroundings.holders(), &args.from);
     warnings.extend(before.higher_version(&args.release_version));
     let precautions = precautions::take(args, (definition.as_ref(), &plan), &before, &mut warnings)?;
-    let sealed = sealed::prepare(args, definition.as_ref(), (&fleet, &select), &out, screen, &mut warnings)?;
+    let sealed = sealed::prepare(args, definition.as_ref(), (&fleet, &select), &out, context, &mut warnings)?;
     let request = BuildRequest {
         fleet: &fleet,
         component: args.component.clone(),
@@ -180,7 +182,7 @@ pub(crate) fn build_release(args: &BuildArgs, screen: Screen) -> Result<Built, C
         delta_time: std::time::Duration::from_secs(args.delta_seconds.into()),
         out: &out,
     };
-    let progress = ProgressDisplay::new(screen);
+    let progress = ProgressDisplay::new(context.screen);
     let built = build(&request, &|at| report_progress(&progress, at))?;
     drop(progress);
     losses::note(&built.release, &precautions.losses)?;
@@ -222,6 +224,7 @@ fn choose_plan(
     args: &BuildArgs,
     written: Option<PlanFile>,
     definition: Option<&Definition>,
+    surroundings: &Surroundings<'_>,
     (fleet, select, left_out): (&FleetBundle, &Select, &[NodeId]),
     warnings: &mut Vec<String>,
 ) -> Result<(Plan, u64), CliError> {
@@ -257,6 +260,13 @@ fn choose_plan(
         plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
         warnings.extend(plan_file::boot_warnings(&plan));
     }
+    if definition.is_some_and(Definition::is_settings) {
+        for (reader, live) in surroundings.live_probes_of_readers(&args.component, select) {
+            warnings.extend(plan_file::lengthen_trial_for_probe(&mut plan, &live, Some(&reader)));
+        }
+    } else if let Some(live) = definition.and_then(|definition| definition.live.as_ref()) {
+        warnings.extend(plan_file::lengthen_trial_for_probe(&mut plan, live, None));
+    }
     let expires =
         args.expires_days.map_or_else(|| plan_file::fitting_expiry(&plan, &members, now), clock::in_days);
     if let Some(mut file) = written {
@@ -266,9 +276,15 @@ fn choose_plan(
     Ok((plan, expires))
 }
 
-pub(super) fn check_members(fleet: &FleetBundle, leave_out: &[NodeId]) -> Result<(), CliError> {
+/// The members that `--leave-out` names.
+pub(super) fn find_left_out(
+    texts: &[String],
+    fleet: &FleetBundle,
+    directory: &FleetDirectory,
+) -> Result<Vec<NodeId>, CliError> {
+    let leave_out = find_nodes(texts, fleet, directory)?;
     let is_member = |node: &NodeId| fleet.census().is_some_and(|census| census.member(node).is_some());
-    let Some(stranger) = leave_out.iter().find(|node| !is_member(node)) else { return Ok(()) };
+    let Some(stranger) = leave_out.iter().find(|node| !is_member(node)) else { return Ok(leave_out) };
     Err(CliError::new(
         Code::NotFound,
         format!("cannot leave out {}", stranger.short()),
@@ -320,6 +336,7 @@ pub(crate) fn check_jury(
     agents: &OutdatedAgents,
     leave_out: &[NodeId],
     needs: AgentVersion,
+    names: &Admitted,
 ) -> Result<(), CliError> {
     let Some(census) = fleet.census() else { return Ok(()) };
     let jury = census.electors().filter(|node| !agents.older.contains(node) && !leave_out.contains(node));
@@ -336,7 +353,7 @@ pub(crate) fn check_jury(
              what runs on {}",
             quorum.quorum,
             able.len(),
-            describe_members(&unknown)
+            describe_members(&unknown, names)
         ),
         "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members with --leave-out",
     ))
@@ -379,8 +396,10 @@ fn label(at: BuildProgress) -> String {
 
 fn build_output(
     Built { release: built, warnings, agents, ignored }: &Built,
-    screen: Screen,
+    args: &BuildArgs,
+    context: &Context,
 ) -> CommandOutput {
+    let screen = context.screen;
     let (out, agents) = (built.release.path(), agents.as_ref());
     let manifest = built.release.manifest();
     let answer = BuildReport {
@@ -438,14 +457,13 @@ fn build_output(
     text += &render_warnings(warnings, screen);
     if built.private > 0 {
         let what = count(built.private as u64, "path");
-        let _ =
-            writeln!(text, "private {what} that others may not read: agents before 0.2.0 cannot take them");
+        let _ = writeln!(text, "private {what} that others may not read");
     }
-    if !manifest.needs_agent.is_first() {
-        text.push_str(&describe_min_agent(answer.needs_agent, answer.left_out, agents, screen));
+    if answer.left_out > 0 || args.needs_agent.is_some_and(|needs| !needs.is_first()) {
+        text.push_str(&describe_min_agent(answer.needs_agent, answer.left_out, agents, context));
     }
-    let emergency = if lane == Lane::Critical { " --key EMERGENCY_KEY_FILE" } else { "" };
-    let next = format!("next: swell release sign {} --key FILE{emergency}", out.display());
+    let emergency = if lane == Lane::Critical { " --key FILE --key EMERGENCY_KEY_FILE" } else { "" };
+    let next = format!("next: swell release sign {}{emergency}", out.display());
     let _ = writeln!(text, "{}", screen.faint(&next));
     CommandOutput::new(text, &answer)
 }

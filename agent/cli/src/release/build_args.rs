@@ -4,18 +4,16 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_explain::describe::KINDS;
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement};
-use groundswell_protocol::trust::names::{ComponentName, is_label, is_note};
+use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::definition::Need;
 use groundswell_release::nearest::nearest;
 
 use crate::agents::parse_agent;
-use crate::identity::parse_node;
+use crate::options::{AudienceArgs, parse_days, parse_note};
 use crate::secrets_key::SecretsKeyArgs;
-use crate::signers::PassphraseArgs;
 
 /// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
 #[derive(Args, Debug)]
@@ -27,7 +25,7 @@ use crate::signers::PassphraseArgs;
   swell release build --component web --release-version 1.1.1 --tree ./build \\
       --from web-1.1.0.release --plan plan.toml --note 'fixes the login page'
   swell release build --component web --release-version 2.0.0 --tree ./build \\
-      --needs-agent 0.2.0 --requires 'schema >= 12' --socket data/agent.sock
+      --requires 'schema >= 12'
   swell release build --component web --release-version 2.0.1 --tree ./build \\
       --lane critical --kind security-patch --plan plan.toml
   swell release build --component db --release-version 1.0.0 --tree ./build \\
@@ -51,9 +49,6 @@ pub struct BuildArgs {
     /// Let it end the service: it runs no program, though the release before does
     #[arg(long)]
     pub(crate) end_service: bool,
-    /// The fleet directory; it needs no keys. Without one, the agent's documents are used
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    pub(crate) dir: PathBuf,
     /// An earlier version to make a delta from: a release, a bundle, or a directory of its files
     #[arg(long, value_name = "DIR")]
     pub(crate) from: Vec<PathBuf>,
@@ -63,21 +58,14 @@ pub struct BuildArgs {
     /// service, application, ai-model, config, kernel, system or security-patch [default: the definition's, else service]
     #[arg(long, value_parser = parse_kind)]
     pub(crate) kind: Option<ComponentKind>,
-    /// The release's sequence number [default: one more than the highest known from --from and --socket]
+    /// The release's sequence number [default: one more than the highest known from --from and the agent]
     #[arg(long, value_name = "N")]
     pub(crate) sequence: Option<u64>,
     /// A short description of the release
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     pub(crate) note: String,
-    /// Only for nodes in this zone; may be repeated
-    #[arg(long, value_name = "ZONE")]
-    pub(crate) zone: Vec<String>,
-    /// Only for nodes in this ring; may be repeated
-    #[arg(long, value_name = "RING")]
-    pub(crate) ring: Vec<String>,
-    /// Only for nodes of this class; may be repeated
-    #[arg(long, value_name = "CLASS")]
-    pub(crate) class: Vec<String>,
+    #[command(flatten)]
+    pub(crate) audience: AudienceArgs,
     /// Another component that must be done on the fleet first: 'schema >= 12' for a version, schema=7 for a sequence
     #[arg(long, value_name = "RELEASE", value_parser = parse_requirement)]
     pub(crate) requires: Vec<Required>,
@@ -85,8 +73,8 @@ pub struct BuildArgs {
     /// signature [default: the plan's]
     #[arg(long, value_parser = parse_lane)]
     pub(crate) lane: Option<Lane>,
-    /// Days until jurors stop opening the release [default: 30, or more if its plan needs them]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    /// How long until jurors stop opening the release [default: 30d, or more if its plan needs that]
+    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", value_parser = parse_days::<3_650>)]
     pub(crate) expires_days: Option<u32>,
     /// Where to put it [default: COMPONENT-VERSION.release]
     #[arg(long, value_name = "DIR")]
@@ -97,13 +85,9 @@ pub struct BuildArgs {
     /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped
     #[arg(long, value_name = "SECONDS", default_value_t = 120)]
     pub(crate) delta_seconds: u32,
-    /// With --needs-agent: exclude this member, in addition to the outdated ones found with --socket
-    #[arg(long, value_name = "NODE", value_parser = parse_node, requires = "needs_agent")]
-    pub(crate) leave_out: Vec<NodeId>,
-    /// An agent to ask for the newest census, the highest sequence and the members' agents [default: $SWELL_SOCKET, else
-    /// none is asked]
-    #[arg(long, value_name = "PATH")]
-    pub(crate) socket: Option<PathBuf>,
+    /// With --needs-agent: exclude this member too
+    #[arg(long, value_name = "MACHINE", requires = "needs_agent")]
+    pub(crate) leave_out: Vec<String>,
     /// Build even if a name looks like a typo, settings look unintended, a program seems unable to start, or only
     /// the release before is encrypted
     #[arg(long)]
@@ -113,8 +97,6 @@ pub struct BuildArgs {
     pub(crate) encrypt: bool,
     #[command(flatten)]
     pub(crate) secrets_key: SecretsKeyArgs,
-    #[command(flatten)]
-    pub(crate) passphrases: PassphraseArgs,
 }
 
 pub(crate) fn parse_component(text: &str) -> Result<ComponentName, String> {
@@ -126,14 +108,6 @@ pub(crate) fn parse_version(text: &str) -> Result<String, String> {
         Ok(text.to_owned())
     } else {
         Err("a version is 1 to 64 bytes without spaces and control characters".to_owned())
-    }
-}
-
-pub(crate) fn parse_note(text: &str) -> Result<String, String> {
-    if is_note(text) {
-        Ok(text.to_owned())
-    } else {
-        Err("a note is at most 256 bytes on one line".to_owned())
     }
 }
 

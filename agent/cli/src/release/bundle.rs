@@ -16,14 +16,14 @@ use groundswell_release::review::policy_of;
 use serde::Serialize;
 
 use super::audience::is_overtaken;
-use super::build::{check_jury, check_members, describe_min_agent};
+use super::build::{check_jury, describe_min_agent, find_left_out};
 use super::surroundings::Surroundings;
 use super::{known_releases, render_warnings};
 use crate::agents::OutdatedAgents;
-use crate::daemon::{Daemon, named_agent};
+use crate::context::{AgentSource, Context};
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::identity::parse_node;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 const WHAT: &str = "cannot make the bundle";
 /// A default name lists the parts if it stays this short.
@@ -37,7 +37,7 @@ have the same census, rings and lane. Show, sign and publish the bundle like a r
 
 EXAMPLES:
   swell release bundle schema-12.release web-2.0.release --out shop.release
-  swell release sign shop.release --key fleet/keys/release.key
+  swell release sign shop.release
   swell release publish shop.release"
 )]
 pub struct BundleArgs {
@@ -47,15 +47,9 @@ pub struct BundleArgs {
     /// Where to put it [default: the parts' components and versions, joined by +]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// The fleet directory; it needs no keys
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-    /// Exclude this member, in addition to those with agents before 0.2.0 that are found with --socket
-    #[arg(long, value_name = "NODE", value_parser = parse_node)]
-    leave_out: Vec<NodeId>,
-    /// An agent to ask for the fleet's releases and the members' agents [default: $SWELL_SOCKET, else none is asked]
-    #[arg(long, value_name = "PATH")]
-    socket: Option<PathBuf>,
+    /// Exclude this member
+    #[arg(long, value_name = "MACHINE")]
+    leave_out: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -85,28 +79,29 @@ impl PartReport {
     }
 }
 
-pub(crate) fn run(args: &BundleArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
     let mut given = Vec::new();
     for path in &args.releases {
         given.extend_from_slice(ReleaseSet::open(path)?.releases());
     }
-    let daemon = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()?;
-    let fleet = super::documents(&args.dir, daemon.as_ref())?;
+    let daemon = context.daemon_if_any(AgentSource::SocketVariable)?;
+    let fleet = super::documents(&context.directory, daemon.as_ref())?;
     let node = daemon.as_ref().map(Daemon::settled_status).transpose()?.map(|status| status.node);
     for release in &given {
         policy_of(release, &fleet)?;
         node.iter().try_for_each(|node| check_unpublished(release, node))?;
     }
-    check_members(&fleet, &args.leave_out)?;
+    let mut left_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
     let needs_agent =
         given.iter().map(|one| one.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
     let agents = node.as_ref().map(|node| OutdatedAgents::of(node, needs_agent));
-    let mut left_out = args.leave_out.clone();
+
     if let (Some(agents), Some(census)) = (&agents, fleet.census()) {
         let indexes = given.iter().flat_map(|one| one.manifest().left_out.indexes());
         let of_parts = indexes.filter_map(|index| Some(census.members.get(index)?.node));
         let absent: Vec<NodeId> = of_parts.chain(left_out.iter().copied()).collect();
-        check_jury(&fleet, agents, &absent, needs_agent)
+        check_jury(&fleet, agents, &absent, needs_agent, &context.names())
             .map_err(|error| CliError { what: WHAT.to_owned(), ..error })?;
         left_out.extend(&agents.older);
     }
@@ -128,8 +123,10 @@ pub(crate) fn run(args: &BundleArgs, screen: Screen) -> Result<CommandOutput, Cl
         let _ = writeln!(text, "note    {note}");
     }
     text += &render_warnings(&report.warnings, screen);
-    text += &describe_min_agent(needs_agent, report.left_out, agents.as_ref(), screen);
-    let _ = writeln!(text, "{}", screen.faint(&format!("next: swell release sign {path} --key FILE")));
+    if report.left_out > 0 {
+        text += &describe_min_agent(needs_agent, report.left_out, agents.as_ref(), context);
+    }
+    let _ = writeln!(text, "{}", screen.faint(&format!("next: swell release sign {path}")));
     Ok(CommandOutput::new(text, &report))
 }
 
@@ -151,7 +148,7 @@ fn check_unpublished(release: &ReleaseDirectory, node: &Status) -> Result<(), Cl
             manifest.component,
             order.sequence
         ),
-        "leave that part out, or build it again with --socket",
+        "leave that part out, or build it again with --agent",
     ))
 }
 

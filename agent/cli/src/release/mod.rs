@@ -6,6 +6,7 @@ pub(crate) mod build_args;
 pub(crate) mod bundle;
 mod component_checks;
 pub(crate) mod obstacles;
+pub(crate) mod overlays;
 mod plan;
 mod precautions;
 pub(crate) mod predecessors;
@@ -18,7 +19,6 @@ mod sign;
 pub(crate) mod surroundings;
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use clap::Subcommand;
 use groundswell_api::messages::AgentStatus;
@@ -33,6 +33,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 
+use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::screen::{CommandOutput, Screen};
@@ -48,25 +49,24 @@ pub enum ReleaseVerb {
     Plan(plan::PlanArgs),
 }
 
-pub(crate) fn run(verb: ReleaseVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: ReleaseVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        ReleaseVerb::Build(args) => build::run(&args, screen),
-        ReleaseVerb::Bundle(args) => bundle::run(&args, screen),
-        ReleaseVerb::Show(args) => show::run(&args, screen),
-        ReleaseVerb::Sign(args) => sign::run(&args, screen),
-        ReleaseVerb::Publish(args) => publish::run(&args, screen),
-        ReleaseVerb::Plan(args) => plan::run(&args, screen),
+        ReleaseVerb::Build(args) => build::run(&args, context),
+        ReleaseVerb::Bundle(args) => bundle::run(&args, context),
+        ReleaseVerb::Show(args) => show::run(&args, context),
+        ReleaseVerb::Sign(args) => sign::run(&args, context),
+        ReleaseVerb::Publish(args) => publish::run(&args, context),
+        ReleaseVerb::Plan(args) => plan::run(&args, context),
     }
 }
 
 /// For what signs and seals nothing, so that the agent's documents will do where there is no fleet directory.
-fn documents(directory: &Path, daemon: Option<&Daemon>) -> Result<FleetBundle, CliError> {
-    let directory = FleetDirectory::at(directory);
+fn documents(directory: &FleetDirectory, daemon: Option<&Daemon>) -> Result<FleetBundle, CliError> {
     match (directory.read_bundle(), daemon) {
         (Err(_), Some(daemon)) if !directory.bundle_path().exists() => daemon.bundle(),
         (own, Some(daemon)) => newest_documents(own?, daemon),
         (Err(problem), None) if !directory.bundle_path().exists() => {
-            let todo = "name the fleet directory with --dir or an agent with --socket; `swell fleet init` founds a new fleet";
+            let todo = "name the fleet directory with --dir or an agent with --agent; `swell fleet init` founds a new fleet";
             Err(CliError { todo: todo.to_owned(), ..problem.into() })
         }
         (own, None) => Ok(own?),
@@ -76,7 +76,7 @@ fn documents(directory: &Path, daemon: Option<&Daemon>) -> Result<FleetBundle, C
 /// The newer of the fleet directory's documents and the agent's.
 pub(crate) fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle, CliError> {
     own.newer_of(&daemon.bundle()?).map_err(|why| {
-        let todo = "name the fleet directory and the socket of one fleet";
+        let todo = "name the fleet directory and an agent of one fleet";
         CliError::new(Code::Refused, "the fleet directory and the agent disagree", why, todo)
     })
 }
@@ -143,7 +143,7 @@ pub(crate) fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) ->
             node.node.short(),
             agent.version
         ),
-        "name the socket of that member or of another newer agent",
+        "name that member, or another with a newer agent, with --agent",
     ))
 }
 

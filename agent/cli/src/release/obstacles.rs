@@ -1,5 +1,6 @@
 //! Tells whoever publishes a release of the pins and the error budget that will hold it up, and of a pause that will not.
 
+use super::audience::describe_older_agents;
 use groundswell_explain::Wording;
 use groundswell_protocol::measure::Budget;
 use groundswell_protocol::node::Status;
@@ -7,6 +8,7 @@ use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::pin::Pin;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 
 /// Those in force that keep the release from a member that it selects.
@@ -27,9 +29,12 @@ fn selected<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Enrolment> {
         .collect()
 }
 
-pub(crate) fn warnings(node: &Status, manifest: &Manifest) -> Vec<String> {
-    let all = [describe_pins, describe_error_budget, describe_pause, super::audience::describe_older_agents];
-    all.into_iter().filter_map(|describe| describe(node, manifest)).collect()
+pub(crate) fn warnings(node: &Status, manifest: &Manifest, names: &Admitted) -> Vec<String> {
+    let all = [describe_pins, describe_error_budget, describe_pause];
+    all.into_iter()
+        .filter_map(|describe| describe(node, manifest))
+        .chain(describe_older_agents(node, manifest, names))
+        .collect()
 }
 
 fn describe_pause(node: &Status, manifest: &Manifest) -> Option<String> {
@@ -103,9 +108,9 @@ mod tests {
         let mut manifest = Manifest::clone(&PastRelease::of(signed, &fleet).unwrap().manifest);
         let mut node = sample::status(vec![sample::rollout("web", 1)]);
         manifest.order = sample::rollout("web", 2).order;
-        assert_eq!(warnings(&node, &manifest).concat(), "");
+        assert_eq!(warnings(&node, &manifest, &Admitted::default()).concat(), "");
         node.rollouts[0].paused = true;
-        assert!(warnings(&node, &manifest).concat().contains("has paused web 1.1.0"));
+        assert!(warnings(&node, &manifest, &Admitted::default()).concat().contains("has paused web 1.1.0"));
     }
 
     #[test]
@@ -121,7 +126,7 @@ mod tests {
             node.components = vec![sample::component("web", "1.0")];
             node.components[0].condition =
                 Some(Condition { score: 0, trend, level, rules: Vec::new(), values: Vec::new(), budget });
-            warnings(&node, manifest).concat()
+            warnings(&node, manifest, &Admitted::default()).concat()
         };
         assert_eq!(after(50, &manifest), "");
         assert!(after(200, &manifest).contains("200 of 10000 requests failed: this release does not wait"));

@@ -20,16 +20,18 @@ use groundswell_units::formatting::count;
 use self::fleet::KnownFleet;
 use self::report::PlanReport;
 use crate::clock;
+use crate::context::Context;
 use crate::failure::{CliError, Code};
-use crate::screen::{CommandOutput, Screen};
+use crate::options::parse_days;
+use crate::screen::CommandOutput;
 
-/// Prints a plan with every field explained, or checks one: its waves, its end, and what can hold it
+/// Prints a plan with its fields explained, or checks one: its waves, its end, and what can hold it
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell release plan > plan.toml
   swell release plan --preset canary > plan.toml
   swell release plan --check plan.toml
-  swell release plan --check plan.toml --members 40
+  swell release plan --check plan.toml --machines 40
   swell release plan --check plan.toml --try")]
 pub struct PlanArgs {
     /// immediate, rolling, canary, blue-green, slow or emergency [default: none; the plan that fits the fleet's size]
@@ -44,34 +46,31 @@ pub struct PlanArgs {
     /// With --try: how many times to play it [default: 20, or as many as take about a minute]
     #[arg(long, value_name = "N", requires = "rehearse", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     runs: Option<u64>,
-    /// The fleet directory; its bundle is enough [default: fleet, if it is there]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
     /// Instead of the fleet: this many machines, without rings and zones
-    #[arg(long, value_name = "N", conflicts_with = "dir", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
-    members: Option<u32>,
-    /// Check it for a release that expires after so many days [default: 30, or as many as the plan needs]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    #[arg(long, alias = "members", value_name = "N", conflicts_with = "dir", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
+    machines: Option<u32>,
+    /// Check it for a release that expires after this time [default: 30d, or more if the plan needs that]
+    #[arg(long = "expires", alias = "expires-days", value_name = "TIME", value_parser = parse_days::<3_650>)]
     expires_days: Option<u32>,
 }
 
-pub(super) fn run(args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let usage = |why| CliError::new(Code::Usage, "cannot try the plan", why, "write --try plan.toml");
     match (&args.check, &args.rehearse) {
         (Some(one), Some(Some(other))) if one != other => {
             Err(usage("--check and --try name different files"))
         }
-        (Some(path), _) | (None, Some(Some(path))) => check(path, args, screen),
+        (Some(path), _) | (None, Some(Some(path))) => check(path, args, context),
         (None, Some(None)) => Err(usage("no plan file is named")),
-        (None, None) => print_template(args),
+        (None, None) => print_template(args, context),
     }
 }
 
-fn print_template(args: &PlanArgs) -> Result<CommandOutput, CliError> {
+fn print_template(args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let (plan, text) = match args.preset {
         Some(preset) => (preset.plan(), template::of_preset(preset)),
         None => {
-            let (plan, fleet) = match KnownFleet::find(args)? {
+            let (plan, fleet) = match KnownFleet::find(args, context)? {
                 Some(KnownFleet { fleet, .. }) => {
                     (default_plan(&fleet, true), count(fleet.machines(), "machine"))
                 }
@@ -85,8 +84,8 @@ fn print_template(args: &PlanArgs) -> Result<CommandOutput, CliError> {
     Ok(CommandOutput::new(text, &PlanReport { plan, ..PlanReport::default() }))
 }
 
-fn check(path: &Path, args: &PlanArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (file, known, now) = (read_file(path)?, KnownFleet::find(args)?, clock::now());
+fn check(path: &Path, args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let (file, known, now) = (read_file(path)?, KnownFleet::find(args, context)?, clock::now());
     let open = "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
     let (plan, fleet) = (&file.plan, known.as_ref().map(|known| &known.fleet));
     let fitting = || fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now);
@@ -99,10 +98,10 @@ fn check(path: &Path, args: &PlanArgs, screen: Screen) -> Result<CommandOutput, 
     let mut report = PlanReport::of(plan, fleet, fleet.and_then(|fleet| estimate(plan, fleet, now)), now);
     report.warnings = warnings;
     if args.rehearse.is_some() {
-        report.tried = Some(rehearsal::run(plan, known.as_ref(), args.runs, now..expires, screen)?);
+        report.tried = Some(rehearsal::run(plan, known.as_ref(), args.runs, now..expires, context.screen)?);
     }
-    let text =
-        report.describe(path, known.as_ref(), now, screen) + if file.leaves_rules_open() { open } else { "" };
+    let text = report.describe(path, known.as_ref(), now, context.screen)
+        + if file.leaves_rules_open() { open } else { "" };
     let has_failed = report.tried.is_some_and(|tried| tried.breached > 0 || tried.completed == 0);
     Ok(CommandOutput::new(text, &report).with_success(!has_failed))
 }

@@ -11,13 +11,14 @@ use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::publish::{PublishSummary, publish_set};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::{contents, exposure, limits};
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::progress::ProgressDisplay;
 use crate::release::component_checks::{check_component, check_written};
@@ -34,7 +35,6 @@ use crate::screen::{CommandOutput, Screen};
 EXAMPLES:
   swell release publish web-1.2.0.release
   swell release publish web-1.2.0.release --egress 1.05x   # then others serve
-  swell release publish web-1.2.0.release --socket data/agent.sock
 
 BUDGETS:
   With --egress the agent stops sending payload beyond that multiple of what the fleet needs of the \
@@ -52,8 +52,6 @@ pub struct PublishArgs {
     /// would drop another audience's release
     #[arg(long)]
     force: bool,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
 /// Reads `1.05x`, or `1.05`, as thousandths.
@@ -89,12 +87,13 @@ struct PublishReport {
 
 const UNPUBLISHED: &str = "the release was not published";
 
-pub(crate) fn run(args: &PublishArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
     let set = ReleaseSet::open(&args.release)?;
     reject_single_part(&set, args.force)?;
-    let mut daemon = args.socket.daemon()?;
+    let mut daemon = context.daemon()?;
     let (status, fleet) = (daemon.status()?, daemon.bundle()?);
-    let check = |release| check_release(release, &status, &fleet, args.force);
+    let check = |release| check_release(release, &status, &fleet, args.force, &context.names());
     let mut warnings = set.releases().iter().map(check).collect::<Result<Vec<_>, _>>()?;
     let surroundings = Surroundings::new(&fleet, Some((&daemon, &status.node))).beside(set.path());
     for release in set.releases() {
@@ -145,6 +144,7 @@ pub(crate) fn check_release(
     status: &AgentStatus,
     fleet: &FleetBundle,
     force: bool,
+    names: &Admitted,
 ) -> Result<Vec<String>, CliError> {
     let manifest = release.manifest();
     reject_old_agent(release, &status.version)?;
@@ -159,7 +159,7 @@ pub(crate) fn check_release(
     super::sealed::check_recipients(release, fleet, UNPUBLISHED)?;
     let unknown = check_component(&status.node, &manifest.component, UNPUBLISHED, force)?;
     let warnings = unknown.into_iter().chain(check_written(status, &manifest.component));
-    Ok(warnings.chain(obstacles::warnings(&status.node, manifest)).collect())
+    Ok(warnings.chain(obstacles::warnings(&status.node, manifest, names)).collect())
 }
 
 /// It would wait for the other parts.
@@ -183,7 +183,7 @@ fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), CliEr
         Code::Refused,
         format!("{} {} was not published", manifest.component, manifest.version),
         format!("it needs agent {needs}, and this one is {agent}"),
-        "hand it to a newer agent with --socket, or update this one",
+        "hand it to a newer agent with --agent, or update this one",
     ))
 }
 

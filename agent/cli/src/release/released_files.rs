@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use groundswell_api::calls::message::batch_items;
 use groundswell_api::calls::{BATCH_ITEMS, Call, Caller};
+use groundswell_api::silence::SILENT_AFTER_MS;
 use groundswell_delta::{CHUNK_BYTES_MIN, ChunkRef, EntryKind, TREE_ENCODING_BYTES_MAX, Tree};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
@@ -22,8 +23,6 @@ use crate::daemon::Daemon;
 
 /// Besides the agent itself.
 const MEMBERS_ASKED_MAX: usize = 4;
-/// A member that was not heard for so long is not waited for.
-const SILENT_MS_MAX: u64 = 120_000;
 /// More than an index needs for the names in an encrypted tree, and for each of its chunks.
 const ENCRYPTED_NAMES_BYTES: u64 = 2_048;
 const CHUNK_ENTRY_BYTES: u64 = 48;
@@ -78,7 +77,7 @@ fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
     let may_have = |member: &&MemberStatus| {
         let Enrolment { node: id, zone, ring, class, .. } = member.enrolment.clone();
         id != node.node
-            && (member.linked || member.silent_ms.is_some_and(|silent| silent <= SILENT_MS_MAX))
+            && (member.linked || member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS))
             && release.manifest.select.matches(&Labels { zone, ring, class })
     };
     let mut members: Vec<_> = node.members.iter().filter(may_have).collect();

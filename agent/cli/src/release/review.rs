@@ -1,15 +1,13 @@
 //! Makes and formats the review of a release or bundle, for `swell release show` and `sign`.
 
 use std::fmt::Write;
-use std::path::PathBuf;
 
-use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::changes::{Changes, describe_selection};
 use groundswell_release::dependencies::Finding;
-use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::losses::{self, Loss};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview, review};
@@ -20,20 +18,10 @@ use super::render_warnings;
 use super::surroundings::Surroundings;
 use crate::agents::describe_members;
 use crate::clock;
-use crate::daemon::{Daemon, agent_of_options, named_agent};
-use crate::failure::{CliError, Code};
+use crate::context::{AgentSource, Context};
+use crate::daemon::Daemon;
+use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen};
-
-#[derive(Args, Debug)]
-pub(crate) struct InspectionArgs {
-    /// The fleet directory; it needs no keys
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-    /// An agent to ask for the fleet's other releases, to check needs against them [default: $SWELL_SOCKET, else none is
-    /// asked]
-    #[arg(long, value_name = "PATH")]
-    socket: Option<PathBuf>,
-}
 
 /// What a review needs besides the release.
 pub(crate) struct Inspection {
@@ -44,34 +32,21 @@ pub(crate) struct Inspection {
 }
 
 impl Inspection {
-    pub(crate) fn of(set: &ReleaseSet, args: &InspectionArgs) -> Result<Self, CliError> {
-        let fleet = FleetDirectory::at(&args.dir).read_bundle()?;
-        let ask = || -> Result<_, CliError> {
-            let Some(daemon) = named_agent(args.socket.as_deref())?.map(Daemon::new).transpose()? else {
-                return Ok(None);
-            };
-            let node = daemon.status()?.node;
-            if node.fleet != fleet.fleet() {
-                let (why, todo) = (
-                    "it belongs to another fleet than the fleet directory",
-                    "name another --socket or --dir",
-                );
-                return Err(CliError::new(Code::Refused, "cannot use this agent", why, todo));
-            }
-            Ok(Some((daemon, node)))
-        };
+    pub(crate) fn of(set: &ReleaseSet, context: &Context) -> Result<Self, CliError> {
+        let fleet = context.directory.read_bundle()?;
         // Signing works offline, whatever the environment names.
-        let agent =
-            if agent_of_options(args.socket.as_deref())?.is_some() { ask()? } else { ask().ok().flatten() };
-        let surroundings =
-            Surroundings::new(&fleet, agent.as_ref().map(|(daemon, node)| (daemon, node))).beside(set.path());
+        let daemon = context.daemon_if_any(AgentSource::Option)?;
+        let node = daemon.as_ref().map(Daemon::status).transpose()?.map(|status| status.node);
+        node.iter().try_for_each(|node| context.check_fleet(node))?;
+        let agent = daemon.as_ref().zip(node.as_ref());
+        let surroundings = Surroundings::new(&fleet, agent).beside(set.path());
         let mut findings = surroundings.check(set.manifests());
         let mut used = set.manifests().flat_map(|one| &one.uses);
         let depends = set.manifests().any(|one| !one.requires.is_empty())
             || used.any(|name| set.manifests().all(|part| part.component != *name));
         if depends && agent.is_none() && findings.is_empty() {
             let why = "its needs were checked only against the releases beside it".to_owned();
-            findings.push(Finding { why, todo: "ask the fleet with --socket", is_fatal: false });
+            findings.push(Finding { why, todo: "ask the fleet with --agent", is_fatal: false });
         }
         let changes =
             |one: &Manifest| Some(Changes::between(&surroundings.release_before(one)?.manifest, one));
@@ -110,18 +85,23 @@ pub(super) fn output(text: String, set: &ReleaseSet, reports: &[impl Serialize])
     }
 }
 
-pub(crate) fn render_reviews(set: &ReleaseSet, reviews: &[Review], screen: Screen) -> String {
+pub(crate) fn render_reviews(
+    set: &ReleaseSet,
+    reviews: &[Review],
+    screen: Screen,
+    names: &Admitted,
+) -> String {
     let heading = set.bundle().map(|_| {
         format!(
             "bundle    {}\n          if one part is stopped, all go back, the last one first\n",
             screen.strong(&set.name())
         )
     });
-    let parts = reviews.iter().map(|review| render_review(review, screen));
+    let parts = reviews.iter().map(|review| render_review(review, screen, names));
     heading.into_iter().chain(parts).collect::<Vec<_>>().join("\n")
 }
 
-fn render_review(review: &Review, screen: Screen) -> String {
+fn render_review(review: &Review, screen: Screen, names: &Admitted) -> String {
     let manifest = &review.manifest;
     let mut text = String::new();
     let name = format!("{} {}", manifest.component, manifest.version);
@@ -164,11 +144,11 @@ fn render_review(review: &Review, screen: Screen) -> String {
         let _ = writeln!(text, "rights    {}", screen.warn(as_root));
     }
     let _ = writeln!(text, "for       {}", describe_selection(&manifest.select));
-    if !manifest.needs_agent.is_first() || !review.left_out.is_empty() {
-        let left_out = match review.left_out.as_slice() {
-            [] => "leaves nobody out".to_owned(),
-            nodes => screen.warn(&format!("leaves out {}, whose agents are older", describe_members(nodes))),
-        };
+    if !review.left_out.is_empty() {
+        let left_out = screen.warn(&format!(
+            "leaves out {}, whose agents are older",
+            describe_members(&review.left_out, names)
+        ));
         let _ = writeln!(text, "agents    {} or later: {left_out}", manifest.needs_agent);
     }
     for requirement in &manifest.requires {

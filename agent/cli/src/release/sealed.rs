@@ -14,7 +14,6 @@ use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Audience, Envelope, Header};
 use groundswell_release::encryption::release::{Encryption, KEYS_FILE, encrypt};
 use groundswell_release::encryption::source::KeySource;
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
 use groundswell_settings::check::{Findings, check};
@@ -26,10 +25,10 @@ use tempfile::TempDir;
 
 use super::build::report_progress;
 use super::build_args::BuildArgs;
+use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::progress::ProgressDisplay;
-use crate::screen::Screen;
-use crate::settings::folder::{name_machines, refuse_findings};
+use crate::release::overlays::{name_machines, refuse_findings};
 
 const UNBUILT: &str = "the release was not built";
 
@@ -57,19 +56,19 @@ pub(super) fn prepare(
     definition: Option<&DefinitionSource>,
     (fleet, select): (&FleetBundle, &Select),
     out: &Path,
-    screen: Screen,
+    context: &Context,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Scratch>, CliError> {
     // A release for nobody is refused when it is built.
     let Some(census) = fleet.census() else { return Ok(None) };
-    let (directory, progress) = (FleetDirectory::at(&args.dir), ProgressDisplay::new(screen));
+    let (directory, progress) = (&context.directory, ProgressDisplay::new(context.screen));
     // Those who get secrets must not be an agent's word alone.
     let own_documents = || directory.read_bundle().map(drop);
     let scratch = || Scratch::beside(out);
     let mut prepared = None;
     if let Some(source) = definition.filter(|source| source.definition.is_settings()) {
         let mut folder = Folder::read_source(&args.tree)?;
-        name_machines(&mut folder, Some(fleet), &directory);
+        name_machines(&mut folder, Some(fleet), directory);
         warnings.extend(refuse_findings(
             &check(&folder, &source.definition, Some((census, select))),
             UNBUILT,
@@ -77,7 +76,7 @@ pub(super) fn prepare(
         )?);
         if folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
             own_documents()?;
-            let (source, done) = (args.secrets_key.needed(&directory, &args.passphrases)?, Cell::new(0));
+            let (source, done) = (args.secrets_key.needed(context)?, Cell::new(0));
             let of_secrets = folder.files().filter(|(_, name, _)| secrets::name_of(name).is_some());
             let total: usize = of_secrets
                 .filter_map(|(overlay, ..)| Some(overlay.audience(select)?.members(census).count()))
@@ -104,7 +103,7 @@ pub(super) fn prepare(
     }
     own_documents()?;
     let audience = Audience { selects: vec![select.clone()], only: None };
-    let source = args.secrets_key.existing_or_new(&directory, &args.passphrases)?;
+    let source = args.secrets_key.existing_or_new(context)?;
     let key = match earlier_key(&earlier, census, &audience, source.as_ref()) {
         Ok(key) => key,
         Err(why) => {

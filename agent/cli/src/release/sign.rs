@@ -11,21 +11,21 @@ use groundswell_release::review::Review;
 use groundswell_release::sign::sign;
 use serde::Serialize;
 
-use super::review::{Inspection, InspectionArgs, output, render_reviews};
+use super::review::{Inspection, output, render_reviews};
 use super::surroundings::refuse_fatal;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
-use crate::signers::SignerArgs;
+use crate::screen::CommandOutput;
 
 /// Shows what a release or a bundle changes, and adds signatures to it
 #[derive(Args, Debug)]
 #[command(
     after_help = "Needs no network. Where several must sign, they do so one after the other on one copy of the directory.
 Look first without signing with `swell release show`. Needs are checked against the releases in the same folder, and against the \
-fleet's if an agent is named.
+fleet's if an agent answers.
 
 EXAMPLES:
-  swell release sign web-1.2.0.release --key fleet/keys/release.key
+  swell release sign web-1.2.0.release
   swell release sign web-1.2.0.release --key alice.key --key bob.key
   swell release sign web-1.2.0.release --signer ./token-signer"
 )]
@@ -33,13 +33,7 @@ pub struct SignArgs {
     /// The directory of the release or bundle
     #[arg(value_name = "DIR")]
     release: PathBuf,
-    /// Key files of the release role, of an approval, or of the emergency role
-    #[arg(long, value_name = "FILE", required_unless_present = "signer")]
-    key: Vec<PathBuf>,
-    #[command(flatten)]
-    signers: SignerArgs,
-    #[command(flatten)]
-    inspection: InspectionArgs,
+
     /// Sign even if it and other releases wait for each other
     #[arg(long)]
     force: bool,
@@ -52,21 +46,21 @@ struct SignReport {
     review: Review,
 }
 
-pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &SignArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let mut set = ReleaseSet::open(&args.release)?;
-    let inspection = Inspection::of(&set, &args.inspection)?;
+    let inspection = Inspection::of(&set, context)?;
     // Do not sign a release whose census or index is damaged.
     inspection.reviews(&set)?;
     set.releases().iter().try_for_each(|release| release.blobs().map(drop))?;
     set.releases().iter().try_for_each(contents::check_built)?;
     refuse_fatal(&inspection.findings, "the release was not signed", args.force)?;
-    let keys = args.signers.read(&args.key, &[])?;
+    let keys = context.release_keys(inspection.fleet.newest_policy())?;
     let mut added = Vec::new();
     for release in set.releases_mut() {
         added.push(sign(release, &inspection.fleet, &keys)?.added);
     }
     let reviews = inspection.reviews(&set)?;
-    let mut text = render_reviews(&set, &reviews, screen);
+    let mut text = render_reviews(&set, &reviews, context.screen, &context.names());
     let next =
         match reviews.iter().map(|review| &review.signatures).find(|signatures| !signatures.is_enough()) {
             None => format!("next: swell release publish {}", args.release.display()),
@@ -76,7 +70,7 @@ pub(super) fn run(args: &SignArgs, screen: Screen) -> Result<CommandOutput, CliE
                 signatures.next_command(&args.release)
             ),
         };
-    let _ = writeln!(text, "{}", screen.faint(&next));
+    let _ = writeln!(text, "{}", context.screen.faint(&next));
     let report =
         |(added, review): (_, Review)| SignReport { added, enough: review.signatures.is_enough(), review };
     let reports: Vec<_> = added.into_iter().zip(reviews).map(report).collect();

@@ -172,7 +172,7 @@ impl<'a> Surroundings<'a> {
             }
             None => "no release of it is known".to_owned(),
         };
-        let ask = if self.knows_fleet() { "" } else { ", name an agent with --socket" };
+        let ask = if self.knows_fleet() { "" } else { ", name an agent with --agent" };
         Err(CliError::new(
             Code::NotFound,
             format!(

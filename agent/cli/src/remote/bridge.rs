@@ -4,30 +4,22 @@ use std::future::poll_fn;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use clap::Args;
 use groundswell_api::Client;
 use groundswell_api::client::ClientErrorKind;
 use tokio::process::{ChildStdin, ChildStdout};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use super::READY;
-use crate::daemon::{default_socket, runtime};
 use crate::failure::{CliError, Code};
-
-/// Serves `--agent ssh://` (started by ssh)
-#[derive(Args, Debug)]
-pub struct BridgeArgs {
-    #[arg(long)]
-    socket: Option<PathBuf>,
-}
+use crate::runtime::single_threaded;
 
 /// The near end explains the exit code.
-pub(crate) fn run(args: &BridgeArgs) -> Result<ExitCode, CliError> {
-    let (socket, runtime) = (args.socket.clone().unwrap_or_else(default_socket), runtime()?);
-    Ok(match runtime.block_on(async { Client::open(&socket).await.map(drop) }) {
+pub(crate) fn run(socket: &Path) -> Result<ExitCode, CliError> {
+    let runtime = single_threaded("talk to the agent")?;
+    Ok(match runtime.block_on(async { Client::open(socket).await.map(drop) }) {
         Err(error)
             if error.kind == ClientErrorKind::NotPermitted && !rustix::process::geteuid().is_root() =>
         {
@@ -35,7 +27,7 @@ pub(crate) fn run(args: &BridgeArgs) -> Result<ExitCode, CliError> {
             let _ = Command::new("sudo").arg("-n").arg(own).args(std::env::args_os().skip(1)).exec();
             ExitCode::FAILURE
         }
-        Ok(()) if runtime.block_on(serve(&socket)).is_ok() => ExitCode::SUCCESS,
+        Ok(()) if runtime.block_on(serve(socket)).is_ok() => ExitCode::SUCCESS,
         _ => ExitCode::from(Code::Unreachable as u8),
     })
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use groundswell_api::Client;
 
-use crate::daemon::runtime;
 use crate::failure::CliError;
+use crate::runtime::single_threaded;
 use ssh::Destination;
 
 /// What the bridge prints before it begins. A login script may print anything before it.
@@ -43,6 +43,6 @@ pub(crate) fn connect(agent: &str) -> Result<Client, CliError> {
 /// An agent may hang, or wait to be admitted.
 fn answers(client: &Client) -> bool {
     let asked = async { tokio::time::timeout(ANSWER_TIMEOUT, client.trust()).await };
-    runtime()
+    single_threaded("talk to the agent")
         .is_ok_and(|runtime| matches!(runtime.block_on(asked), Ok(Ok(documents)) if !documents.is_empty()))
 }

@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use super::READY;
-use crate::daemon::runtime;
 use crate::failure::{CliError, Code};
+use crate::runtime::single_threaded;
 
 const BANNER_BYTES_MAX: u64 = 1 << 20;
 /// Against what a user's configuration may say for interactive logins, and against waiting for ever.
@@ -102,7 +102,7 @@ impl Destination {
             ssh.stdout = None;
             return Err(self.failure(ssh.wait().ok().and_then(|status| status.code())));
         }
-        let ((tunnel, connections), runtime) = (mpsc::channel(1), runtime()?);
+        let ((tunnel, connections), runtime) = (mpsc::channel(1), single_threaded("talk to the agent")?);
         // The client reports the end of the tunnel.
         std::thread::spawn(move || {
             let _ = runtime.block_on(carry(&mut ssh, connections));

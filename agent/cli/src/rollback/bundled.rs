@@ -47,7 +47,7 @@ impl<'a> LeftBundle<'a> {
                 read => read?,
             };
             let its_part = component
-                .leaving(&args.scope())
+                .leaving(&args.audience.select())
                 .into_iter()
                 .find(|one| one.manifest.bundle.as_ref() == Some(bundle));
             match its_part.map(|one| component.step_before(one)) {

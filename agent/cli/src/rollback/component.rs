@@ -81,7 +81,7 @@ impl<'a> Component<'a> {
 
     /// Takes the release's machines, as far as the options name them, to what they had before it.
     pub(super) fn step_before(&self, release: &PastRelease) -> Result<Step<'a>, Problem> {
-        let audience = self.args.scope().intersection(&release.manifest.select).unwrap_or_default();
+        let audience = self.args.audience.select().intersection(&release.manifest.select).unwrap_or_default();
         let target = self.past.before(release, &audience)?;
         let own = &target.manifest;
         if !audiences::members(self.node, &audience).all(|member| own.select.selects(member)) {
@@ -121,7 +121,7 @@ impl<'a> Component<'a> {
 
     /// What the command line asks for.
     pub(super) fn named_step(&self) -> Result<Step<'a>, Problem> {
-        let scope = self.args.scope();
+        let scope = self.args.audience.select();
         if !scope.is_everybody() && audiences::members(self.node, &scope).next().is_none() {
             let why = format!("no member is in {}", describe(&scope));
             return Err(Problem::not_found(UNSIGNED, why, "see the members' labels with `swell fleet show`"));
@@ -234,7 +234,7 @@ impl<'a> Component<'a> {
         let agents = OutdatedAgents::of(self.node, needs);
         if !needs.is_first() {
             let todo = "wait until `swell status` shows the members' agents, or ask another agent";
-            check_jury(&self.fleet.bundle, &agents, &[], needs)
+            check_jury(&self.fleet.bundle, &agents, &[], needs, &self.fleet.context.names())
                 .map_err(|error| Problem::refused(UNSIGNED, error.why, todo))?;
         }
         Ok(rollback.write(&agents.older, out)?)
@@ -245,14 +245,18 @@ impl<'a> Component<'a> {
         let mut review = review(release, &self.fleet.bundle, clock::now())?;
         let is_slowed =
             target.completed && !self.args.waves && !target.manifest.reboots() && review.targets.len() > 1;
-        review.warnings.extend(obstacles::warnings(self.node, release.manifest()));
+        review.warnings.extend(obstacles::warnings(
+            self.node,
+            release.manifest(),
+            &self.fleet.context.names(),
+        ));
         let present = self.present(audience);
-        let selects_others = self.args.scope().is_everybody()
+        let selects_others = self.args.audience.select().is_everybody()
             && present.iter().any(|one| !one.manifest.select.is_same_as(audience));
         let cautions = [
             (
                 !self.fleet.has_own_bundle,
-                "the agent's policy was taken as the newest: name your bundle with --bundle",
+                "the agent's policy was taken as the newest: name your fleet directory with --dir",
             ),
             (
                 self.past.rejected > 0,
@@ -298,10 +302,7 @@ fn no_releases(component: &ComponentName, agent: &AgentStatus) -> Problem {
     let names: Vec<&str> = agent.node.rollouts.iter().map(|rollout| rollout.component.as_str()).collect();
     let todo = match nearest(component.as_str(), &names) {
         Some(near) if near != component.as_str() => format!("did you mean `{near}`?"),
-        Some(_) => format!(
-            "ask another agent with --socket; this one ({}) may be too old to keep any",
-            agent.version
-        ),
+        Some(_) => "ask an agent that has been in the fleet longer, with --agent".to_owned(),
         None => "see the components with `swell rollout list`".to_owned(),
     };
     Problem::not_found(

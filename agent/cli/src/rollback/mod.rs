@@ -14,6 +14,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::parent;
 use groundswell_release::fleet::FleetDirectory;
@@ -27,8 +28,10 @@ use serde::Serialize;
 
 use self::bundled::LeftBundle;
 use self::component::Component;
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::CliError;
+use crate::options::AudienceArgs;
 use crate::own_bundle::LocalBundleArgs;
 use crate::prompt;
 use crate::release::audience::{is_overtaken, watch_for_twin};
@@ -38,23 +41,21 @@ use crate::release::review::render_reviews;
 use crate::release::surroundings::Surroundings;
 use crate::screen::{CommandOutput, Screen};
 use crate::secrets_key::SecretsKeyArgs;
-use crate::signers::SignerArgs;
 
 const UNSIGNED: &str = "nothing was signed";
 
-/// Releases an earlier version again, from the machines that still have it
+/// Releases an earlier version again, from the machines that have it
 #[derive(Args, Debug)]
 #[command(
-    mut_arg("trust_agent", |arg| arg.help("Use the agent's fleet bundle instead of your own")),
     after_help = "A version that once completed goes back everywhere at once. No build folder is needed.
 If more people must sign, it is saved for `swell release sign` and `publish`.
 
 EXAMPLES:
-  swell rollback web 1.4.0 --key release.key
-  swell rollback web --key release.key                # the version before
-  swell rollback web --ring staging --key release.key # only there
-  swell rollback web 1.4.0 --key release.key --waves  # the careful way
-  swell rollback web --key release.key --whole        # with its bundle
+  swell rollback web 1.4.0
+  swell rollback web                               # the version before
+  swell rollback web --ring staging                # only there
+  swell rollback web 1.4.0 --waves                 # the careful way
+  swell rollback web --whole                       # with its bundle
   swell rollback web 1.4.0 --key alice.key --out back.release"
 )]
 pub struct RollbackArgs {
@@ -64,18 +65,8 @@ pub struct RollbackArgs {
     /// The version, or its rollout's id [default: the last that completed before the present one]
     #[arg(value_name = "VERSION")]
     target: Option<String>,
-    /// Key files of the release role, and of approvals
-    #[arg(long, value_name = "FILE", required_unless_present = "signer")]
-    key: Vec<PathBuf>,
-    /// Only nodes in this zone; may be repeated
-    #[arg(long, value_name = "ZONE")]
-    zone: Vec<String>,
-    /// Only nodes in this ring; may be repeated
-    #[arg(long, value_name = "RING")]
-    ring: Vec<String>,
-    /// Only nodes of this class; may be repeated
-    #[arg(long, value_name = "CLASS")]
-    class: Vec<String>,
+    #[command(flatten)]
+    audience: AudienceArgs,
     /// Use the waves and times that the version was first released with
     #[arg(long)]
     waves: bool,
@@ -100,25 +91,7 @@ pub struct RollbackArgs {
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
-    signers: SignerArgs,
-    #[command(flatten)]
     own: LocalBundleArgs,
-    #[command(flatten)]
-    socket: SocketArgs,
-}
-
-impl RollbackArgs {
-    fn scope(&self) -> Select {
-        Select { zones: self.zone.clone(), rings: self.ring.clone(), classes: self.class.clone() }
-    }
-
-    fn scope_options(&self) -> String {
-        let lists = [("zone", &self.zone), ("ring", &self.ring), ("class", &self.class)];
-        lists
-            .iter()
-            .flat_map(|(name, labels)| labels.iter().map(move |label| format!(" --{name} {label}")))
-            .collect()
-    }
 }
 
 #[derive(Serialize)]
@@ -154,8 +127,8 @@ struct OtherPart {
 struct Fleet {
     bundle: FleetBundle,
     has_own_bundle: bool,
-    /// That of the own bundle, or else the usual one.
-    directory: FleetDirectory,
+    /// With the directory of the own bundle, if there is one.
+    context: Context,
     status: AgentStatus,
 }
 
@@ -181,9 +154,9 @@ struct Choice<'a> {
     warnings: Vec<String>,
 }
 
-pub(crate) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let mut daemon = args.socket.daemon()?;
-    let fleet = Fleet::read(args, &daemon)?;
+pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let mut daemon = context.daemon()?;
+    let fleet = Fleet::read(args, &daemon, context)?;
     let component = Component::read(&args.component, args, &fleet, &daemon)?;
     let named = component.named_step()?;
     let version = &named.target.manifest.version;
@@ -206,7 +179,7 @@ pub(crate) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
         return Ok(CommandOutput::new(text, &report(present.rollout, false, Outcome::Unchanged)));
     }
     steps.iter().try_for_each(|step| step.component.check_target(&step.target))?;
-    let keys = args.signers.read(&args.key, &[])?;
+    let keys = context.release_keys(fleet.bundle.newest_policy())?;
     let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
     let mut set = draft(&steps, (args, &fleet, &daemon), scratch.path(), &mut warnings)?;
     steps.sort_by_key(|step| set.manifests().position(|part| part.component == step.component.name));
@@ -221,9 +194,15 @@ pub(crate) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
         reviews[index].warnings.extend_from_slice(&warnings);
         Ok(reviews)
     };
-    if !screen.json || prompt::is_interactive() {
+    if !context.screen.json || prompt::is_interactive() {
         prompt::print_note(
-            render_reviews(&set, &reviews(&set)?, Screen { colour: false, ..screen }).trim_end(),
+            render_reviews(
+                &set,
+                &reviews(&set)?,
+                Screen { colour: false, ..context.screen },
+                &context.names(),
+            )
+            .trim_end(),
         );
     }
     // A script that names its version needs no --yes, unless data is replaced.
@@ -237,7 +216,12 @@ pub(crate) fn run(args: &RollbackArgs, screen: Screen) -> Result<CommandOutput, 
     if !rest.is_empty() {
         text += "the rest of its bundle goes back, in this order, with:\n";
         text.extend(rest.iter().map(|one| {
-            format!("  swell rollback {} {}{} --key FILE\n", one.component, one.version, args.scope_options())
+            format!(
+                "  swell rollback {} {}{}\n",
+                one.component,
+                one.version,
+                audiences::options(&args.audience.select())
+            )
         }));
     }
     let success = args.out.is_some() || matches!(outcome, Outcome::Published { .. });
@@ -307,20 +291,24 @@ fn draft(
 }
 
 impl Fleet {
-    fn read(args: &RollbackArgs, daemon: &Daemon) -> Result<Self, CliError> {
+    fn read(args: &RollbackArgs, daemon: &Daemon, context: &Context) -> Result<Self, CliError> {
         let status = daemon.settled_status()?;
         check_agent_knows_all_releases(&status, UNSIGNED)?;
         // An agent can hide newer policies but not invent any: a signature names the digest of the first.
         let mut bundle = daemon.bundle()?;
-        let own = args.own.read(&args.key, &[], bundle.fleet())?;
+        let own = args.own.read(&[], bundle.fleet(), context)?;
         if let Some(own) = &own {
             bundle = own.bundle.clone().newer_of(&bundle).map_err(|why| {
-                let todo = "name the socket of an agent of your fleet, or the right bundle with --bundle";
+                let todo =
+                    "name an agent of your fleet with --agent, or the right fleet directory with --dir";
                 Problem::bad_input("your fleet bundle and the agent disagree", why, todo)
             })?;
         }
-        let directory = FleetDirectory::at(own.as_ref().map_or(Path::new("fleet"), |own| parent(&own.path)));
-        Ok(Self { bundle, has_own_bundle: own.is_some(), directory, status })
+        let mut own_context = context.clone();
+        if let Some(own) = &own {
+            own_context.directory = FleetDirectory::at(parent(&own.path));
+        }
+        Ok(Self { bundle, has_own_bundle: own.is_some(), context: own_context, status })
     }
 
     /// Publishes the signed rollback, or saves it for further signers.

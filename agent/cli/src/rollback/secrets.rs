@@ -13,7 +13,6 @@ use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Audience, Envelope, Header};
 use groundswell_release::encryption::release::{DATA_FILE, Decrypter, Encryption, KEYS_FILE, encrypt};
 use groundswell_release::encryption::source::KeySource;
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
 use groundswell_release::refill::refill;
@@ -24,6 +23,7 @@ use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::secrets::{carry_over, names, replaced, unreadable};
 
 use super::{Fleet, RollbackArgs, UNSIGNED};
+use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::release::predecessors::{Predecessors, name};
 use crate::release::released_files::{Holders, ReleasedFiles, digest_of};
@@ -70,7 +70,7 @@ pub(super) fn keep_newest(
         ));
         return Ok(draft);
     }
-    let mut reader = Reader { args, holders, directory: &fleet.directory, source: None };
+    let mut reader = Reader { args, holders, context: &fleet.context, source: None };
     let newer = present.iter().map(|one| reader.read(one)).collect::<Result<Vec<_>, _>>()?;
     if newer.iter().all(|folder| names(folder).is_empty()) {
         return Ok(draft);
@@ -164,7 +164,7 @@ fn encrypted(
 struct Reader<'a> {
     args: &'a RollbackArgs,
     holders: Holders<'a>,
-    directory: &'a FleetDirectory,
+    context: &'a Context,
     /// The operators' key, once an encrypted release has needed it.
     source: Option<Box<dyn KeySource>>,
 }
@@ -186,17 +186,11 @@ impl Reader<'_> {
         let envelope = Envelope::parse(&keys).ok_or_else(missing)?;
         let source = match self.source.take() {
             Some(source) => Ok(source),
-            None => self
-                .args
-                .secrets_key
-                .existing(self.directory, self.args.signers.passphrases())?
-                .ok_or_else(|| {
-                    let why = format!(
-                        "{} is encrypted, and keeping the newest secrets needs its key",
-                        name(release)
-                    );
-                    Problem::not_found(UNSIGNED, why, format!("name that with --secrets-key; or {OTHERWISE}"))
-                }),
+            None => self.args.secrets_key.existing(self.context)?.ok_or_else(|| {
+                let why =
+                    format!("{} is encrypted, and keeping the newest secrets needs its key", name(release));
+                Problem::not_found(UNSIGNED, why, format!("name that with --secrets-key; or {OTHERWISE}"))
+            }),
         };
         let key =
             self.source.insert(source?).unwrap(envelope.binding.header.kept.as_ref().ok_or_else(missing)?)?;

@@ -15,9 +15,10 @@ use serde::Serialize;
 
 use super::command::{CommandArgs, check_live};
 use super::past;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::names::NamesArgs;
-use crate::screen::{CommandOutput, Screen};
+use crate::operator;
+use crate::screen::CommandOutput;
 use crate::status::rollout_line;
 
 /// Lets a rollout into a ring that its plan names under `approve`
@@ -28,20 +29,18 @@ checks. An approval cannot be withdrawn, but the rollout can be paused or aborte
 
 EXAMPLES:
   swell rollout approve web --dry-run              # only show the evidence
-  swell rollout approve web --note 'change 4711'
+  swell rollout approve web --reason 'change 4711'
   swell rollout approve web --ring production --key ann.key --key bob.key"
 )]
 pub struct ApproveArgs {
     #[command(flatten)]
     order: CommandArgs,
     /// The ring [default: the next that needs an approval]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "RING")]
     ring: Option<String>,
     /// Show what would be approved, and sign nothing; needs no key
     #[arg(long)]
     dry_run: bool,
-    #[command(flatten)]
-    names: NamesArgs,
 }
 
 #[derive(Serialize)]
@@ -60,15 +59,15 @@ struct ApproveReport {
     remaining: Vec<String>,
 }
 
-pub(super) fn run(args: &ApproveArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let CommandArgs { which, note, operator } = &args.order;
-    let daemon = which.socket.daemon()?;
+pub(super) fn run(args: &ApproveArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let CommandArgs { which, reason, own: trust } = &args.order;
+    let daemon = context.daemon()?;
     let status = daemon.status()?.node;
-    let rollout = which.find_for_command(&status, || past::records(&which.socket))?;
+    let rollout = which.find_for_command(&status, || past::records(context))?;
     check_live(rollout)?;
     let parts = approval::parts(&status, rollout)?;
     let index = approval::choose_ring(rollout, &parts, args.ring.as_deref())?;
-    let (ring, wording) = (&rollout.gates.rings[index], args.names.wording(&status));
+    let (ring, wording) = (&rollout.gates.rings[index], context.wording(&status));
     let mut report = ApproveReport {
         rollout: rollout.rollout,
         rollouts: parts.iter().map(|part| part.rollout).collect(),
@@ -79,17 +78,15 @@ pub(super) fn run(args: &ApproveArgs, screen: Screen) -> Result<CommandOutput, C
         evidence: explain::evidence(&parts, index, &wording),
         remaining: explain::remaining(&status, &parts, index, &wording),
     };
-    let line = |part: &RolloutStatus| rollout_line(part, screen) + "\n";
+    let line = |part: &RolloutStatus| rollout_line(part, context.screen) + "\n";
     let (mut text, verdict) = if args.dry_run {
         (parts.iter().copied().map(line).collect::<String>(), "would be approved")
     } else {
-        let keys = operator.keys()?;
-        let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
-        let own = operator.local_bundle(&public, status.fleet)?;
+        let (keys, own) = operator::keys_and_bundle(trust, status.fleet, context)?;
         let look_up = |part: &&RolloutStatus| daemon.subject(part, own.as_ref().map(|own| &own.bundle));
         let subjects: Vec<CommandTarget> = parts.iter().map(look_up).collect::<Result<_, _>>()?;
         // All are signed before any is sent, so that a missing key approves no part.
-        for fact in approval::sign(&subjects, index, note, &keys)? {
+        for fact in approval::sign(&subjects, index, reason, &keys)? {
             report.news |= daemon.submit_fact(&fact)?;
         }
         let mut text = String::new();
@@ -103,7 +100,7 @@ pub(super) fn run(args: &ApproveArgs, screen: Screen) -> Result<CommandOutput, C
             }
         }
         if subjects.iter().any(|subject| subject.vouched.is_none()) {
-            operator.warn_unverified(own.is_some());
+            trust.warn_unverified(own.is_some());
         }
         report.news &=
             parts.iter().any(|part| part.gates.rings.get(index).is_some_and(|ring| !ring.approved));
@@ -111,7 +108,7 @@ pub(super) fn run(args: &ApproveArgs, screen: Screen) -> Result<CommandOutput, C
     };
     text.extend(report.evidence.iter().map(|line| format!("evidence  {line}\n")));
     let machines = count(ring.end - ring.first, "machine");
-    let _ = writeln!(text, "ring {} ({machines}) {verdict}", screen.strong(&report.ring));
+    let _ = writeln!(text, "ring {} ({machines}) {verdict}", context.screen.strong(&report.ring));
     text.extend(report.remaining.iter().map(|line| format!("still     {line}\n")));
     if report.remaining.is_empty() && ring.first >= rollout.open {
         text.push_str("nothing else stands before it\n");

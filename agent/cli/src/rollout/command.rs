@@ -2,7 +2,6 @@
 //!
 //! Each one finds the rollout, verifies its signatures, asks for confirmation if needed, then signs and submits.
 
-use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -13,16 +12,19 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::{Instruction, Waiver};
-use groundswell_protocol::trust::names::{ComponentName, is_note};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
 use super::find::{RolloutSelector, ended_error};
 use super::past;
+use crate::context::Context;
 use crate::failure::{CliError, Code};
-use crate::operator::OperatorArgs;
-use crate::screen::{CommandOutput, Screen, sanitise};
+use crate::options::parse_note;
+use crate::own_bundle::LocalBundleArgs;
+use crate::screen::CommandOutput;
 use crate::status::rollout_line;
+use crate::{operator, prompt};
 
 /// Jurors that have only just learnt of a release are given this long to be heard, before they count as absent.
 const LISTEN_TIME: Duration = Duration::from_secs(3);
@@ -32,26 +34,18 @@ const LISTEN_TIME: Duration = Duration::from_secs(3);
 pub(super) struct CommandArgs {
     #[command(flatten)]
     pub(super) which: RolloutSelector,
-    /// The reason, recorded with the command
-    #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
-    pub(super) note: String,
+    /// Why, for the history
+    #[arg(long, alias = "note", value_name = "TEXT", default_value = "", value_parser = parse_note)]
+    pub(super) reason: String,
     #[command(flatten)]
-    pub(super) operator: OperatorArgs,
-}
-
-fn parse_note(text: &str) -> Result<String, String> {
-    if is_note(text) {
-        Ok(text.to_owned())
-    } else {
-        Err("a note is at most 256 bytes on one line".to_owned())
-    }
+    pub(super) own: LocalBundleArgs,
 }
 
 /// Holds a rollout: nothing more is opened until it is resumed
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
-  swell rollout pause --note 'waiting for the morning'
-  swell rollout pause web --key operator.key
+  swell rollout pause --reason 'waiting for the morning'
+  swell rollout pause web
   swell rollout pause 2.0         # by version, if web has several rollouts")]
 pub struct PauseArgs {
     #[command(flatten)]
@@ -62,7 +56,7 @@ pub struct PauseArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell rollout resume
-  swell rollout resume web --key operator.key")]
+  swell rollout resume web")]
 pub struct ResumeArgs {
     #[command(flatten)]
     order: CommandArgs,
@@ -96,8 +90,8 @@ pub struct PromoteArgs {
 #[command(after_help = "An abort cannot be undone. A fixed release needs a higher sequence.
 
 EXAMPLES:
-  swell rollout abort web --note 'wrong build'
-  swell rollout abort 3f2a91 --key operator.key --yes")]
+  swell rollout abort web --reason 'wrong build'
+  swell rollout abort 3f2a91 --yes")]
 pub struct AbortArgs {
     #[command(flatten)]
     order: CommandArgs,
@@ -124,33 +118,31 @@ fn parse_target(text: &str) -> Result<PromoteTarget, String> {
     }
 }
 
-pub(super) fn pause(args: &PauseArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, true, screen, |_, rollout| {
+pub(super) fn pause(args: &PauseArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    send_command(&args.order, true, context, |_, rollout| {
         Ok((vec![command::pause(rollout)], commands::PAUSE.to_owned()))
     })
 }
 
-pub(super) fn resume(args: &ResumeArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, true, screen, |_, rollout| {
+pub(super) fn resume(args: &ResumeArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    send_command(&args.order, true, context, |_, rollout| {
         Ok((vec![command::resume(rollout)], commands::RESUME.to_owned()))
     })
 }
 
-pub(super) fn promote(args: &PromoteArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    listen_for_jurors(&args.order.which)?;
-    send_command(&args.order, args.yes, screen, |status, rollout| {
+pub(super) fn promote(args: &PromoteArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    listen_for_jurors(&args.order.which, context)?;
+    send_command(&args.order, args.yes, context, |status, rollout| {
         let open = ranks_to_open(status, rollout, args.to)?;
         Ok((promotion::instructions(status, rollout, open), commands::promote(status, rollout, open)))
     })
 }
 
-fn listen_for_jurors(which: &RolloutSelector) -> Result<(), CliError> {
-    let (daemon, since) = (which.socket.daemon()?, Instant::now());
+fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<(), CliError> {
+    let (daemon, since) = (context.daemon()?, Instant::now());
     while since.elapsed() < LISTEN_TIME {
         let status = daemon.status()?.node;
-        if promotion::absent_jurors(which.find_for_command(&status, || past::records(&which.socket))?)
-            .is_empty()
-        {
+        if promotion::absent_jurors(which.find_for_command(&status, || past::records(context))?).is_empty() {
             break;
         }
         std::thread::sleep(LISTEN_TIME / 10);
@@ -158,8 +150,8 @@ fn listen_for_jurors(which: &RolloutSelector) -> Result<(), CliError> {
     Ok(())
 }
 
-pub(super) fn abort(args: &AbortArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, args.yes, screen, |_, rollout| {
+pub(super) fn abort(args: &AbortArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    send_command(&args.order, args.yes, context, |_, rollout| {
         Ok((vec![Instruction::Stop], commands::abort(rollout)))
     })
 }
@@ -212,22 +204,20 @@ struct CommandReport {
 fn send_command(
     args: &CommandArgs,
     confirmed: bool,
-    screen: Screen,
+    context: &Context,
     choose: impl FnOnce(&Status, &RolloutStatus) -> Result<(Vec<Instruction>, String), CliError>,
 ) -> Result<CommandOutput, CliError> {
-    let daemon = args.which.socket.daemon()?;
+    let daemon = context.daemon()?;
     let status = daemon.status()?.node;
-    let claimed = args.which.find_for_command(&status, || past::records(&args.which.socket))?;
+    let claimed = args.which.find_for_command(&status, || past::records(context))?;
     check_live(claimed)?;
-    let keys = args.operator.keys()?;
-    let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
-    let own = args.operator.local_bundle(&public, status.fleet)?;
+    let (keys, own) = operator::keys_and_bundle(&args.own, status.fleet, context)?;
     let subject = daemon.subject(claimed, own.as_ref().map(|own| &own.bundle))?;
     let rollout = &subject.rollout;
     let (instructions, next) = choose(&status, rollout)?;
     let instruction = *instructions.last().expect("BUG: every command has an instruction");
     let (policy, signers) = subject.signers(&keys)?;
-    let mut now = rollout_line(rollout, screen);
+    let mut now = rollout_line(rollout, context.screen);
     if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
         now.push_str(&format!("\n  {vouched}, verified against {}", own.path.display()));
     }
@@ -237,15 +227,15 @@ fn send_command(
     };
     if !confirmed {
         let paused = if rollout.paused { " (it is paused)" } else { "" };
-        confirm(&format!("{now}\n{what}{paused}: {next}"))?;
+        prompt::confirm(&format!("{now}\n{what}{paused}: {next}\nDo it?"), "nothing was signed")?;
     }
-    let facts = instructions.iter().map(|one| subject.sign(*one, &args.note, policy, &signers));
+    let facts = instructions.iter().map(|one| subject.sign(*one, &args.reason, policy, &signers));
     let mut is_new = false;
     for fact in facts.collect::<Result<Vec<_>, _>>()? {
         is_new |= daemon.submit_fact(&fact)?;
     }
     if subject.vouched.is_none() {
-        args.operator.warn_unverified(own.is_some());
+        args.own.warn_unverified(own.is_some());
     }
     let verdict = if is_new { "accepted" } else { "known already" };
     let text = format!("{now}\n{what} {verdict}: {next}\n");
@@ -268,24 +258,6 @@ pub(super) fn check_live(rollout: &RolloutStatus) -> Result<(), CliError> {
         return Ok(());
     }
     Err(ended_error(&rollout.component, &rollout.version))
-}
-
-/// Asks for confirmation. Fails without a terminal.
-fn confirm(question: &str) -> Result<(), CliError> {
-    let refuse = |why: &str| {
-        CliError::new(Code::Usage, "nothing was signed", why, "use --yes to skip the confirmation")
-    };
-    if !io::stdin().is_terminal() {
-        return Err(refuse("this must be confirmed, and there is no terminal to ask on"));
-    }
-    let mut out = io::stderr().lock();
-    let asked = write!(out, "{}\nDo it? [y/N] ", sanitise(question)).and_then(|()| out.flush());
-    let mut answer = String::new();
-    let answered = asked.and_then(|()| io::stdin().lock().read_line(&mut answer));
-    match answered {
-        Ok(_) if matches!(answer.trim(), "y" | "Y" | "yes") => Ok(()),
-        _ => Err(refuse("it was not confirmed")),
-    }
 }
 
 #[cfg(test)]

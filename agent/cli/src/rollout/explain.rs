@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::names::NamesArgs;
 use crate::screen::CommandOutput;
 
 /// Explains a rollout's state as this node sees it
@@ -22,12 +22,10 @@ use crate::screen::CommandOutput;
 
 EXAMPLES:
   swell rollout explain
-  swell rollout explain web --socket data/agent.sock")]
+  swell rollout explain web")]
 pub struct ExplainArgs {
     #[command(flatten)]
     which: RolloutSelector,
-    #[command(flatten)]
-    names: NamesArgs,
 }
 
 #[derive(Serialize)]
@@ -45,13 +43,13 @@ struct ExplainReport {
     gates: gates::Gates,
 }
 
-pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
-    let agent = args.which.socket.daemon()?.status()?;
+pub(super) fn run(args: &ExplainArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let agent = context.daemon()?.status()?;
     let (status, transfers) = (agent.node, agent.transfers);
-    let rollout = match args.which.find(&status, || past::records(&args.which.socket))? {
+    let rollout = match args.which.find(&status, || past::records(context))? {
         RolloutMatch::Tracked(rollout) => rollout,
         RolloutMatch::Past(record) => {
-            let explanation = explain::past::explain(&record);
+            let explanation = explain::past::explain(&record, &context.names());
             let text = format!("{explanation}\n");
             let explained = past::PastExplainReport { record: &record, explanation };
             return Ok(
@@ -59,10 +57,10 @@ pub(super) fn run(args: &ExplainArgs) -> Result<CommandOutput, CliError> {
             );
         }
     };
-    let wording = args.names.wording(&status);
+    let wording = context.wording(&status);
     let mut explanation = explain_with(&status, rollout, &wording);
     if rollout.ending == Some(Ending::Stopped) && lacks_comparison(rollout) {
-        let record = past::record_of(&args.which.socket, rollout.rollout);
+        let record = past::record_of(context, rollout.rollout);
         explanation.extend(record.as_ref().map(explain::past::found_worse));
     }
     let of_rollout = transfers.iter().filter(|transfer| transfer.rollout == rollout.rollout);

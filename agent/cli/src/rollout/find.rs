@@ -8,21 +8,18 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{describe, meant_by_component};
 use groundswell_units::formatting::truncated_list;
 
-use crate::daemon::SocketArgs;
 use crate::failure::{CliError, Code};
 
 /// Candidates named in an error.
 const CANDIDATES_SHOWN: usize = 6;
 
-/// Selects a rollout and the agent to query.
+/// Selects a rollout.
 #[derive(Args, Debug)]
 pub(crate) struct RolloutSelector {
     /// A component (its newest rollout), a version, or a prefix of a rollout id [default: the newest, preferring those
     /// in progress; commands that sign never guess among components or audiences]
     #[arg(value_name = "ID")]
     id: Option<String>,
-    #[command(flatten)]
-    pub(crate) socket: SocketArgs,
 }
 
 /// A rollout that the node still tracks, or its record in the agent's history.
@@ -239,7 +236,7 @@ mod tests {
     use super::*;
 
     fn which(id: Option<&str>) -> RolloutSelector {
-        RolloutSelector { id: id.map(ToOwned::to_owned), socket: SocketArgs::default() }
+        RolloutSelector { id: id.map(ToOwned::to_owned) }
     }
 
     fn find<'a>(id: Option<&str>, status: &'a Status) -> Result<&'a RolloutStatus, CliError> {

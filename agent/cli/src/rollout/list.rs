@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::find::recency_key;
 use super::past;
 use crate::clock;
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, table};
 use crate::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
@@ -35,8 +35,6 @@ const SHOWN: usize = 20;
   swell rollout list --all                         # a few hundred
   swell rollout list --json")]
 pub struct ListArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
     /// Show the agent's full history (a few hundred rollouts)
     #[arg(long)]
     all: bool,
@@ -64,11 +62,11 @@ struct RolloutRow {
     is_live: bool,
 }
 
-pub(super) fn run(args: &ListArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (status, history) = (args.socket.daemon()?.status()?.node, past::records(&args.socket)?);
+pub(super) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let (status, history) = (context.daemon()?.status()?.node, past::records(context)?);
     let rows = rows(&status, &history);
     let most = if args.all { usize::MAX } else { SHOWN };
-    let text = render(&rows, most, screen, clock::now()) + &summary(&status);
+    let text = render(&rows, most, context.screen, clock::now()) + &summary(&status);
     let history = &history[..history.len().min(most)];
     Ok(CommandOutput::new(text, &ListReport { rollouts: &status.rollouts, ended: &status.ended, history }))
 }

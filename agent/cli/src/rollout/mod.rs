@@ -14,8 +14,9 @@ mod votes;
 
 use clap::Subcommand;
 
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 /// Shows and controls rollouts
 #[derive(Subcommand, Debug)]
@@ -30,15 +31,15 @@ pub enum RolloutVerb {
     Abort(command::AbortArgs),
 }
 
-pub(crate) fn run(verb: RolloutVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: RolloutVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        RolloutVerb::List(args) => list::run(&args, screen),
-        RolloutVerb::Show(args) => show::run(&args, screen),
-        RolloutVerb::Explain(args) => explain::run(&args),
-        RolloutVerb::Pause(args) => command::pause(&args, screen),
-        RolloutVerb::Resume(args) => command::resume(&args, screen),
-        RolloutVerb::Approve(args) => approve::run(&args, screen),
-        RolloutVerb::Promote(args) => command::promote(&args, screen),
-        RolloutVerb::Abort(args) => command::abort(&args, screen),
+        RolloutVerb::List(args) => list::run(&args, context),
+        RolloutVerb::Show(args) => show::run(&args, context),
+        RolloutVerb::Explain(args) => explain::run(&args, context),
+        RolloutVerb::Pause(args) => command::pause(&args, context),
+        RolloutVerb::Resume(args) => command::resume(&args, context),
+        RolloutVerb::Approve(args) => approve::run(&args, context),
+        RolloutVerb::Promote(args) => command::promote(&args, context),
+        RolloutVerb::Abort(args) => command::abort(&args, context),
     }
 }

@@ -9,18 +9,19 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::when;
 use serde::Serialize;
 
 use super::votes;
 use crate::clock;
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::Screen;
 
 /// The agent's history, newest first.
-pub(super) fn records(socket: &SocketArgs) -> Result<Vec<RolloutRecord>, CliError> {
-    socket.daemon()?.request(async |client| client.rollouts().await)
+pub(super) fn records(context: &Context) -> Result<Vec<RolloutRecord>, CliError> {
+    context.daemon()?.request(async |client| client.rollouts().await)
 }
 
 /// Uses the same JSON keys as a tracked rollout.
@@ -31,7 +32,7 @@ pub(super) struct PastExplainReport<'a> {
     pub(super) explanation: String,
 }
 
-pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
+pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let release = screen.strong(&format!("{component} {version}{}", audiences::suffix(&record.select)));
     let state = record.ending.map_or("not known", describe_ending);
@@ -57,7 +58,7 @@ pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     text.push_str(&approvals(record));
     text.extend(record.pins.iter().map(|pin| format!("pin      {pin}\n")));
     if let Some(why) = &record.stopped_why {
-        let _ = writeln!(text, "why      {why}{}", stoppers(record));
+        let _ = writeln!(text, "why      {why}{}", stoppers(record, names));
     }
     text.extend(record.found_worse.iter().map(|what| format!("measured {what}\n")));
     if !record.counts.is_empty() {
@@ -67,7 +68,7 @@ pub(super) fn show(record: &RolloutRecord, screen: Screen) -> String {
     }
     if !record.votes.is_empty() {
         text.push('\n');
-        text.push_str(&votes::table_of(&record.votes, *open, screen));
+        text.push_str(&votes::table_of(&record.votes, *open, names, screen));
     }
     text
 }
@@ -84,6 +85,6 @@ pub(super) fn approvals(record: &RolloutRecord) -> String {
 }
 
 /// `None` also for an agent before 0.2.0, which has no records.
-pub(super) fn record_of(socket: &SocketArgs, rollout: RolloutId) -> Option<RolloutRecord> {
-    records(socket).ok()?.into_iter().find(|record| record.rollout == rollout)
+pub(super) fn record_of(context: &Context, rollout: RolloutId) -> Option<RolloutRecord> {
+    records(context).ok()?.into_iter().find(|record| record.rollout == rollout)
 }

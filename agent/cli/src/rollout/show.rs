@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use crate::context::Context;
 use crate::new_file::NewFile;
 use clap::Args;
 use groundswell_explain::describe::gates::describe_wait;
@@ -18,7 +19,6 @@ use groundswell_units::formatting::{bytes, seconds};
 use super::find::{RolloutMatch, RolloutSelector};
 use super::{gates, past, picture, rules, votes};
 use crate::failure::CliError;
-use crate::names::NamesArgs;
 use crate::screen::{CommandOutput, Screen, table};
 use crate::status::rollout_line;
 use crate::status::rollouts::outlook;
@@ -45,32 +45,31 @@ pub struct ShowArgs {
     /// Replace an existing picture
     #[arg(long, requires = "svg")]
     force: bool,
-    #[command(flatten)]
-    names: NamesArgs,
 }
 
-pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
     let prints_picture = args.svg.as_deref() == Some(Path::new("-"));
     if prints_picture && screen.json {
         let why = "--svg - and --json both write to standard output";
         return Err(Problem::usage(NOT_DRAWN, why, "name a file for the picture").into());
     }
-    let status = args.which.socket.daemon()?.status()?.node;
+    let status = context.daemon()?.status()?.node;
     let stopped = Some(Ending::Stopped);
-    Ok(match args.which.find(&status, || past::records(&args.which.socket))? {
+    Ok(match args.which.find(&status, || past::records(context))? {
         RolloutMatch::Tracked(rollout) => {
-            let mut text = render(&status, rollout, &args.names.wording(&status), screen);
+            let mut text = render(&status, rollout, &context.wording(&status), screen);
             if rollout.ending == stopped
-                && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
+                && let Some(record) = past::record_of(context, rollout.rollout)
             {
                 let why = record.stopped_why.as_deref().unwrap_or_default();
-                let _ = writeln!(text, "\nstopped: {why}{}", stoppers(&record));
+                let _ = writeln!(text, "\nstopped: {why}{}", stoppers(&record, &context.names()));
                 if lacks_comparison(rollout) {
                     text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
                 }
             }
             if rollout.gates.rings.iter().any(|ring| ring.approved)
-                && let Some(record) = past::record_of(&args.which.socket, rollout.rollout)
+                && let Some(record) = past::record_of(context, rollout.rollout)
             {
                 let _ = write!(text, "\n{}", past::approvals(&record));
             }
@@ -88,7 +87,8 @@ pub(super) fn run(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliE
             return Err(Problem::not_found(NOT_DRAWN, why, "see how it ended without --svg").into());
         }
         RolloutMatch::Past(record) => {
-            CommandOutput::new(past::show(&record, screen), &record).with_success(record.ending != stopped)
+            CommandOutput::new(past::show(&record, &context.names(), screen), &record)
+                .with_success(record.ending != stopped)
         }
     })
 }
@@ -141,7 +141,7 @@ fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: S
     let _ = writeln!(
         text,
         "leader   {} in term {}, proposes {proposed}; this juror allows {}",
-        rollout.leader.short(),
+        wording.machine(&rollout.leader),
         rollout.term,
         rollout.allowed
     );
@@ -150,19 +150,19 @@ fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: S
         let _ = write!(text, "\n{}", rules::table_of(summary, screen));
     }
     text.push('\n');
-    text.push_str(&votes::table_of(&rollout.votes, rollout.open, screen));
+    text.push_str(&votes::table_of(&rollout.votes, rollout.open, &wording.names, screen));
     text.push('\n');
-    text.push_str(&ballots(rollout, screen));
+    text.push_str(&ballots(rollout, wording, screen));
     text
 }
 
-fn ballots(rollout: &RolloutStatus, screen: Screen) -> String {
+fn ballots(rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
     let rows: Vec<[String; 5]> = rollout
         .ballots
         .iter()
         .map(|ballot| {
             [
-                ballot.juror.short(),
+                wording.machine(&ballot.juror),
                 if ballot.fresh { "fresh" } else { "silent" }.to_owned(),
                 ballot.term.to_string(),
                 ballot.open.to_string(),

@@ -2,11 +2,12 @@
 
 use groundswell_explain::describe::{describe_health_numbers, describe_vote};
 use groundswell_protocol::node::status::VoteStatus;
+use groundswell_release::joining::admitted::Admitted;
 
 use crate::screen::{Screen, table};
 
 /// Ranks below `open` are marked as open.
-pub(super) fn table_of(votes: &[VoteStatus], open: u32, screen: Screen) -> String {
+pub(super) fn table_of(votes: &[VoteStatus], open: u32, names: &Admitted, screen: Screen) -> String {
     let rows: Vec<[String; 5]> = votes
         .iter()
         .map(|vote| {
@@ -16,7 +17,7 @@ pub(super) fn table_of(votes: &[VoteStatus], open: u32, screen: Screen) -> Strin
             let why = [numbers, vote.note.clone()].into_iter().filter(|part| !part.is_empty());
             [
                 vote.rank.to_string(),
-                vote.node.short(),
+                names.describe(&vote.node),
                 open.to_owned(),
                 state.to_owned(),
                 why.collect::<Vec<_>>().join("; "),

@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use data_encoding::BASE64;
 use groundswell_protocol::trust::census::Labels;
-use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::definition::read_text;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::Findings;
@@ -18,10 +17,12 @@ use groundswell_settings::set;
 use groundswell_units::formatting::count;
 use serde_json::{Value, json};
 
-use super::folder::{self, FolderArgs, OverlayArgs, Settings, name_machines, refuse_findings};
+use super::folder::{self, FolderArgs, OverlayArgs, Settings};
 use super::publish::{Edit, PublishArgs, SaveArgs, exceptions};
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::{CliError, Code};
+use crate::options::AudienceArgs;
+use crate::release::overlays::{name_machines, refuse_findings};
 use crate::screen::{CommandOutput, Screen, literal};
 
 /// Checks, compares, changes and publishes a folder of settings
@@ -57,21 +58,19 @@ pub struct DiffArgs {
     from: Option<PathBuf>,
     #[command(flatten)]
     folder: FolderArgs,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
 /// Shows the files that a machine gets, without the values of secrets
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
-  swell config show --for web-1
-  swell config show --for 8be74f24 nginx.conf")]
+  swell config show --machine web-1
+  swell config show --machine 8be74f24 nginx.conf")]
 pub struct ShowArgs {
     /// Only this file, without a heading
     file: Option<String>,
     /// The machine: its name, or the beginning of its id [default: one to which no overlay applies]
-    #[arg(long = "for", value_name = "NODE")]
-    node: Option<String>,
+    #[arg(long, alias = "for", value_name = "MACHINE")]
+    machine: Option<String>,
     #[command(flatten)]
     folder: FolderArgs,
 }
@@ -80,7 +79,7 @@ pub struct ShowArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell config set db.pool 20
-  swell config set log.level debug --environment staging --publish
+  swell config set log.level debug --ring staging --publish
   swell config set hosts '[\"a\", \"b\"]' --file app.yaml --new")]
 pub struct SetArgs {
     /// With dots between its parts
@@ -105,37 +104,33 @@ pub struct SetArgs {
 
 /// Builds, signs and publishes the folder in one step
 #[derive(Args, Debug)]
-#[command(after_help = "Notes the release in the folder's file `.published`: keep that in version control.
+#[command(
+    after_help = "Notes the release in the folder's file `.published`: keep that in version control. Without --zone, --ring and --class it is for the same machines as last time.
 
 EXAMPLES:
   swell config publish --wait
-  swell config publish --tree web-settings --plan plan.toml --key alice.key")]
+  swell config publish --tree web-settings --plan plan.toml --key alice.key"
+)]
 pub struct WholeArgs {
     #[command(flatten)]
     folder: FolderArgs,
-    /// Only for nodes in this zone; may be repeated [default: as the folder was last published]
-    #[arg(long, value_name = "ZONE")]
-    zone: Vec<String>,
-    /// Only for nodes in this ring; may be repeated
-    #[arg(long, value_name = "RING")]
-    ring: Vec<String>,
-    /// Only for nodes of this class; may be repeated
-    #[arg(long, value_name = "CLASS")]
-    class: Vec<String>,
+    #[command(flatten)]
+    audience: AudienceArgs,
     #[command(flatten)]
     how: PublishArgs,
 }
 
-pub(crate) fn run(verb: ConfigVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: ConfigVerb, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
     match verb {
-        ConfigVerb::Check(args) => Ok(check(&args.folder.open()?, screen)),
-        ConfigVerb::Diff(args) => compare(&args, screen),
-        ConfigVerb::Show(args) => show(&args, screen),
-        ConfigVerb::Set(args) => change(&args, screen),
+        ConfigVerb::Check(args) => Ok(check(&args.folder.open(context)?, screen)),
+        ConfigVerb::Diff(args) => compare(&args, context),
+        ConfigVerb::Show(args) => show(&args, context),
+        ConfigVerb::Set(args) => change(&args, context),
         ConfigVerb::Publish(args) => {
-            let WholeArgs { folder, zone, ring, class, mut how } = *args;
-            how.audience = Select { zones: zone, rings: ring, classes: class };
-            Ok(how.publish(&folder.lock()?, None, screen)?.output(screen))
+            let WholeArgs { folder, audience, mut how } = *args;
+            how.audience = audience.select();
+            Ok(how.publish(&folder.lock(context)?, None)?.output(screen))
         }
     }
 }
@@ -169,8 +164,8 @@ fn shown(value: Option<&Value>) -> String {
     value.map_or_else(|| "not set".to_owned(), |value| literal(&format!("{:.200}", value.to_string())))
 }
 
-fn compare(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let mut settings = args.folder.open()?;
+fn compare(args: &DiffArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let mut settings = args.folder.open(context)?;
     let definition_in =
         |path: &std::path::Path| match groundswell_release::directory::ReleaseDirectory::open(path) {
             Ok(release) => release.manifest().definition.clone(),
@@ -180,7 +175,8 @@ fn compare(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         Some(path) => (path.display().to_string(), folder::read(path)?, definition_in(path)),
         None => {
             let (component, mut old) = (settings.component()?, Folder::default());
-            let view = args.socket.daemon()?.request(async |client| client.settings(&component).await)?;
+            let view =
+                settings.context.daemon()?.request(async |client| client.settings(&component).await)?;
             for file in view.files {
                 let bytes = BASE64.decode(file.base64.as_bytes()).unwrap_or_default();
                 // The agent has read the same paths.
@@ -189,7 +185,7 @@ fn compare(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
             (format!("{component} {}", view.version), old, view.definition)
         }
     };
-    name_machines(&mut old, settings.fleet.as_ref(), &settings.directory);
+    name_machines(&mut old, settings.fleet.as_ref(), &settings.context.directory);
     for (folder, text) in [(&mut old, definition), (&mut settings.folder, definition_in(&settings.path))] {
         let _ = folder.insert(File {
             origin: DEFINITION_FILE.to_owned(),
@@ -199,7 +195,7 @@ fn compare(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     }
     let (files, mut text) = (diff(&old, &settings.folder), String::new());
     for FileDiff { file, change, keys, lines } in &files {
-        let _ = writeln!(text, "{} {change}", screen.strong(&literal(file)));
+        let _ = writeln!(text, "{} {change}", context.screen.strong(&literal(file)));
         for one in keys {
             let _ = writeln!(
                 text,
@@ -214,7 +210,7 @@ fn compare(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let _ = writeln!(
         text,
         "{}",
-        screen.faint(&format!("{} changed since {name}", count(files.len() as u64, "file")))
+        context.screen.faint(&format!("{} changed since {name}", count(files.len() as u64, "file")))
     );
     Ok(CommandOutput::new(text, &json!({ "from": name, "files": files })))
 }
@@ -234,9 +230,9 @@ fn machine(settings: &Settings, text: &str) -> Result<Machine, CliError> {
     Ok(Machine { node: Some(node), labels: Labels { zone: own.zone, ring: own.ring, class: own.class } })
 }
 
-fn show(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let mut settings = args.folder.open()?;
-    let machine = args.node.as_deref().map(|text| machine(&settings, text)).transpose()?;
+fn show(args: &ShowArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let mut settings = args.folder.open(context)?;
+    let machine = args.machine.as_deref().map(|text| machine(&settings, text)).transpose()?;
     settings.folder.overlays.retain(|overlay, _| machine.is_some() || *overlay == Overlay::Base);
     let machine = machine.unwrap_or_default();
     let mut files = match render(&settings.folder, &machine, None) {
@@ -273,9 +269,10 @@ fn show(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
             let origins = if from == [name] {
                 String::new()
             } else {
-                screen.faint(&literal(&format!(" from {}", from.join(", "))))
+                context.screen.faint(&literal(&format!(" from {}", from.join(", "))))
             };
-            let _ = writeln!(text, "{gap}{}{origins}", screen.strong(&format!("== {}", literal(name))));
+            let _ =
+                writeln!(text, "{gap}{}{origins}", context.screen.strong(&format!("== {}", literal(name))));
         }
         text += content.unwrap_or("(not text)");
         text.extend((!text.ends_with('\n')).then_some('\n'));
@@ -284,8 +281,8 @@ fn show(args: &ShowArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     Ok(CommandOutput::new(text, &json!({ "node": machine.node, "labels": machine.labels, "files": reports })))
 }
 
-fn change(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let settings = args.folder.lock()?;
+fn change(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let settings = args.folder.lock(context)?;
     let (folder, key, overlay) =
         (&settings.folder, args.key.trim(), settings.overlay(&args.overlay)?.unwrap_or_default());
     let refused = |why| {
@@ -304,7 +301,7 @@ fn change(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         || name.split('/').any(|part| part == "..")
     {
         return Err(refused(
-            "--file is a file's name inside the folder; choose an overlay with --environment and the like"
+            "--file is a file's name inside the folder; choose an overlay with --ring and the like"
                 .to_owned(),
         ));
     }
@@ -318,5 +315,5 @@ fn change(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     );
     let lines = vec![line + &exceptions(&change.overriding)];
     let edit = Edit { files: vec![(overlay, name, change.file)], lines, may_undo: true };
-    args.save.save(settings, &edit, screen)
+    args.save.save(settings, &edit, context.screen)
 }

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use super::folder::{FolderArgs, OverlayArgs};
 use super::kill::{self, KillArgs};
 use super::publish::{Edit, SaveArgs, exceptions};
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::{CliError, Code};
-use crate::screen::{CommandOutput, Screen, literal, table};
+use crate::screen::{CommandOutput, literal, table};
 
 /// Lists, changes and kills feature flags
 #[derive(Subcommand, Debug)]
@@ -29,10 +29,7 @@ pub enum FlagVerb {
 #[command(after_help = "EXAMPLES:
   swell flag list
   swell flag list --agent ssh://web-1 --json")]
-pub struct ListArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
-}
+pub struct ListArgs;
 
 /// Gives a variant to everybody, or to a share of users
 #[derive(Args, Debug)]
@@ -42,7 +39,7 @@ pub struct ListArgs {
 EXAMPLES:
   swell flag set new-checkout off --new
   swell flag set new-checkout on --percent 10 --publish
-  swell flag set new-checkout on --environment staging --publish"
+  swell flag set new-checkout on --ring staging --publish"
 )]
 pub struct SetArgs {
     flag: String,
@@ -75,16 +72,17 @@ fn parse_percent(text: &str) -> Result<u32, String> {
     read.ok_or_else(|| "write a number from 0 to 100, with at most two decimals".to_owned())
 }
 
-pub(crate) fn run(verb: FlagVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: FlagVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        FlagVerb::List(args) => list(&args, screen),
-        FlagVerb::Set(args) => set(&args, screen),
-        FlagVerb::Kill(args) => kill::run(&args, screen),
+        FlagVerb::List(_) => list(context),
+        FlagVerb::Set(args) => set(&args, context),
+        FlagVerb::Kill(args) => kill::run(&args, context),
     }
 }
 
-fn list(args: &ListArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let all = args.socket.daemon()?.request(async |client| client.flags().await)?;
+fn list(context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
+    let all = context.daemon()?.request(async |client| client.flags().await)?;
     let row = |one: &FlagView| {
         let state = match all.kills.iter().any(|kill| kill.flag == one.flag) {
             true => "killed",
@@ -116,8 +114,8 @@ fn list(args: &ListArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     Ok(CommandOutput::new(text + &screen.faint(&served) + "\n", &all))
 }
 
-fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (settings, key) = (args.folder.for_flags().lock()?, args.flag.as_str());
+fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let (settings, key) = (args.folder.for_flags().lock(context)?, args.flag.as_str());
     let refused = |why: String, todo: &str| {
         CliError::new(Code::BadInput, format!("cannot set the flag {key}"), why, todo)
     };
@@ -224,6 +222,6 @@ fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
             lines: vec![format!("flag {key}: {variant} for {whom}{place}{except}")],
             may_undo: true,
         },
-        screen,
+        context.screen,
     )
 }

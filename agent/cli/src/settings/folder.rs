@@ -10,22 +10,18 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::{Definition, DefinitionSource, read_text};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::encryption::release::KEYS_FILE;
-use groundswell_release::fleet::FleetDirectory;
-use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::{self, Folder, PUBLISHED_FILE};
 use groundswell_settings::overlay::Overlay;
 
+use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::members::find_nodes;
 use crate::prompt;
 use crate::release::build_args::parse_component;
-
-const MISTAKES_SHOWN: usize = 20;
-/// The fewest digits of a node's id that name its overlay.
-const ID_DIGITS_MIN: usize = 8;
+use crate::release::overlays::name_machines;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FolderArgs {
@@ -35,25 +31,22 @@ pub(crate) struct FolderArgs {
     /// The component [default: as last published, else the folder's name]
     #[arg(long, value_parser = parse_component)]
     component: Option<ComponentName>,
-    /// The fleet directory [default: fleet, here or beside the folder]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
 }
 
 #[derive(Args, Clone, Debug)]
 #[group(multiple = false)]
 pub(crate) struct OverlayArgs {
-    /// Only for the machines of this environment, which is their ring
-    #[arg(long, visible_alias = "ring", value_name = "NAME", value_parser = parse_label)]
-    environment: Option<String>,
+    /// Only for the machines of this ring: the overlay of that environment
+    #[arg(long, alias = "environment", value_name = "RING", value_parser = parse_label)]
+    ring: Option<String>,
     /// Only for the machines of this zone
-    #[arg(long, value_name = "NAME", value_parser = parse_label)]
+    #[arg(long, value_name = "ZONE", value_parser = parse_label)]
     zone: Option<String>,
     /// Only for the machines of this class
-    #[arg(long, value_name = "NAME", value_parser = parse_label)]
+    #[arg(long, value_name = "CLASS", value_parser = parse_label)]
     class: Option<String>,
     /// Only for this machine: its name, or the beginning of its id
-    #[arg(long, value_name = "NODE")]
+    #[arg(long, value_name = "MACHINE")]
     machine: Option<String>,
 }
 
@@ -68,7 +61,8 @@ pub(crate) struct Settings {
     pub(super) path: PathBuf,
     pub(super) folder: Folder,
     pub(super) definition: Definition,
-    pub(super) directory: FleetDirectory,
+    /// With the fleet directory that goes with the folder.
+    pub(super) context: Context,
     /// `None` without a fleet directory.
     pub(super) fleet: Option<FleetBundle>,
     component: Option<ComponentName>,
@@ -129,43 +123,6 @@ pub(crate) fn read(path: &Path) -> Result<Folder, Problem> {
     Ok(folder)
 }
 
-pub(crate) fn name_machines(folder: &mut Folder, fleet: Option<&FleetBundle>, directory: &FleetDirectory) {
-    let is_short = |overlay: &Overlay| matches!(overlay, Overlay::Machine(name) if name.len() != 64);
-    let Some(census) = fleet.and_then(FleetBundle::census).filter(|_| folder.overlays.keys().any(is_short))
-    else {
-        return;
-    };
-    let names = Admitted::read(directory).unwrap_or_default();
-    let members: Vec<_> =
-        census.members.iter().map(|member| (member.node, member.node.to_string())).collect();
-    folder.name_machines(|name| {
-        let mut found = members.iter().filter(|(node, id)| {
-            names.name(node) == Some(name) || name.len() >= ID_DIGITS_MIN && id.starts_with(name)
-        });
-        found.next().filter(|_| found.next().is_none()).map(|(node, _)| *node)
-    });
-}
-
-/// Returns the warnings, if nothing stands in the way.
-pub(crate) fn refuse_findings(findings: &Findings, what: &str, force: bool) -> Result<Vec<String>, CliError> {
-    let (found, todo) = match (&findings.mistakes[..], &findings.doubts[..]) {
-        ([], doubts) if doubts.is_empty() || force => {
-            return Ok(doubts.iter().chain(&findings.warnings).map(ToString::to_string).collect());
-        }
-        ([], doubts) => (doubts, "correct it, or add --force if it is meant"),
-        (mistakes, _) => (mistakes, "correct it; the fleet keeps what it has"),
-    };
-    let mut lines: Vec<String> = found.iter().take(MISTAKES_SHOWN).map(ToString::to_string).collect();
-    lines
-        .extend((found.len() > MISTAKES_SHOWN).then(|| format!("and {} more", found.len() - MISTAKES_SHOWN)));
-    let why = if lines.len() == 1 {
-        lines.remove(0)
-    } else {
-        format!("{} mistakes\n  {}", found.len(), lines.join("\n  "))
-    };
-    Err(CliError::new(Code::BadInput, what, why, todo))
-}
-
 fn lock(path: &Path) -> Option<File> {
     let folder = File::open(path).ok()?;
     if matches!(folder.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
@@ -184,7 +141,7 @@ impl FolderArgs {
     }
 
     /// For a command that changes the folder.
-    pub(crate) fn lock(&self) -> Result<Settings, CliError> {
+    pub(crate) fn lock(&self, context: &Context) -> Result<Settings, CliError> {
         let path = self.tree.clone().map_or_else(find_folder, Ok)?;
         if ReleaseDirectory::is_at(&path) {
             let what = format!("cannot change {}", path.display());
@@ -196,14 +153,14 @@ impl FolderArgs {
             ));
         }
         let lock = lock(&path);
-        Ok(Settings { _lock: lock, ..self.open_at(path)? })
+        Ok(Settings { _lock: lock, ..self.open_at(path, context)? })
     }
 
-    pub(crate) fn open(&self) -> Result<Settings, CliError> {
-        self.open_at(self.tree.clone().map_or_else(find_folder, Ok)?)
+    pub(crate) fn open(&self, context: &Context) -> Result<Settings, CliError> {
+        self.open_at(self.tree.clone().map_or_else(find_folder, Ok)?, context)
     }
 
-    fn open_at(&self, path: PathBuf) -> Result<Settings, CliError> {
+    fn open_at(&self, path: PathBuf, context: &Context) -> Result<Settings, CliError> {
         let (definition, released) =
             match ReleaseDirectory::is_at(&path).then(|| ReleaseDirectory::open(&path)).transpose()? {
                 Some(release) => {
@@ -223,21 +180,16 @@ impl FolderArgs {
             );
             CliError::new(Code::BadInput, what, why, "write kind = \"config\" into its component.toml")
         })?;
-        let usual = [PathBuf::from("fleet"), path.join("../fleet")]
-            .into_iter()
-            .find(|path| FleetDirectory::at(path).bundle_path().exists());
-        let directory = FleetDirectory::at(
-            self.dir.as_ref().or(usual.as_ref()).map_or(Path::new("fleet"), PathBuf::as_path),
-        );
-        let fleet = (self.dir.is_some() || usual.is_some()).then(|| directory.read_bundle()).transpose()?;
+        let context = context.beside(&path);
+        let fleet = context.has_directory().then(|| context.directory.read_bundle()).transpose()?;
         let mut folder = read(&path)?;
-        name_machines(&mut folder, fleet.as_ref(), &directory);
+        name_machines(&mut folder, fleet.as_ref(), &context.directory);
         Ok(Settings {
             component: self.component.clone().or(released),
             path,
             folder,
             definition,
-            directory,
+            context,
             fleet,
             _lock: None,
         })
@@ -270,18 +222,18 @@ impl Settings {
     }
 
     pub(super) fn find_node(&self, text: &str) -> Result<groundswell_protocol::identity::NodeId, Problem> {
-        let fleet = self.fleet.clone().map_or_else(|| self.directory.read_bundle(), Ok)?;
-        Ok(find_nodes(&[text.to_owned()], &fleet, &self.directory)?[0])
+        let fleet = self.fleet.clone().map_or_else(|| self.context.directory.read_bundle(), Ok)?;
+        Ok(find_nodes(&[text.to_owned()], &fleet, &self.context.directory)?[0])
     }
 
     /// `None` if the options name none.
     pub(super) fn overlay(&self, args: &OverlayArgs) -> Result<Option<Overlay>, Problem> {
-        let OverlayArgs { environment, zone, class, machine } = args.clone();
+        let OverlayArgs { ring, zone, class, machine } = args.clone();
         let machine = machine
             .map(|text| self.find_node(&text))
             .transpose()?
             .map(|node| Overlay::Machine(node.to_string()));
-        Ok(environment
+        Ok(ring
             .map(Overlay::Environment)
             .or(zone.map(Overlay::Zone))
             .or(class.map(Overlay::Class))

@@ -12,11 +12,13 @@ use groundswell_release::keys::sign_statement;
 use groundswell_release::nearest::nearest;
 use groundswell_release::signers::choose_signers;
 
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::operator::OperatorArgs;
-use crate::release::build_args::parse_note;
-use crate::screen::{CommandOutput, Screen, literal};
+use crate::operator::keys_and_documents;
+use crate::options::parse_note;
+use crate::own_bundle::LocalBundleArgs;
+use crate::screen::{CommandOutput, literal};
 
 /// Time for an order that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(1);
@@ -51,9 +53,7 @@ pub struct KillArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    operator: OperatorArgs,
-    #[command(flatten)]
-    socket: SocketArgs,
+    own: LocalBundleArgs,
 }
 
 /// What the flag will answer. A typing error must not look like a kill.
@@ -97,8 +97,8 @@ fn known(daemon: &Daemon) -> Result<Vec<Kill>, CliError> {
     Ok(daemon.status()?.node.kills.into_iter().map(|one| one.kill).collect())
 }
 
-pub(super) fn run(args: &KillArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let daemon = args.socket.daemon()?;
+pub(super) fn run(args: &KillArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let daemon = context.daemon()?;
     let what = format!(
         "the flag {} was not {}",
         args.flag,
@@ -107,7 +107,7 @@ pub(super) fn run(args: &KillArgs, screen: Screen) -> Result<CommandOutput, CliE
     let refused = |why: String| CliError::new(Code::Refused, &what, why, "see `swell flag list`");
     let (status, answer) =
         (daemon.status()?, answer(args, &daemon.request(async |client| client.flags().await)?, &what)?);
-    let (keys, bundle) = args.operator.with_documents(&daemon, status.node.fleet)?;
+    let (keys, bundle) = keys_and_documents(&args.own, &daemon, status.node.fleet, context)?;
     let policy = bundle.newest_policy();
     let signers = choose_signers(policy, RoleName::Operator, &keys, &what)?;
     if status.node.policy < policy.version {
@@ -150,9 +150,10 @@ pub(super) fn run(args: &KillArgs, screen: Screen) -> Result<CommandOutput, CliE
                 )));
             }
             in_force if in_force.is_some() != *lift => {
-                let mut text = format!("{} answers {}\n", screen.strong(&literal(flag)), literal(&answer));
+                let mut text =
+                    format!("{} answers {}\n", context.screen.strong(&literal(flag)), literal(&answer));
                 if status.counters.links == 0 && status.node.members.len() > 1 {
-                    text += &screen.warn(
+                    text += &context.screen.warn(
                         "warning: this agent has no links, so other machines learn it only when it has\n",
                     );
                 }

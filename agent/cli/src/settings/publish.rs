@@ -30,20 +30,22 @@ use groundswell_settings::overlay::Overlay;
 use groundswell_units::formatting::truncated_list;
 use serde::{Deserialize, Serialize};
 
-use super::folder::{Settings, refuse_findings};
+use super::folder::Settings;
 use super::waiting::{Outcome, wait_for_end};
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
+use crate::options::{AudienceArgs, parse_note};
 use crate::release::audience::watch_for_twin;
 use crate::release::build::build_release;
-use crate::release::build_args::{BuildArgs, parse_lane, parse_note, parse_version};
+use crate::release::build_args::{BuildArgs, parse_lane, parse_version};
+use crate::release::overlays::refuse_findings;
 use crate::release::predecessors::{Encrypted, Predecessors, name};
 use crate::release::publish::{check_release, render_unwatched};
 use crate::release::released_files::Holders;
 use crate::release::{known_releases, newest_documents, render_warnings};
 use crate::screen::{CommandOutput, Screen};
 use crate::secrets_key::SecretsKeyArgs;
-use crate::signers::SignerArgs;
 
 const UNPUBLISHED: &str = "the settings were not published";
 const RECORD_MAX: usize = 4_096;
@@ -75,15 +77,8 @@ pub(super) struct PublishArgs {
     /// Go on even if something looks unintended, such as a rule that matches nobody
     #[arg(long)]
     force: bool,
-    /// Key files that sign the release [default: those of the release role in the fleet directory]
-    #[arg(long, value_name = "FILE")]
-    key: Vec<PathBuf>,
-    #[command(flatten)]
-    pub(super) signers: SignerArgs,
     #[command(flatten)]
     pub(super) secrets_key: SecretsKeyArgs,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
 /// For commands that change the folder.
@@ -221,7 +216,7 @@ impl SaveArgs {
         let warnings = refuse_findings(&found, "nothing was changed", self.how.force)?;
         edit.files.iter().try_for_each(|(.., file)| write(&settings.path.join(&file.origin), &file.bytes))?;
         let mut text: String = edit.lines.iter().map(|line| format!("{line}\n")).collect();
-        let published = publishes.then(|| self.how.publish(&settings, Some(edit), screen)).transpose();
+        let published = publishes.then(|| self.how.publish(&settings, Some(edit))).transpose();
         let has_failed = published
             .as_ref()
             .map_or(true, |report| report.as_ref().is_some_and(|one| one.stopped_why.is_some()));
@@ -347,11 +342,10 @@ impl PublishArgs {
         &self,
         settings: &Settings,
         edit: Option<&Edit>,
-        screen: Screen,
     ) -> Result<PublishReport, CliError> {
-        let (component, mut daemon) = (settings.component()?, self.socket.daemon()?);
+        let (component, mut daemon) = (settings.component()?, settings.context.daemon()?);
         let (fleet, node) =
-            (newest_documents(settings.directory.read_bundle()?, &daemon)?, daemon.status()?.node);
+            (newest_documents(settings.context.directory.read_bundle()?, &daemon)?, daemon.status()?.node);
         let noted = match Published::read(&settings.published_path()) {
             Err(_) if self.replace => None,
             noted => noted?.filter(|noted| noted.component == component),
@@ -367,12 +361,12 @@ impl PublishArgs {
             known_releases(&node, &component).map(|(order, _)| order).chain(base.map(|base| base.order));
         let sequence = next_sequence(known.map(|order| order.sequence).max().unwrap_or(0), &fleet);
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-        let mut args = self.build_args(settings, component.clone(), sequence, change, scratch.path())?;
-        Select { zones: args.zone, rings: args.ring, classes: args.class } = audience.clone();
+        let mut args = self.build_args(settings, component.clone(), sequence, change, scratch.path());
+        args.audience = AudienceArgs::of(audience.clone());
         args.encrypt = self.was_encrypted(&args, settings, &fleet, (&daemon, &node))?;
-        let built = build_release(&args, screen)?;
+        let built = build_release(&args, Some(&daemon), &settings.context)?;
         let (mut release, mut warnings) = (built.release.release, built.warnings);
-        let is_signed = self.sign(&mut release, &fleet, settings)?;
+        let is_signed = sign_settings(&mut release, &fleet, &settings.context)?;
         let (version, order, rollout) = (args.release_version, release.manifest().order, release.rollout());
         let (encrypted, unwatched) = (Some(args.encrypt), exposure::unwatched(release.manifest()));
         let (set, published) = (
@@ -381,7 +375,13 @@ impl PublishArgs {
         );
         let mut unsigned = None;
         if is_signed {
-            warnings.extend(check_release(&release, &daemon.status()?, &fleet, self.force)?);
+            warnings.extend(check_release(
+                &release,
+                &daemon.status()?,
+                &fleet,
+                self.force,
+                &settings.context.names(),
+            )?);
             publish_set(&set, &mut daemon, None, &|_, _| {})?;
             watch_for_twin(&daemon, &[(rollout, release.manifest())])?;
         } else {
@@ -393,7 +393,7 @@ impl PublishArgs {
                 .push(format!("the next publication will need --replace: {}: {}", problem.what, problem.why));
         }
         let has_waited = is_signed && self.wait;
-        let outcome = match has_waited.then(|| wait_for_end(&self.socket, daemon, rollout, screen)) {
+        let outcome = match has_waited.then(|| wait_for_end(daemon, rollout, &settings.context)) {
             Some(Err(error)) => {
                 warnings.push(format!("its end is not known: {}", error.why));
                 Outcome::default()
@@ -420,9 +420,9 @@ impl PublishArgs {
         sequence: Option<u64>,
         change: &str,
         scratch: &Path,
-    ) -> Result<BuildArgs, CliError> {
+    ) -> BuildArgs {
         let change: String = change.chars().filter(|letter| !letter.is_control()).collect();
-        Ok(BuildArgs {
+        BuildArgs {
             component,
             release_version: self
                 .release_version
@@ -432,15 +432,13 @@ impl PublishArgs {
             definition: None,
             no_definition: false,
             end_service: false,
-            dir: settings.directory.path().to_owned(),
+
             from: Vec::new(),
             plan: self.plan.clone(),
             kind: None,
             sequence,
             note: self.note.clone().unwrap_or_else(|| change[..change.floor_char_boundary(200)].to_owned()),
-            zone: Vec::new(),
-            ring: Vec::new(),
-            class: Vec::new(),
+            audience: AudienceArgs::default(),
             requires: Vec::new(),
             lane: self.lane,
             expires_days: None,
@@ -448,12 +446,11 @@ impl PublishArgs {
             needs_agent: None,
             delta_seconds: 0,
             leave_out: Vec::new(),
-            socket: self.socket.path()?,
+
             force: self.force,
             encrypt: false,
             secrets_key: self.secrets_key.clone(),
-            passphrases: self.signers.passphrases().clone(),
-        })
+        }
     }
 
     /// The one that was named, or else that of the release which the folder's machines have.
@@ -501,8 +498,7 @@ impl PublishArgs {
         fleet: &FleetBundle,
         agent: (&Daemon, &Status),
     ) -> Result<bool, CliError> {
-        let select =
-            Select { zones: args.zone.clone(), rings: args.ring.clone(), classes: args.class.clone() };
+        let select = args.audience.select();
         let before = Predecessors::find(
             (&args.component, &select),
             fleet,
@@ -522,21 +518,20 @@ impl PublishArgs {
             answer => Ok(matches!(answer, Encrypted::Yes(_))),
         }
     }
+}
 
-    /// Returns whether the signatures are enough.
-    fn sign(
-        &self,
-        release: &mut ReleaseDirectory,
-        fleet: &FleetBundle,
-        settings: &Settings,
-    ) -> Result<bool, Problem> {
-        let mut keys = self.signers.read_or_all(&self.key, &settings.directory)?;
-        if self.key.is_empty() && !self.signers.has_program() {
-            let chosen =
-                choose_signers(fleet.newest_policy(), RoleName::Release, &keys, "cannot sign the settings")?;
-            let chosen: Vec<_> = chosen.iter().map(|key| key.public()).collect();
-            keys.retain(|key| chosen.contains(&key.public()));
-        }
-        Ok(sign(release, fleet, &keys)?.signatures.is_enough())
+/// Returns whether the signatures are enough.
+fn sign_settings(
+    release: &mut ReleaseDirectory,
+    fleet: &FleetBundle,
+    context: &Context,
+) -> Result<bool, Problem> {
+    let mut keys = context.keys(RoleName::Release)?;
+    if !context.has_named_keys() {
+        let chosen =
+            choose_signers(fleet.newest_policy(), RoleName::Release, &keys, "cannot sign the settings")?;
+        let chosen: Vec<_> = chosen.iter().map(|key| key.public()).collect();
+        keys.retain(|key| chosen.contains(&key.public()));
     }
+    Ok(sign(release, fleet, &keys)?.signatures.is_enough())
 }

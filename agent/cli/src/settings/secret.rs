@@ -20,10 +20,10 @@ use serde_json::json;
 
 use super::folder::{FolderArgs, OverlayArgs, Settings};
 use super::publish::{Edit, SaveArgs};
+use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::screen::{CommandOutput, Screen, table};
 use crate::secrets_key::{self, SecretsKeyArgs};
-use crate::signers::PassphraseArgs;
 use crate::{clock, prompt};
 
 /// Sets, rotates and lists the secrets in a folder of settings
@@ -57,7 +57,7 @@ struct ValueArgs {
 EXAMPLES:
   swell secret set db-password --generate --rotate-every 90d
   swell secret set tls-key --file server.key --class web
-  swell secret set api-token --environment production --publish"
+  swell secret set api-token --ring production --publish"
 )]
 pub struct SetArgs {
     #[arg(value_parser = parse_name)]
@@ -128,8 +128,6 @@ pub struct RekeyArgs {
     #[command(flatten)]
     from: SecretsKeyArgs,
     #[command(flatten)]
-    passphrases: PassphraseArgs,
-    #[command(flatten)]
     folder: FolderArgs,
 }
 
@@ -148,12 +146,12 @@ fn parse_interval(text: &str) -> Result<u64, String> {
     }
 }
 
-pub(crate) fn run(verb: SecretVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: SecretVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        SecretVerb::Set(args) => set(&args, screen),
-        SecretVerb::Rotate(args) => rotate(&args, screen),
-        SecretVerb::List(args) => list(&args.folder.open()?, screen),
-        SecretVerb::Rekey(args) => rekey(&args),
+        SecretVerb::Set(args) => set(&args, context),
+        SecretVerb::Rotate(args) => rotate(&args, context),
+        SecretVerb::List(args) => list(&args.folder.open(context)?, context.screen),
+        SecretVerb::Rekey(args) => rekey(&args, context),
     }
 }
 
@@ -242,10 +240,10 @@ fn unreadable(mistake: groundswell_settings::Mistake) -> CliError {
 
 /// Who lacks the key can still encrypt for it.
 fn source_for_writing(settings: &Settings, save: &SaveArgs) -> Result<Box<dyn KeySource>, CliError> {
-    let (named, passphrases) = (&save.how.secrets_key, save.how.signers.passphrases());
+    let named = &save.how.secrets_key;
     let used =
         all_secrets(settings).find_map(|(.., file)| Stored::read(file).ok()).map(|stored| stored.key.by);
-    Ok(match (named.existing(&settings.directory, passphrases)?, used) {
+    Ok(match (named.existing(&settings.context)?, used) {
         (Some(source), used) => {
             if used.is_some_and(|used| used != source.id()) {
                 prompt::print_note(
@@ -256,9 +254,9 @@ fn source_for_writing(settings: &Settings, save: &SaveArgs) -> Result<Box<dyn Ke
         }
         (None, Some(used)) => match used.parse() {
             Ok(public) => Box::new(FileSource::of_public(public)),
-            Err(_) => named.needed(&settings.directory, passphrases)?,
+            Err(_) => named.needed(&settings.context)?,
         },
-        (None, None) => named.existing_or_new(&settings.directory, passphrases)?,
+        (None, None) => named.existing_or_new(&settings.context)?,
     })
 }
 
@@ -281,7 +279,7 @@ fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Probl
     Ok(About { id: secrets::generate()?, set_unix_s: clock::now(), rotate_every_s, is_generated })
 }
 
-fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     if args.misplaced.is_some() {
         let (why, todo) = (
             "a value on the command line stays in the shell's history",
@@ -289,7 +287,7 @@ fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
         );
         return Err(CliError::new(Code::Usage, format!("cannot set the secret {}", args.name), why, todo));
     }
-    let settings = args.folder.lock()?;
+    let settings = args.folder.lock(context)?;
     let (overlay, value) =
         (settings.overlay(&args.overlay)?.unwrap_or_default(), args.value.read(&args.name, args.raw)?);
     let old = all_secrets(&settings).find(|(of, name, _)| **of == overlay && *name == args.name);
@@ -302,11 +300,11 @@ fn set(args: &SetArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     )?;
     let mut edit = Edit { files: Vec::new(), lines: Vec::new(), may_undo: true };
     edit.add_secret(&settings, &overlay, &args.name, &stored);
-    args.save.save(settings, &edit, screen)
+    args.save.save(settings, &edit, context.screen)
 }
 
-fn rotate(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let settings = args.folder.lock()?;
+fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let settings = args.folder.lock(context)?;
     let only = settings.overlay(&args.overlay)?;
     let all: Vec<_> = all_secrets(&settings)
         .filter(|(overlay, ..)| only.as_ref().is_none_or(|only| only == *overlay))
@@ -376,7 +374,7 @@ fn rotate(args: &RotateArgs, screen: Screen) -> Result<CommandOutput, CliError> 
             &Stored::new(value, about(old.rotate_every_s, generates)?, source.as_ref())?,
         );
     }
-    args.save.save(settings, &edit, screen)
+    args.save.save(settings, &edit, context.screen)
 }
 
 fn list(settings: &Settings, screen: Screen) -> Result<CommandOutput, CliError> {
@@ -408,13 +406,13 @@ fn list(settings: &Settings, screen: Screen) -> Result<CommandOutput, CliError> 
     Ok(CommandOutput::new(text, &json!({ "secrets": reports })))
 }
 
-fn rekey(args: &RekeyArgs) -> Result<CommandOutput, CliError> {
-    let settings = args.folder.lock()?;
-    let old = args.from.needed(&settings.directory, &args.passphrases)?;
+fn rekey(args: &RekeyArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let settings = args.folder.lock(context)?;
+    let old = args.from.needed(&settings.context)?;
     if !args.to.starts_with("command:") && !Path::new(&args.to).exists() {
         secrets_key::make(Path::new(&args.to))?;
     }
-    let (new, mut files) = (secrets_key::open(&args.to, &args.passphrases)?, Vec::new());
+    let (new, mut files) = (secrets_key::open(&args.to, context)?, Vec::new());
     for (.., file) in all_secrets(&settings) {
         let stored = Stored::read(file).map_err(unreadable)?;
         // An earlier run may have been cut off.

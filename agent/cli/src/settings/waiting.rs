@@ -6,12 +6,13 @@ use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::gate::Hold;
+use groundswell_release::joining::admitted::Admitted;
 
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::progress::spinner;
 use crate::prompt::print_note;
-use crate::screen::Screen;
 
 const WATCH_EVERY: Duration = Duration::from_millis(300);
 const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
@@ -26,9 +27,9 @@ pub(super) struct Outcome {
 
 impl Outcome {
     /// `None` while it is under way, or not known.
-    fn of(status: &Status, id: RolloutId) -> Option<Self> {
+    fn of(status: &Status, id: RolloutId, names: &Admitted) -> Option<Self> {
         if let Some(rollout) = status.rollouts.iter().find(|one| one.rollout == id) {
-            let stopped_why = rollout.stopped_why.as_ref().map(|why| stop_reason(why, rollout));
+            let stopped_why = rollout.stopped_why.as_ref().map(|why| stop_reason(why, rollout, names));
             return (rollout.ending.is_some() || stopped_why.is_some())
                 .then_some(Self { ending: rollout.ending, stopped_why });
         }
@@ -39,22 +40,25 @@ impl Outcome {
 }
 
 /// With what the first failing machine said.
-fn stop_reason(why: &str, rollout: &RolloutStatus) -> String {
+fn stop_reason(why: &str, rollout: &RolloutStatus, names: &Admitted) -> String {
     let failed = rollout.votes.iter().find(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
-    failed.map_or_else(|| why.to_owned(), |vote| format!("{why} ({}: {})", vote.node.short(), vote.note))
+    failed.map_or_else(
+        || why.to_owned(),
+        |vote| format!("{why} ({}: {})", names.describe(&vote.node), vote.note),
+    )
 }
 
 pub(super) fn wait_for_end(
-    socket: &SocketArgs,
     mut daemon: Daemon,
     id: RolloutId,
-    screen: Screen,
+    context: &Context,
 ) -> Result<Outcome, CliError> {
-    let progress = spinner("waiting for the rollout", screen);
+    let progress = spinner("waiting for the rollout", context.screen);
     let (began, mut seen_at, mut said) = (Instant::now(), Instant::now(), false);
+    let names = context.names();
     let ended = loop {
         let status = daemon.status().map(|status| status.node);
-        if let Some(outcome) = status.as_ref().ok().and_then(|status| Outcome::of(status, id)) {
+        if let Some(outcome) = status.as_ref().ok().and_then(|status| Outcome::of(status, id, &names)) {
             break Ok(outcome);
         }
         match status.map(|status| status.rollouts.into_iter().find(|one| one.rollout == id)) {
@@ -83,7 +87,8 @@ pub(super) fn wait_for_end(
             }
             Ok(None) => {}
             Err(_) => {
-                daemon = socket.connect_again().and_then(|client| Daemon::new(client).ok()).unwrap_or(daemon);
+                daemon =
+                    context.reconnector()().and_then(|client| Daemon::new(client).ok()).unwrap_or(daemon);
             }
         }
         std::thread::sleep(WATCH_EVERY);

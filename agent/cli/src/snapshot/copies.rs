@@ -1,11 +1,9 @@
 //! `swell snapshot copies` and `fetch`: the encrypted copies on other members.
 
-use std::path::PathBuf;
-
 use clap::Args;
 use groundswell_api::calls::Call;
 use groundswell_protocol::identity::NodeId;
-use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::Head;
 use groundswell_units::formatting::{bytes, when};
@@ -15,13 +13,13 @@ use serde_json::json;
 use super::Target;
 use crate::agents::describe_members;
 use crate::clock;
+use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, owner_of};
 use crate::daemon::Daemon;
 use crate::failure::CliError;
 use crate::members::{find, members_of};
 use crate::progress::spinner;
 use crate::screen::{CommandOutput, Screen, table};
-use crate::signers::PassphraseArgs;
 
 /// Makes a snapshot here from a copy on other members
 #[derive(Args, Debug)]
@@ -29,23 +27,18 @@ use crate::signers::PassphraseArgs;
 
 EXAMPLES:
   swell snapshot fetch db --agent ssh://db-1
-  swell snapshot fetch db --of db-2 --copy 1798200000000")]
+  swell snapshot fetch db --machine db-2 --copy 1798200000000")]
 pub struct FetchArgs {
     #[command(flatten)]
     target: Target,
     /// Whose state, by name or id [default: this machine's]
-    #[arg(long, value_name = "NODE")]
-    of: Option<String>,
+    #[arg(long, alias = "of", value_name = "MACHINE")]
+    machine: Option<String>,
     /// Which one, from `swell snapshot copies` [default: the newest]
     #[arg(long, value_name = "NUMBER")]
     copy: Option<u64>,
-    /// The fleet directory
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
     #[command(flatten)]
     recovery: RecoveryArgs,
-    #[command(flatten)]
-    passphrases: PassphraseArgs,
 }
 
 #[derive(Serialize)]
@@ -60,12 +53,12 @@ fn survey(daemon: &Daemon, screen: Screen) -> Result<Survey, CliError> {
     Ok(Survey::of(daemon, &members_of(&daemon.status()?.node)))
 }
 
-pub(super) fn list(daemon: &Daemon, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn list(daemon: &Daemon, names: &Admitted, screen: Screen) -> Result<CommandOutput, CliError> {
     let Survey { copies, silent } = survey(daemon, screen)?;
     let listed: Vec<_> =
         copies.iter().map(|found| Listed { head: &found.copy.head, holders: &found.holders }).collect();
     let row = |Listed { head, holders }: &Listed<'_>| {
-        let holders = holders.iter().map(NodeId::short).collect::<Vec<_>>().join(" ");
+        let holders = holders.iter().map(|node| names.describe(node)).collect::<Vec<_>>().join(", ");
         [
             owner_of(head).to_string(),
             format!("{} {}", head.component, head.version),
@@ -84,18 +77,18 @@ pub(super) fn list(daemon: &Daemon, screen: Screen) -> Result<CommandOutput, Cli
         ),
     };
     if !silent.is_empty() {
-        text += &screen.warn(&format!("{} did not answer\n", describe_members(&silent)));
+        text += &screen.warn(&format!("{} did not answer\n", describe_members(&silent, names)));
     }
     Ok(CommandOutput::new(text, &json!({ "copies": listed, "silent": silent })))
 }
 
-pub(super) fn fetch(args: &FetchArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (daemon, component) = (args.target.socket.daemon()?, &args.target.component);
-    let (own, copies) = (daemon.status()?.node.node, survey(&daemon, screen)?.copies);
+pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let (daemon, component) = (context.machine_daemon()?, &args.target.component);
+    let (own, copies) = (daemon.status()?.node.node, survey(&daemon, context.screen)?.copies);
     let mut owners: Vec<_> = copies.iter().map(|found| owner_of(&found.copy.head)).collect();
     owners.dedup_by_key(|owner| owner.node);
     let owner = args
-        .of
+        .machine
         .as_ref()
         .map(|text| find(text, owners, "machine with copies"))
         .transpose()?
@@ -105,12 +98,12 @@ pub(super) fn fetch(args: &FetchArgs, screen: Screen) -> Result<CommandOutput, C
             && copy.head.component == *component
             && args.copy.is_none_or(|number| number == copy.head.unix_ms)
     };
-    let what = format!("cannot fetch the state of {component} on {}", owner.short());
+    let what = format!("cannot fetch the state of {component} on {}", context.names().describe(&owner));
     let found = copies.iter().rfind(is_wanted).ok_or_else(|| {
         Problem::not_found(&what, "no member that answers keeps such a copy", "see `swell snapshot copies`")
     })?;
-    let order = args.recovery.key(&FleetDirectory::at(&args.dir), &args.passphrases).order(found, &own)?;
-    let _spinner = spinner("fetching", screen);
+    let order = args.recovery.key(context).order(found, &own)?;
+    let _spinner = spinner("fetching", context.screen);
     let id: u64 =
         daemon.call(own, Call::Direct { order }).map_err(|error| CliError::of_call(what, &error))?;
     Ok(CommandOutput::new(

@@ -6,13 +6,15 @@ use clap::{Args, Subcommand};
 use groundswell_api::components::Action;
 use groundswell_api::snapshots::{Reason, SnapshotView};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::daemon::{Daemon, SocketArgs};
+use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::failure::CliError;
 use crate::progress::spinner;
 use crate::screen::{CommandOutput, Screen, table};
@@ -27,8 +29,6 @@ pub enum SnapshotVerb {
         /// The component [default: all]
         #[arg(value_parser = ComponentName::new)]
         component: Option<ComponentName>,
-        #[command(flatten)]
-        socket: SocketArgs,
     },
     /// Makes a snapshot that stays until it is removed
     #[command(after_help = "The service is stopped meanwhile, unless it has a backup hook.
@@ -76,7 +76,7 @@ EXAMPLES:
     },
     /// Lists the encrypted copies that members keep for each other
     #[command(after_help = "EXAMPLES:\n  swell snapshot copies")]
-    Copies(SocketArgs),
+    Copies,
     Fetch(copies::FetchArgs),
 }
 
@@ -85,8 +85,6 @@ pub struct Target {
     /// The component
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
 #[derive(Serialize)]
@@ -96,21 +94,24 @@ struct Listed {
     view: SnapshotView,
 }
 
-pub(crate) fn run(verb: SnapshotVerb, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        SnapshotVerb::List { component, socket } => list(component, &socket.daemon()?, screen),
-        SnapshotVerb::Copies(socket) => copies::list(&socket.daemon()?, screen),
-        SnapshotVerb::Fetch(args) => copies::fetch(&args, screen),
-        SnapshotVerb::Create(target) => act(&target, &Action::Snapshot, "making a snapshot", screen),
-        SnapshotVerb::Verify { target, id } => verify(&target, id, screen),
-        SnapshotVerb::Restore { target, id, yes } => restore(&target, id, yes, screen),
-        SnapshotVerb::Remove { target, id, force } => remove(&target, id, force, screen),
+        SnapshotVerb::List { component } => {
+            list(component, &context.machine_daemon()?, &context.names(), context.screen)
+        }
+        SnapshotVerb::Copies => copies::list(&context.daemon()?, &context.names(), context.screen),
+        SnapshotVerb::Fetch(args) => copies::fetch(&args, context),
+        SnapshotVerb::Create(target) => act(&target, &Action::Snapshot, "making a snapshot", context),
+        SnapshotVerb::Verify { target, id } => verify(&target, id, context),
+        SnapshotVerb::Restore { target, id, yes } => restore(&target, id, yes, context),
+        SnapshotVerb::Remove { target, id, force } => remove(&target, id, force, context),
     }
 }
 
 fn list(
     component: Option<ComponentName>,
     daemon: &Daemon,
+    names: &Admitted,
     screen: Screen,
 ) -> Result<CommandOutput, CliError> {
     if let Some(named) = &component {
@@ -124,19 +125,22 @@ fn list(
     let heading = ["COMPONENT", "ID", "VERSION", "MADE", "SIZE", "ADDED", "REASON"];
     let text = match listed.is_empty() {
         true => "no snapshots; a component with [state] gets one at every switch\n".to_owned(),
-        false => table(screen, heading, &listed.iter().map(row).collect::<Vec<_>>()),
+        false => table(screen, heading, &listed.iter().map(|one| row(one, names)).collect::<Vec<_>>()),
     };
     Ok(CommandOutput::new(text, &json!({ "snapshots": listed })))
 }
 
-fn row(Listed { component, view: SnapshotView { snapshot, pinned } }: &Listed) -> [String; 7] {
+fn row(
+    Listed { component, view: SnapshotView { snapshot, pinned } }: &Listed,
+    names: &Admitted,
+) -> [String; 7] {
     let reason = match snapshot.reason {
         Reason::Switch => "switch",
         Reason::BeforeRestore => "before a restore",
         Reason::Manual => "manual",
         Reason::Scheduled => "scheduled",
         Reason::Fetched => {
-            &format!("copy of {}", snapshot.copy_of.map(|owner| owner.short()).unwrap_or_default())
+            &format!("copy of {}", snapshot.copy_of.map(|owner| names.describe(&owner)).unwrap_or_default())
         }
     };
     [
@@ -155,19 +159,19 @@ fn row(Listed { component, view: SnapshotView { snapshot, pinned } }: &Listed) -
 }
 
 fn verify(
-    Target { component, socket }: &Target,
+    Target { component }: &Target,
     id: Option<u64>,
-    screen: Screen,
+    context: &Context,
 ) -> Result<CommandOutput, CliError> {
-    let daemon = socket.daemon()?;
+    let daemon = context.machine_daemon()?;
     let (mut text, mut verdicts) = (String::new(), Vec::new());
     for id in find(&daemon, component, id)?.iter().map(|view| view.snapshot.id) {
-        let _spinner = spinner(&format!("verifying snapshot {id}"), screen);
+        let _spinner = spinner(&format!("verifying snapshot {id}"), context.screen);
         let verdict = daemon.request(async |client| client.verify_snapshot(component, id).await)?;
         text += &verdict
             .damage
             .as_ref()
-            .map_or_else(|| format!("snapshot {id} is intact"), |why| screen.bad(why));
+            .map_or_else(|| format!("snapshot {id} is intact"), |why| context.screen.bad(why));
         text.push('\n');
         verdicts.push(verdict);
     }
@@ -178,9 +182,9 @@ fn verify(
     Ok(CommandOutput::new(text, &json!({ "snapshots": verdicts })).with_success(intact))
 }
 
-fn restore(target: &Target, id: u64, yes: bool, screen: Screen) -> Result<CommandOutput, CliError> {
+fn restore(target: &Target, id: u64, yes: bool, context: &Context) -> Result<CommandOutput, CliError> {
     let component = &target.component;
-    let snapshot = find(&target.socket.daemon()?, component, Some(id))?.remove(0).snapshot;
+    let snapshot = find(&context.machine_daemon()?, component, Some(id))?.remove(0).snapshot;
     if !yes {
         let question = format!(
             "Stop {component}, snapshot its state, and replace that with the state of version {} from {}?",
@@ -189,26 +193,26 @@ fn restore(target: &Target, id: u64, yes: bool, screen: Screen) -> Result<Comman
         );
         prompt::confirm(&question, "nothing was restored")?;
     }
-    act(target, &Action::Restore { snapshot: id }, "restoring", screen)
+    act(target, &Action::Restore { snapshot: id }, "restoring", context)
 }
 
 fn remove(
-    Target { component, socket }: &Target,
+    Target { component }: &Target,
     id: u64,
     force: bool,
-    screen: Screen,
+    context: &Context,
 ) -> Result<CommandOutput, CliError> {
-    let daemon = socket.daemon()?;
+    let daemon = context.machine_daemon()?;
     find(&daemon, component, Some(id))?;
-    let _spinner = spinner("removing", screen);
+    let _spinner = spinner("removing", context.screen);
     daemon.request(async |client| client.remove_snapshot(component, id, force).await)?;
     Ok(CommandOutput::new(format!("removed snapshot {id} of {component}\n"), &json!({ "removed": id })))
 }
 
-fn act(target: &Target, action: &Action, label: &str, screen: Screen) -> Result<CommandOutput, CliError> {
-    let _spinner = spinner(label, screen);
+fn act(target: &Target, action: &Action, label: &str, context: &Context) -> Result<CommandOutput, CliError> {
+    let _spinner = spinner(label, context.screen);
     let outcome =
-        target.socket.daemon()?.request(async |client| client.act(&target.component, action).await)?;
+        context.machine_daemon()?.request(async |client| client.act(&target.component, action).await)?;
     Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
 }
 

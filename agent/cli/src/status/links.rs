@@ -3,6 +3,7 @@
 use groundswell_api::calls::Call;
 use groundswell_api::network::Route;
 use groundswell_protocol::identity::NodeId;
+use groundswell_release::joining::admitted::Admitted;
 use serde::Serialize;
 use serde_json::json;
 
@@ -19,7 +20,12 @@ struct MemberLinks {
     error: Option<String>,
 }
 
-pub(super) fn run(daemon: &Daemon, most: usize, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(super) fn run(
+    daemon: &Daemon,
+    most: usize,
+    names: &Admitted,
+    screen: Screen,
+) -> Result<CommandOutput, CliError> {
     let _spinner = spinner("asking the members", screen);
     let members = members_of(&daemon.status()?.node);
     let answers = daemon.call_each(&members[..most.min(members.len())], &Call::Routes).into_iter();
@@ -33,7 +39,7 @@ pub(super) fn run(daemon: &Daemon, most: usize, screen: Screen) -> Result<Comman
     let mut text = table(
         screen,
         ["MEMBER", "LINK", "WITH"],
-        &all.iter().flat_map(|member| rows(member, &members)).collect::<Vec<_>>(),
+        &all.iter().flat_map(|member| rows(member, &members, names)).collect::<Vec<_>>(),
     );
     let more = members.len() - all.len();
     if more > 0 {
@@ -43,14 +49,14 @@ pub(super) fn run(daemon: &Daemon, most: usize, screen: Screen) -> Result<Comman
 }
 
 /// One for each kind of link.
-fn rows(member: &MemberLinks, members: &[NodeId]) -> Vec<[String; 3]> {
+fn rows(member: &MemberLinks, members: &[NodeId], names: &Admitted) -> Vec<[String; 3]> {
     let mut kinds = std::collections::BTreeMap::<String, Vec<String>>::new();
     for route in &member.routes {
         let guest = if members.binary_search(&route.node).is_ok() { "" } else { " (guest)" };
-        kinds.entry(route.to_string()).or_default().push(route.node.short() + guest);
+        kinds.entry(route.to_string()).or_default().push(names.describe(&route.node) + guest);
     }
     if kinds.is_empty() {
         kinds.insert("-".to_owned(), member.error.iter().cloned().collect());
     }
-    kinds.into_iter().map(|(kind, peers)| [member.node.short(), kind, peers.join(" ")]).collect()
+    kinds.into_iter().map(|(kind, peers)| [names.describe(&member.node), kind, peers.join(", ")]).collect()
 }

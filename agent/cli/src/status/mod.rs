@@ -14,10 +14,10 @@ use groundswell_api::components::{ComponentState, ComponentView};
 use groundswell_api::messages::{AgentStatus, FetchMethod, SwarmView, WrittenView};
 use groundswell_api::network::{Caps, NoticeKind};
 use groundswell_api::rollouts::RolloutRecord;
+use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
 use groundswell_explain::describe::describe_waiting;
 use groundswell_explain::gates::wrong_clocks;
 use groundswell_explain::{Wording, describe_error, missing_lines};
-use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
@@ -28,9 +28,8 @@ use groundswell_web::feed::Snapshot;
 use groundswell_web::page::status_file;
 
 use crate::component::list::notes;
-use crate::daemon::SocketArgs;
+use crate::context::Context;
 use crate::failure::CliError;
-use crate::names::NamesArgs;
 use crate::screen::{CommandOutput, Screen, table};
 
 /// Most `built` lines shown; `--json` has all.
@@ -42,16 +41,14 @@ const MEMBERS_SHOWN: usize = 32;
 const ITEMS_SHOWN: usize = 12;
 const BAR_WIDTH: u32 = 20;
 
-/// Shows this agent's view: fleet, versions, members, live rollouts, pins
+/// Shows the fleet: versions, members, live rollouts, pins
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell status
   swell status --links --agent ssh://web-1
-  swell status --socket data/agent.sock --json
+  swell status --json
   swell status --html > status.html")]
 pub struct StatusArgs {
-    #[command(flatten)]
-    socket: SocketArgs,
     /// Show all members, components, rollouts and pins
     #[arg(long)]
     all: bool,
@@ -61,19 +58,18 @@ pub struct StatusArgs {
     /// Print a web page that needs no server
     #[arg(long, conflicts_with = "links")]
     html: bool,
-    #[command(flatten)]
-    names: NamesArgs,
 }
 
-pub fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
     let most = if args.all { usize::MAX } else { MEMBERS_SHOWN };
-    let daemon = args.socket.daemon()?;
+    let daemon = context.daemon()?;
     if args.links {
-        return links::run(&daemon, most, screen);
+        return links::run(&daemon, most, &context.names(), screen);
     }
     if args.html {
         let snapshot = daemon.request(async |client| Snapshot::take(client).await)?;
-        let page = status_file(&snapshot, &args.names.wording(&snapshot.agent.node));
+        let page = status_file(&snapshot, &context.wording(&snapshot.agent.node));
         return Ok(CommandOutput::new(page.clone(), &serde_json::json!({ "html": page })));
     }
     let mut status = daemon.status()?;
@@ -86,7 +82,7 @@ pub fn run(args: &StatusArgs, screen: Screen) -> Result<CommandOutput, CliError>
         true => daemon.request(async |client| client.rollouts().await).unwrap_or_default(),
         false => Vec::new(),
     };
-    let text = render(&status, &history, &args.names.wording(&status.node), args.all, screen);
+    let text = render(&status, &history, &context.wording(&status.node), args.all, screen);
     Ok(CommandOutput::new(text, &status))
 }
 
@@ -102,7 +98,7 @@ fn render(
         return membership::before_admission(agent, screen);
     }
     let most = if shows_all { usize::MAX } else { ITEMS_SHOWN };
-    let mut text = header(agent, screen, wording.now, most);
+    let mut text = header(agent, screen, wording, most);
     text.extend(wrong_clocks(status, wording).map(|clocks| format!("clocks  {}\n", screen.warn(&clocks))));
     if !status.components.is_empty() {
         let shown = notable_components(&status.components, &agent.components, most);
@@ -151,20 +147,18 @@ fn notable_components(all: &[ComponentStatus], views: &[ComponentView], most: us
     shown.into_iter().cloned().collect()
 }
 
-fn header(agent: &AgentStatus, screen: Screen, now: u64, most: usize) -> String {
-    let status = &agent.node;
+fn header(agent: &AgentStatus, screen: Screen, wording: &Wording, most: usize) -> String {
+    let (status, now) = (&agent.node, wording.now);
     let mut text = String::new();
-    // Beyond a jury's size, no machine hears all others regularly.
-    let is_recent = |ms| ms <= 2 * BEACON_IDLE.0 || status.members.len() > JURY_MAX;
     let heard = status
         .members
         .iter()
-        .filter(|member| member.silent_ms.is_some_and(|ms| member.linked || is_recent(ms)))
+        .filter(|member| member.silent_ms.is_some() && !is_silent(status, member, SILENT_AFTER_MS))
         .count();
     let linked = status.members.iter().filter(|member| member.linked).count();
     let policy = when(status.policy_expires, now);
     let policy = if status.policy_expires <= now {
-        screen.warn(&format!("expired {policy}: rotate it with `swell fleet rotate --socket SOCKET`"))
+        screen.warn(&format!("expired {policy}: rotate it with `swell fleet rotate`"))
     } else {
         format!("expires {policy}")
     };
@@ -179,7 +173,7 @@ fn header(agent: &AgentStatus, screen: Screen, now: u64, most: usize) -> String 
     let _ = writeln!(
         text,
         "node    {}   start {}   {}",
-        screen.strong(&status.node.short()),
+        screen.strong(&wording.machine(&status.node)),
         status.boot,
         signing(status.signing, screen)
     );

@@ -15,6 +15,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::{Event, SignedBy};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
+use groundswell_release::joining::admitted::Admitted;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -284,7 +285,10 @@ impl Entry {
                 let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
                 (
                     Kind::Stopped,
-                    format!("Stopped, with {open} of {members} machines open: {why}{}.", stoppers(record)),
+                    format!(
+                        "Stopped, with {open} of {members} machines open: {why}{}.",
+                        stoppers(record, &Admitted::default())
+                    ),
                 )
             }
         };

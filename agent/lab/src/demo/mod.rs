@@ -116,7 +116,7 @@ fn check_options(options: &DemoOptions) -> Result<(), Problem> {
         return Err(Problem::usage(
             format!("cannot run a demo of {} nodes", options.nodes),
             format!("it needs 1 to {NODES_MAX}"),
-            "leave --nodes away for 12",
+            "leave --machines away for 12",
         ));
     }
     match &options.own {
@@ -128,7 +128,7 @@ fn check_options(options: &DemoOptions) -> Result<(), Problem> {
 enum WorkDirectory {
     /// Removed when the demo ends.
     Temporary(TempDir),
-    /// Named with `--keep`.
+    /// Named with `--out`.
     Persistent(PathBuf),
 }
 

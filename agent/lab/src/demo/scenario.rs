@@ -266,7 +266,7 @@ impl DemoScenario<'_> {
                 timeline.confirmed(),
                 hold.unwrap_or_default()
             ),
-            "run it again with --keep DIR and read the agents' logs there",
+            "run it again with --out DIR and read the agents' logs there",
         )
     }
 

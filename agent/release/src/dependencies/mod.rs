@@ -266,7 +266,7 @@ fn find_unmet(
         }
         (None, Some(newest)) => (
             format!("no known release meets that: the newest is {}", newest.described()),
-            if knows_fleet { "this one waits until there is one" } else { "ask the fleet with --socket" },
+            if knows_fleet { "this one waits until there is one" } else { "ask the fleet with --agent" },
         ),
     };
     Some(Finding { why: format!("{release} {dependency}, and {why}"), todo, is_fatal: false })

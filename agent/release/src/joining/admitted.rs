@@ -37,6 +37,11 @@ impl Admitted {
         self.0.get(node).map(|entry| entry.name.as_str())
     }
 
+    /// `web-1 (1a2b3c4d)`, or only the digits if it has no name here.
+    pub fn describe(&self, node: &NodeId) -> String {
+        self.name(node).map_or_else(|| node.short(), |name| format!("{name} ({})", node.short()))
+    }
+
     /// Whether the token is still good for this machine, which is not a member.
     pub fn check(&self, Request { machine, invitation, .. }: &Request) -> Result<(), BadToken> {
         let uses_it = |entry: &&Entry| entry.token == invitation.key;

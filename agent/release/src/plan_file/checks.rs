@@ -17,7 +17,7 @@ use crate::problem::Problem;
 
 /// Most labels listed in a message.
 const NAMED_MAX: usize = 8;
-const LATER_EXPIRY: &str = "let the release expire later with --expires-days";
+const LATER_EXPIRY: &str = "let the release expire later with --expires";
 
 impl PlanFile {
     /// Refuses a plan that cannot finish on `fleet` between `now` and `expires`. Returns warnings.

@@ -150,7 +150,11 @@ pub fn default_boot_plan(fleet: &Fleet) -> Plan {
 
 /// Lengthens a trial that would end before a delayed `[live]` probe has answered, and says so. `reader` is the service
 /// that has the probe, if the plan is of its settings.
-pub fn await_live_probe(plan: &mut Plan, live: &Probe, reader: Option<&ComponentName>) -> Option<String> {
+pub fn lengthen_trial_for_probe(
+    plan: &mut Plan,
+    live: &Probe,
+    reader: Option<&ComponentName>,
+) -> Option<String> {
     // A reader may take settings without a restart, and they are judged only by whether it fails often enough.
     let failing = reader.map_or(0, |_| live.period_ms.saturating_mul(live.failure_threshold));
     let needed =

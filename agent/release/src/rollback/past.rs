@@ -143,7 +143,7 @@ impl Past {
         if found.is_empty() {
             let todo = nearest(name, &self.versions()).map_or_else(
                 || {
-                    "name one of those, or ask an agent that has been in the fleet longer, with --socket"
+                    "name one of those, or ask an agent that has been in the fleet longer, with --agent"
                         .to_owned()
                 },
                 |near| format!("did you mean `{near}`?"),
@@ -187,11 +187,7 @@ impl Past {
                     "no release of {} is known to have completed before {}",
                     self.component, current.version
                 );
-                Problem::not_found(
-                    what,
-                    self.describe(),
-                    "name a version, or ask another agent with --socket",
-                )
+                Problem::not_found(what, self.describe(), "name a version, or ask another agent with --agent")
             })
     }
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::rollouts::next_unapproved;
+use groundswell_api::silence::silent_for_ms;
 use groundswell_config::receivers::{EventKind, Receiver, Severity};
 use groundswell_explain::describe::{describe_signers, describe_waiting, needs_operator, without_output};
 use groundswell_explain::{explain, past};
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
@@ -16,6 +16,7 @@ use groundswell_protocol::node::status::{MemberStatus, RolloutStatus, Signing, S
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::{count, span, truncated_list, when};
 use serde::{Deserialize, Serialize};
 
@@ -102,7 +103,7 @@ impl Notice {
             Some(Ending::Stopped) => {
                 let text = match status.rollouts.iter().find(|one| one.rollout == rollout) {
                     Some(rollout) => explanation(status, rollout),
-                    None => past::explain(record),
+                    None => past::explain(record, &Admitted::default()),
                 };
                 Self::about(release, EventKind::RolledBack, Severity::Critical, "was rolled back", text)
             }
@@ -188,12 +189,14 @@ fn waiting_rollout(status: &Status, one: &RolloutStatus) -> Option<Notice> {
 
 /// One notice for all of them. With a drawn jury no machine hears all others.
 fn lost_machines(status: &Status, running: Duration, lost_after: Duration) -> Option<Notice> {
-    let electors = status.members.iter().filter(|member| member.enrolment.elector).count();
-    let is_heard_here = electors <= JURY_MAX && status.signing != Signing::NotEnrolled;
+    if status.signing == Signing::NotEnrolled {
+        return None;
+    }
+    let running_ms = u64::try_from(running.as_millis()).unwrap_or(u64::MAX);
     let silent = |least: Duration| {
         let is_silent = move |member: &&MemberStatus| {
-            let since = member.silent_ms.map_or(running, Duration::from_millis);
-            is_heard_here && !member.linked && member.enrolment.node != status.node && since >= least
+            silent_for_ms(status, member, running_ms)
+                .is_some_and(|ms| ms > 0 && Duration::from_millis(ms) >= least)
         };
         status.members.iter().filter(is_silent)
     };

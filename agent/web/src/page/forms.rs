@@ -64,7 +64,7 @@ pub(crate) fn confirmation(proposal: &Proposal, signature: &str) -> String {
                     (target.rollout.component.as_str()) " " (target.rollout.version) br; code { (target.rollout.rollout.to_string()) }
                     @match &target.vouched {
                         Some(vouched) => (notice(Tone::Good, &format!("Verified against your own fleet bundle: {vouched}."))),
-                        None => (notice(Tone::Warn, "Not verified: this is the agent's word alone. Name your bundle with `swell web --bundle FILE`.")),
+                        None => (notice(Tone::Warn, "Not verified: this is the agent's word alone. Name your bundle with `swell web --dir DIR`.")),
                     }
                 }
             }

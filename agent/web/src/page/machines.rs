@@ -1,10 +1,10 @@
 //! The table of machines.
 
 use groundswell_api::messages::AgentStatus;
+use groundswell_api::silence::{SILENT_AFTER_MS, silent_for_ms};
 use groundswell_explain::behind::{by_machine, describe};
 use groundswell_explain::member_health::MemberHealth;
 use groundswell_explain::past::release_names;
-use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
 use groundswell_protocol::node::status::MemberStatus;
 use groundswell_units::formatting::{count, span, truncated_list};
 use maud::html;
@@ -16,10 +16,8 @@ const RUNS_SHOWN: usize = 6;
 
 /// Whether it has no link and missed two beacons. `None` with a drawn jury, where no machine hears all others.
 pub(super) fn is_silent(agent: &AgentStatus, member: &MemberStatus) -> Option<bool> {
-    let status = &agent.node;
-    let is_heard = (status.quorum.jurors as usize) < JURY_MAX || status.members.len() <= JURY_MAX;
-    let silent_ms = member.silent_ms.unwrap_or(agent.now_unix_ms.saturating_sub(agent.started_unix_ms));
-    is_heard.then_some(!member.linked && silent_ms > 2 * BEACON_IDLE.0)
+    let running_ms = agent.now_unix_ms.saturating_sub(agent.started_unix_ms);
+    silent_for_ms(&agent.node, member, running_ms).map(|ms| ms > SILENT_AFTER_MS)
 }
 
 pub(super) fn sections(view: &View<'_>, address: &Address) -> Sections {

@@ -74,7 +74,7 @@ fn of_record(view: &View<'_>, record: &RolloutRecord) -> Markup {
     html! {
         h1 { (record.component.as_str()) " " (record.version) " " (badge(Tone::of_state(state), state)) }
         p.soft { "Rollout " (record.rollout.0.short()) ", signed by " (describe_signers(&record.signed_by)) ". " (record.note) }
-        div.explanation { @for line in past::explain(record).lines() { p { (sentence(line)) } } }
+        div.explanation { @for line in past::explain(record, &view.wording.names).lines() { p { (sentence(line)) } } }
         (votes(view, "Votes that the history keeps", record.votes.iter(), None))
     }
 }

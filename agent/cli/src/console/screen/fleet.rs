@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use groundswell_api::messages::{AgentStatus, ServiceView};
+use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent};
 use groundswell_explain::member_health::MemberHealth;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::node::status::MemberStatus;
 use ratatui::Frame;
 use ratatui::layout::{Margin, Rect};
 use ratatui::text::{Line, Span};
@@ -16,8 +16,6 @@ use super::text::{bytes, fit, fit_name};
 use super::{gates, heading, panel};
 use crate::console::model::Model;
 
-/// Three times the longest beacon interval.
-const SILENT_AFTER_MS: u64 = 180_000;
 /// Columns of a version's name.
 const NAME_COLUMNS: usize = 15;
 
@@ -54,16 +52,14 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     frame.render_widget(usage_line(status, palette).right_aligned(), foot.inner(Margin::new(2, 0)));
 }
 
-fn is_silent(member: &MemberStatus) -> bool {
-    !member.linked && member.silent_ms.is_none_or(|silent| silent > SILENT_AFTER_MS)
-}
-
 fn members_line(status: &AgentStatus, palette: Palette) -> Line<'static> {
     let node = &status.node;
     let members = node.members.len();
-    let silent = node.members.iter().filter(|m| m.enrolment.node != node.node && is_silent(m)).count();
-    let alive = format!("● {} of {members} alive", members - silent);
-    let mut spans = vec![Span::styled(alive, palette.good())];
+    let silent = node.members.iter().filter(|member| is_silent(node, member, SILENT_AFTER_MS)).count();
+    let mut spans = vec![match hears_all(node) {
+        true => Span::styled(format!("● {} of {members} alive", members - silent), palette.good()),
+        false => Span::raw(format!("{members} members")),
+    }];
     if silent > 0 {
         spans.push(Span::styled(format!("  ✗ {silent} silent"), palette.bad()));
     }

@@ -124,7 +124,8 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette
     if let Some(status) = &model.status {
         let node = &status.node;
         left.push(Span::styled(node.fleet_name.clone(), palette.accent()));
-        let about = format!("  node {}  policy {}  census {}", node.node.short(), node.policy, node.census);
+        let about =
+            format!("  node {}  policy {}  census {}", model.machine(&node.node), node.policy, node.census);
         let available = usize::from(left_area.width).saturating_sub(Line::from(left.clone()).width() + 1);
         left.push(Span::styled(cut(&about, available), palette.dim()));
     }
@@ -145,9 +146,7 @@ fn alarm(model: &Model) -> Option<String> {
     }
     match node.signing {
         Signing::Cloned => Some("Another machine uses this node's key: give one of them a new one.".into()),
-        Signing::NotEnrolled => {
-            Some("This node is in no census: `swell fleet enrol NODE --socket SOCKET` adds it.".into())
-        }
+        Signing::NotEnrolled => Some("This node is in no census: `swell fleet enrol NODE` adds it.".into()),
         Signing::Recovering { heard, needed } => {
             Some(format!("This node may not sign yet: it has heard from {heard} of {needed} electors."))
         }

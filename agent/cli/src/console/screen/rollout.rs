@@ -88,7 +88,7 @@ pub(super) fn draw_details(frame: &mut Frame<'_>, area: Rect, model: &Model, pal
     let inside = panel(frame, area, title(rollout, palette), palette);
     let columns = usize::from(inside.width);
     let rows = usize::from(inside.height);
-    let mut lines = vec![leader_line(rollout, palette), reason_line(rollout, columns, palette)];
+    let mut lines = vec![leader_line(rollout, model, palette), reason_line(rollout, columns, palette)];
     if let Some(one) = finding(rollout).filter(|_| rows > 4) {
         let style = if rule_concern(one) >= CONCERN_SERIOUS { palette.bad() } else { palette.busy() };
         lines.push(Line::styled(cut(&format!("  {one}"), columns), style));
@@ -130,7 +130,7 @@ fn title(rollout: &RolloutStatus, palette: Palette) -> Line<'static> {
     ])
 }
 
-fn leader_line(rollout: &RolloutStatus, palette: Palette) -> Line<'static> {
+fn leader_line(rollout: &RolloutStatus, model: &Model, palette: Palette) -> Line<'static> {
     let tally = &rollout.tally;
     let count = |number: u32, word: &str, style: Style| {
         let style = if number == 0 { palette.dim() } else { style };
@@ -138,7 +138,7 @@ fn leader_line(rollout: &RolloutStatus, palette: Palette) -> Line<'static> {
     };
     let mut spans = vec![
         Span::styled("leader ", palette.dim()),
-        Span::styled(rollout.leader.short(), palette.accent()),
+        Span::styled(model.machine(&rollout.leader), palette.accent()),
         Span::styled(format!(" in term {}", rollout.term), palette.dim()),
     ];
     if let Some(proposed) = rollout.proposed.filter(|_| rollout.ending.is_none()) {

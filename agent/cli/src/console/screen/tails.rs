@@ -4,7 +4,6 @@ use groundswell_api::messages::EventLine;
 use groundswell_explain::describe::{describe_event, describe_hold, describe_instruction, rollout_of};
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, VoteState};
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::Event;
 use ratatui::Frame;
@@ -32,7 +31,15 @@ pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palet
     let mut blocks: Vec<Vec<Line<'static>>> = Vec::new();
     for line in arrived.take(rows) {
         if let Event::Vote { node, state, numbers, note, .. } = &line.event {
-            blocks.push(vote_lines(&clock(line.unix_ms), *node, *state, numbers, note, columns, palette));
+            blocks.push(vote_lines(
+                &clock(line.unix_ms),
+                &model.machine(node),
+                *state,
+                numbers,
+                note,
+                columns,
+                palette,
+            ));
         }
     }
     if blocks.is_empty() {
@@ -40,7 +47,15 @@ pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palet
         let cast = cast.filter(|(_, state)| *state != VoteState::Staged).take(rows);
         for (vote, state) in cast {
             let rank = format!("rank {:<3}", vote.rank);
-            blocks.push(vote_lines(&rank, vote.node, state, &vote.numbers, &vote.note, columns, palette));
+            blocks.push(vote_lines(
+                &rank,
+                &model.machine(&vote.node),
+                state,
+                &vote.numbers,
+                &vote.note,
+                columns,
+                palette,
+            ));
         }
         blocks.reverse();
     }
@@ -99,7 +114,7 @@ fn vote_style(state: VoteState, palette: Palette) -> (&'static str, &'static str
 
 fn vote_lines(
     lead: &str,
-    node: NodeId,
+    machine: &str,
     state: VoteState,
     numbers: &HealthNumbers,
     note: &str,
@@ -110,7 +125,7 @@ fn vote_lines(
     let mut first = vec![
         Span::styled(format!("{lead} "), palette.dim()),
         Span::styled(format!("{symbol} "), style),
-        Span::raw(format!("{} ", node.short())),
+        Span::raw(format!("{machine} ")),
         Span::styled(word, style),
     ];
     let tries = u64::from(numbers.passed) + u64::from(numbers.failed);
@@ -173,7 +188,7 @@ fn summarise_event(event: &Event, model: &Model) -> String {
             format!("release {component} {version} for {members} nodes")
         }
         Event::Opened { from, to, .. } => format!("{name}: {from} → {to} nodes open"),
-        Event::Term { term, leader, .. } => format!("{name}: {} leads term {term}", leader.short()),
+        Event::Term { term, leader, .. } => format!("{name}: {} leads term {term}", model.machine(leader)),
         Event::Proposed { open, .. } => format!("{name}: this node proposes {open}"),
         Event::Done { .. } => format!("{name} is complete"),
         Event::Stopped { why, .. } => format!("{name} stopped: {why}"),
@@ -186,7 +201,7 @@ fn summarise_event(event: &Event, model: &Model) -> String {
         }
         Event::Holding { hold, .. } => format!("{name}: {}", describe_hold(*hold)),
         Event::Compared { what, .. } => format!("{name}: {what}"),
-        Event::Synced { with, learned } => format!("synced with {}, {learned} new", with.short()),
+        Event::Synced { with, learned } => format!("synced with {}, {learned} new", model.machine(with)),
         Event::Vote { .. } => String::new(),
         _ => {
             let sentence = describe_event(event);

@@ -25,8 +25,9 @@ use serde::Serialize;
 use super::folder::{BackupFolder, Contents, SavedRelease};
 use crate::agents::describe_members;
 use crate::clock;
+use crate::context::Context;
 use crate::copies::{Survey, newest, owner_of};
-use crate::daemon::{Daemon, SocketArgs};
+use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::members::{Named, members_of};
 use crate::progress::{ProgressDisplay, spinner};
@@ -44,11 +45,6 @@ EXAMPLES:
 pub struct BackupArgs {
     /// A new folder, or an earlier backup
     folder: PathBuf,
-    /// The fleet directory, for the names of machines; it need not exist
-    #[arg(long, value_name = "DIR", default_value = "fleet")]
-    dir: PathBuf,
-    #[command(flatten)]
-    socket: SocketArgs,
 }
 
 #[derive(Default, Serialize)]
@@ -71,8 +67,8 @@ struct Run<'a> {
     fetched: Cell<u64>,
 }
 
-pub(crate) fn run(args: &BackupArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let report = make(&args.socket.daemon()?, &FleetDirectory::at(&args.dir), &args.folder, screen)?;
+pub(crate) fn run(args: &BackupArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let report = make(&context.daemon()?, &context.directory, &args.folder, context.screen)?;
     let releases = if report.releases.is_empty() { "none".to_owned() } else { report.releases.join(", ") };
     let mut text = format!(
         "releases {releases} ({})\nstate    {} ({}, encrypted)\nhistory  {}\nsaved in {}, with {} fetched; it holds no keys\n",
@@ -88,7 +84,7 @@ pub(crate) fn run(args: &BackupArgs, screen: Screen) -> Result<CommandOutput, Cl
             .notes
             .iter()
             .map(|note| format!("note: {note}\n"))
-            .chain(report.gaps.iter().map(|gap| screen.bad(&format!("missing: {gap}\n")))),
+            .chain(report.gaps.iter().map(|gap| context.screen.bad(&format!("missing: {gap}\n")))),
     );
     Ok(CommandOutput::new(text, &report).with_success(report.gaps.is_empty()))
 }
@@ -339,9 +335,10 @@ impl Run<'_> {
                 }
             }
         }
-        report
-            .notes
-            .extend((!silent.is_empty()).then(|| format!("{} did not answer", describe_members(&silent))));
+        report.notes.extend(
+            (!silent.is_empty())
+                .then(|| format!("{} did not answer", describe_members(&silent, &contents.machines))),
+        );
     }
 
     fn count(&self, bytes: usize) {

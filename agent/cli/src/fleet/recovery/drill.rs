@@ -12,6 +12,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{Signing, Status};
 use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -26,10 +27,11 @@ use super::plan::Means;
 use super::restore::{make_plan, restore_directory, upload_releases};
 use super::scratch::Scratch;
 use crate::clock;
+use crate::context::Context;
 use crate::copies::{RecoveryArgs, newest, owner_of};
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::fleet::editor::{Editor, EditorArgs};
+use crate::fleet::editor::Editor;
 use crate::fleet::token::Terms;
 use crate::progress::spinner;
 use crate::screen::{CommandOutput, Screen};
@@ -57,8 +59,6 @@ pub struct DrillArgs {
     scratch: PathBuf,
     #[command(flatten)]
     recovery: RecoveryArgs,
-    #[command(flatten)]
-    fleet: EditorArgs,
 }
 
 #[derive(Serialize)]
@@ -86,12 +86,13 @@ struct Drill<'a> {
     steps: Vec<Step>,
 }
 
-pub(crate) fn run(args: &DrillArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (real, keys) = (args.fleet.directory(), args.fleet.keys()?);
+pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
+    let (real, keys) = (&context.directory, context.keys(RoleName::Enrol)?);
     let scratch = Scratch::new(&args.scratch).map_err(|error| Problem::writing(&args.scratch, &error))?;
     let path = args.backup.clone().unwrap_or_else(|| scratch.path.join("backup"));
     if args.backup.is_none() {
-        backup::make(&args.fleet.socket.daemon()?, &real, &path, screen)?;
+        backup::make(&context.daemon()?, real, &path, screen)?;
     }
     let ((folder, contents), now_ms) = (BackupFolder::for_reading(&path)?, clock::now() * 1_000);
     let (bundle, directory) = (folder.bundle(&contents)?, FleetDirectory::at(&scratch.path.join("fleet")));
@@ -112,7 +113,7 @@ pub(crate) fn run(args: &DrillArgs, screen: Screen) -> Result<CommandOutput, Cli
         .collect();
     members.sort_by_cached_key(|node| heads.binary_search_by_key(node, |head| head.owner).is_err());
 
-    let recovery = args.recovery.key(&real, args.fleet.signers.passphrases());
+    let recovery = args.recovery.key(context);
     let means = Means { keys: &keys, recovery: &recovery, backup: Some(&folder.copies), screen };
     let mut drill = Drill {
         scratch,

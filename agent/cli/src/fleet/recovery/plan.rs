@@ -250,7 +250,6 @@ fn send_state(
     editor: &Editor,
     machine: &Named,
     found: &FoundCopy,
-
     means: &Means<'_>,
 ) -> Result<(), CliError> {
     let (component, node) = (&found.copy.head.component, machine.node);

@@ -1,19 +1,21 @@
 //! `swell fleet replace`: a waiting machine takes the labels and the state of a dead one.
 
 use clap::Args;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::{RESTORING_RING, holders_for};
 
 use super::folder::BackupFolder;
 use super::plan::{Lost, Means, Newcomer, Plan};
 use crate::agents::describe_members;
+use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
 use crate::failure::CliError;
-use crate::fleet::editor::{Editor, EditorArgs};
+use crate::fleet::editor::Editor;
 use crate::members::{find, list};
 use crate::progress::spinner;
 use crate::prompt;
-use crate::screen::{CommandOutput, Screen};
+use crate::screen::CommandOutput;
 
 /// Members that are asked for copies. A machine offers them to the first few, but the census may have grown since.
 const HOLDERS_ASKED: usize = 256;
@@ -43,12 +45,11 @@ pub struct ReplaceArgs {
     yes: bool,
     #[command(flatten)]
     recovery: RecoveryArgs,
-    #[command(flatten)]
-    fleet: EditorArgs,
 }
 
-pub(crate) fn run(args: &ReplaceArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (mut editor, keys) = (args.fleet.open()?, args.fleet.keys()?);
+pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
+    let (mut editor, keys) = (Editor::of(context)?, context.keys(RoleName::Enrol)?);
     let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?.map(|(folder, _)| folder);
     let plan = {
         let _spinner = spinner("asking the members", screen);
@@ -60,7 +61,7 @@ pub(crate) fn run(args: &ReplaceArgs, screen: Screen) -> Result<CommandOutput, C
         prompt::print_note(plan.describe().trim_end());
         prompt::confirm("Go on?", "nothing was replaced")?;
     }
-    let recovery = args.recovery.key(&args.fleet.directory(), args.fleet.signers.passphrases());
+    let recovery = args.recovery.key(context);
     plan.carry_out(
         &mut editor,
         &Means {
@@ -111,7 +112,10 @@ impl ReplaceArgs {
         silent.retain(|node| holders.iter().take(2).any(|holder| holder == node));
         if lost.state.is_empty() && !self.without_state && !silent.is_empty() {
             return refuse(
-                format!("{} may keep its state, and did not answer", describe_members(&silent)),
+                format!(
+                    "{} may keep its state, and did not answer",
+                    describe_members(&silent, &editor.admitted)
+                ),
                 "wait for them, or use --backup or --without-state",
             );
         }
@@ -131,7 +135,7 @@ impl ReplaceArgs {
             0 => Err(Problem::not_found(
                 what,
                 "no machine waits with a good token",
-                "run `swell join` on the new one; if it is admitted already, use `swell snapshot fetch --of`",
+                "run `swell join` on the new one; if it is admitted already, use `swell snapshot fetch --machine`",
             )),
             _ => Err(Problem::usage(
                 what,

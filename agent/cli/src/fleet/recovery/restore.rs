@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, Call};
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
@@ -15,10 +16,12 @@ use groundswell_storage::copies::RESTORING_RING;
 
 use super::folder::{BackupFolder, Contents, SavedRelease};
 use super::plan::{Lost, Means, Newcomer, Plan};
+use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::fleet::editor::{Editor, EditorArgs};
+use crate::fleet::agent;
+use crate::fleet::editor::Editor;
 use crate::members::{find, list};
 use crate::progress::{ProgressDisplay, spinner};
 use crate::prompt;
@@ -33,14 +36,14 @@ silent member of its name. If the fleet directory is lost too, a first run makes
 EXAMPLES:
   swell fleet restore --agent ssh://survivor
   swell fleet restore /backup/shop --agent ssh://new-1
-  swell fleet restore /backup/shop --replace db-1=db-7 --dry-run"
+  swell fleet restore /backup/shop --pair db-1=db-7 --dry-run"
 )]
 pub struct RestoreArgs {
     /// A folder from `swell fleet backup` [default: only what the members still have]
     backup: Option<PathBuf>,
     /// Which new machine replaces which lost one, if their names differ
-    #[arg(long, value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_pair)]
-    replace: Vec<(String, String)>,
+    #[arg(long, alias = "replace", value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_pair)]
+    pair: Vec<(String, String)>,
     /// Go on even if some service would start empty
     #[arg(long)]
     without_state: bool,
@@ -52,29 +55,28 @@ pub struct RestoreArgs {
     yes: bool,
     #[command(flatten)]
     recovery: RecoveryArgs,
-    #[command(flatten)]
-    fleet: EditorArgs,
 }
 
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(old, new)| (old.to_owned(), new.to_owned())).ok_or("write it like db-1=db-7")
 }
 
-pub(crate) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandOutput, CliError> {
+pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
     let (directory, backup) =
-        (args.fleet.directory(), args.backup.as_deref().map(BackupFolder::for_reading).transpose()?);
+        (&context.directory, args.backup.as_deref().map(BackupFolder::for_reading).transpose()?);
     let was_lost = !directory.bundle_path().exists();
     match &backup {
         Some((folder, contents)) => {
-            restore_directory(&directory, &folder.bundle(contents)?, &contents.machines)?;
+            restore_directory(directory, &folder.bundle(contents)?, &contents.machines)?;
         }
-        None => restore_directory(&directory, &args.fleet.socket.daemon()?.bundle()?, &Admitted::default())?,
+        None => restore_directory(directory, &context.daemon()?.bundle()?, &Admitted::default())?,
     }
-    if was_lost || !args.fleet.socket.has_agent()? {
-        return Ok(first_step_done(&directory)?);
+    if was_lost || !context.has_agent()? {
+        return Ok(first_step_done(directory)?);
     }
-    let (mut editor, folder) = (args.fleet.open()?, backup.as_ref().map(|(folder, _)| folder));
-    let plan = make_plan(&editor, folder, &args.replace, screen)?;
+    let (mut editor, folder) = (Editor::of(context)?, backup.as_ref().map(|(folder, _)| folder));
+    let plan = make_plan(&editor, folder, &args.pair, screen)?;
     let stateful: Vec<_> =
         plan.kept.iter().filter(|lost| !lost.state.is_empty()).map(|lost| lost.named.clone()).collect();
     if !stateful.is_empty() && !plan.admitted.is_empty() && !args.without_state {
@@ -84,7 +86,7 @@ pub(crate) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandOutput, C
         return Err(Problem::usage(
             "nothing was restored",
             why,
-            "pair them with --replace OLD=NEW, or say --without-state",
+            "match them with --pair OLD=NEW, or say --without-state",
         )
         .into());
     }
@@ -92,7 +94,7 @@ pub(crate) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandOutput, C
         .iter()
         .filter(|_| !args.without_state)
         .try_for_each(|(_, contents)| plan.check_complete(contents))?;
-    let recovery = args.recovery.key(&directory, args.fleet.signers.passphrases());
+    let recovery = args.recovery.key(context);
     plan.check(&recovery)?;
     let mut text = plan.describe();
     if args.dry_run {
@@ -107,7 +109,7 @@ pub(crate) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandOutput, C
     plan.carry_out(
         &mut editor,
         &Means {
-            keys: &args.fleet.keys()?,
+            keys: &context.keys(RoleName::Enrol)?,
             recovery: &recovery,
             backup: folder.map(|folder| &folder.copies),
             screen,
@@ -130,6 +132,8 @@ pub(crate) fn run(args: &RestoreArgs, screen: Screen) -> Result<CommandOutput, C
         notes.extend(upload_releases(&editor, folder, contents, screen)?);
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
+    // The one that was remembered may be among the lost.
+    text += &agent::remember(context);
     let mut report = plan.to_json();
     report["notes"] = notes.into();
     Ok(CommandOutput::new(
@@ -213,7 +217,7 @@ pub(super) fn make_plan(
             return Err(Problem::usage(
                 "nothing was restored",
                 format!("{} still waits for state", one.named),
-                "repeat --replace OLD=NEW for it, or retire it",
+                "repeat --pair OLD=NEW for it, or retire it",
             )
             .into());
         }

@@ -1,7 +1,6 @@
 //! The fleet that a plan is checked for: the census of the fleet directory, or a number of machines.
 
-use std::path::Path;
-
+use crate::context::Context;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
@@ -10,7 +9,6 @@ use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 
 use super::PlanArgs;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::limits;
 use groundswell_release::plan_file::{Fleet, PlanFile, rules};
 use groundswell_release::problem::Problem;
@@ -23,15 +21,14 @@ pub(super) struct KnownFleet {
 
 impl KnownFleet {
     /// `None` without a fleet directory, or if nobody is enrolled yet.
-    pub(super) fn find(args: &PlanArgs) -> Result<Option<Self>, Problem> {
-        if let Some(members) = args.members {
+    pub(super) fn find(args: &PlanArgs, context: &Context) -> Result<Option<Self>, Problem> {
+        if let Some(members) = args.machines {
             return Ok(Some(Self { fleet: Fleet::of_size(members), bundle: None }));
         }
-        let directory = FleetDirectory::at(args.dir.as_deref().unwrap_or(Path::new("fleet")));
-        if args.dir.is_none() && !directory.bundle_path().exists() {
+        if !context.has_directory() {
             return Ok(None);
         }
-        let bundle = directory.read_bundle()?;
+        let bundle = context.directory.read_bundle()?;
         let limits = bundle.newest_policy().limits.as_ref();
         let fleet =
             bundle.census().map(|census| Fleet::of(census, &Select::default(), &LeftOut::default(), limits));

@@ -29,7 +29,7 @@ pub(super) fn run(
 ) -> Result<Durations, CliError> {
     let what = "cannot try the plan";
     let known = known.ok_or_else(|| {
-        let todo = "name a fleet directory with --dir, or a number of machines with --members";
+        let todo = "name a fleet directory with --dir, or a number of machines with --machines";
         CliError::new(Code::NotFound, what, "there is no fleet with enrolled machines here", todo)
     })?;
     // The simulated fleet has a policy of its own, so what ours says of the lane is applied here.

@@ -95,7 +95,7 @@ impl PlanReport {
             None => writeln!(
                 text,
                 "\n{}",
-                screen.faint("for its waves and its end, name a fleet with --dir or --members")
+                screen.faint("for its waves and its end, name a fleet with --dir or --machines")
             ),
         };
         if let Some(times) = &self.estimate {

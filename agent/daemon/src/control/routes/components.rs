@@ -73,10 +73,9 @@ async fn act<B: Backend>(
                 StatusCode::CONFLICT,
                 "nothing has changed; `swell component list` shows its state".to_owned(),
             ),
-            ActionError::Failed(_) => (
-                StatusCode::BAD_GATEWAY,
-                format!("see `swell component list` and `swell component logs {name}`"),
-            ),
+            ActionError::Failed(_) => {
+                (StatusCode::BAD_GATEWAY, format!("see `swell component list` and `swell logs {name}`"))
+            }
         };
         ApiError::new(status, &format!("cannot {verb} {name}"), error.to_string(), &todo)
     })
@@ -137,7 +136,7 @@ async fn output<B: Backend>(
     let component = find(&shared.backend, &name).await?.component;
     let permit = READERS.try_acquire().map_err(|_| {
         let why = format!("{READERS_MAX} others are reading output");
-        ApiError::new(StatusCode::CONFLICT, "cannot read the output", why, "end a `swell component logs -f`")
+        ApiError::new(StatusCode::CONFLICT, "cannot read the output", why, "end a `swell logs -f`")
     })?;
     let sources = shared.backend.log_sources(component).await.ok_or_else(shutting_down)?;
     let batches = logs::read(sources, which).map(move |batch| {

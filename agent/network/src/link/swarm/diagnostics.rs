@@ -114,7 +114,7 @@ impl SwarmTask {
         } else {
             format!(
                 "this node is not in the census of fleet {fleet}: if that is the right fleet, enrol it where the fleet's \
-                 keys are, with `swell fleet enrol {own} --socket SOCKET`, the socket of an agent that is in it; if not, give it \
+                 keys are, with `swell fleet enrol {own}` and a member's agent; if not, give it \
                  the bundle of the right one"
             )
         };
@@ -188,8 +188,8 @@ impl SwarmTask {
             let what =
                 format!("node {} at {host} was turned away: it is not in this fleet's census", node.short());
             let todo = format!(
-                "if it is yours, enrol it where the fleet's keys are, with `swell fleet enrol {node} --socket SOCKET`, the \
-                 socket of this agent or of another one; if it is of another fleet, correct its `bootstrap`"
+                "if it is yours, enrol it where the fleet's keys are, with `swell fleet enrol {node}`; if it is of \
+                 another fleet, correct its `bootstrap`"
             );
             self.raise(NoticeKind::Stranger, Some(node), what, todo, Instant::now());
         }

@@ -1,0 +1,290 @@
+//! Finds the agent that a command talks to, and keeps the one that the fleet directory remembers.
+
+use std::fmt;
+use std::os::unix::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use groundswell_api::Client;
+use groundswell_protocol::node::status::{Signing, Status};
+use groundswell_release::disk::{read_bounded, write_atomic};
+use groundswell_release::problem::Problem;
+use groundswell_release::text;
+
+use super::{Context, variable};
+use crate::daemon::Daemon;
+use crate::failure::{CliError, Code};
+use crate::prompt::print_note;
+use crate::remote;
+
+const SOCKET_VARIABLE: &str = "SWELL_SOCKET";
+const AGENT_VARIABLE: &str = "SWELL_AGENT";
+const DATA_SOCKET: &str = "data/agent.sock";
+const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
+/// The value of `--agent` with which no agent is asked.
+const NO_AGENT: &str = "none";
+/// In the fleet directory: one line, as for `--agent`.
+const ADDRESS_FILE: &str = "agent.address";
+const ADDRESS_BYTES_MAX: usize = 4_096;
+
+/// Where the choice of an agent came from, from the least deliberate to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AgentSource {
+    ThisMachine,
+    Remembered,
+    SocketVariable,
+    AgentVariable,
+    Option,
+}
+
+/// What a command is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Any member's agent will do.
+    Fleet,
+    /// The machine of the agent that gets it.
+    OneMachine,
+}
+
+#[derive(Clone, Debug)]
+enum Address {
+    Socket(PathBuf),
+    /// As for `--agent`: a URL, a path or a name.
+    Written(String),
+}
+
+impl Address {
+    fn connect(&self) -> Result<Client, CliError> {
+        match self {
+            Self::Socket(path) => Ok(Client::new(path)),
+            Self::Written(agent) if agent == NO_AGENT => Err(CliError::new(
+                Code::Usage,
+                "cannot use --agent none",
+                "this command needs an agent",
+                "name one",
+            )),
+            Self::Written(agent) => remote::connect(agent),
+        }
+    }
+
+    /// The text that means this agent from any working directory. `None` if that would be too long for a socket.
+    fn absolute(&self) -> Option<String> {
+        let path = match self {
+            Self::Socket(path) => path,
+            Self::Written(agent) if agent.contains('/') && !agent.contains("://") => Path::new(agent),
+            Self::Written(agent) => return Some(agent.trim().to_owned()),
+        };
+        let path = std::path::absolute(path).ok().filter(|path| SocketAddr::from_pathname(path).is_ok())?;
+        path.into_os_string().into_string().ok()
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Socket(path) => path.display().fmt(f),
+            Self::Written(agent) => agent.fmt(f),
+        }
+    }
+}
+
+/// The socket of the agent on this machine.
+fn usual_socket() -> PathBuf {
+    if Path::new(DATA_SOCKET).exists() { DATA_SOCKET } else { SYSTEM_SOCKET }.into()
+}
+
+/// For the far end of `--agent ssh://`, which must never go on to another machine.
+pub fn local_socket(context: &Context) -> PathBuf {
+    let named = context.args.socket.clone().or_else(|| variable(SOCKET_VARIABLE).map(PathBuf::from));
+    named.unwrap_or_else(usual_socket)
+}
+
+impl Context {
+    /// The rule by which every command finds its agent.
+    fn find_agent(&self, scope: Scope) -> Result<(Address, AgentSource), CliError> {
+        match (&self.args.socket, &self.args.agent) {
+            (Some(_), Some(_)) => {
+                let todo = "for a socket on another machine write --agent ssh://HOST/PATH/agent.sock";
+                return Err(CliError::new(
+                    Code::Usage,
+                    "two agents are named",
+                    "by --agent and by --socket",
+                    todo,
+                ));
+            }
+            (Some(socket), None) => return Ok((Address::Socket(socket.clone()), AgentSource::Option)),
+            (None, Some(agent)) => return Ok((Address::Written(agent.clone()), AgentSource::Option)),
+            (None, None) => {}
+        }
+        if let Some(socket) = variable(SOCKET_VARIABLE) {
+            return Ok((Address::Socket(socket.into()), AgentSource::SocketVariable));
+        }
+        if let Some(agent) = variable(AGENT_VARIABLE) {
+            return Ok((Address::Written(agent.to_string_lossy().into_owned()), AgentSource::AgentVariable));
+        }
+        if scope == Scope::Fleet
+            && let Some(agent) = self.remembered_agent()?
+        {
+            return Ok((Address::Written(agent), AgentSource::Remembered));
+        }
+        Ok((Address::Socket(usual_socket()), AgentSource::ThisMachine))
+    }
+
+    /// The agent for a command about the fleet.
+    pub fn daemon(&self) -> Result<Daemon, CliError> {
+        Daemon::new(self.client()?)
+    }
+
+    /// The same, for a command that has a runtime of its own.
+    pub fn client(&self) -> Result<Client, CliError> {
+        match self.find_agent(Scope::Fleet)? {
+            (address, AgentSource::Remembered) if self.client.get().is_none() => {
+                let client = self.connect_to_member(&address).map_err(|error| CliError {
+                    what: format!(
+                        "cannot use {address}, which {} remembers",
+                        self.directory.path().display()
+                    ),
+                    todo: format!(
+                        "{}; --agent names another member, and `swell fleet agent AGENT` remembers it",
+                        error.todo
+                    ),
+                    ..error
+                })?;
+                Ok(self.client.get_or_init(|| client).clone())
+            }
+            (address, _) => self.connect_once(&address),
+        }
+    }
+
+    /// The agent for a command about one machine. That is never the remembered one, which may be anywhere.
+    pub fn machine_daemon(&self) -> Result<Daemon, CliError> {
+        let (address, source) = self.find_agent(Scope::OneMachine)?;
+        if source == AgentSource::ThisMachine
+            && !usual_socket().exists()
+            && let Ok(Some(remembered)) = self.remembered_agent()
+        {
+            return Err(CliError::new(
+                Code::Unreachable,
+                "no agent is running here",
+                "this command is about one machine, so it does not go to the fleet's agent by itself",
+                format!("name that machine's agent, as in --agent {remembered}"),
+            ));
+        }
+        Daemon::new(self.connect_once(&address)?)
+    }
+
+    /// For a command that can do without an agent: `None` if the one that is found is off, or no member of the fleet.
+    /// One that was chosen as deliberately as `required_from` is returned all the same, so that the command fails.
+    pub fn daemon_if_any(&self, required_from: AgentSource) -> Result<Option<Daemon>, CliError> {
+        let (address, source) = self.find_agent(Scope::Fleet)?;
+        if matches!(&address, Address::Written(agent) if agent == NO_AGENT) {
+            return Ok(None);
+        }
+        // Only a fleet directory can tell whether an agent that happens to run here is the right one.
+        if source == AgentSource::ThisMachine && !self.directory.bundle_path().exists() {
+            return Ok(None);
+        }
+        if source >= required_from {
+            return self.daemon().map(Some);
+        }
+        let member = self.connect_to_member(&address).and_then(Daemon::new).and_then(|daemon| {
+            // One that waits to be admitted has no documents yet.
+            daemon.bundle().map(|_| daemon)
+        });
+        if let Err(error) = &member
+            && source != AgentSource::ThisMachine
+            && !self.screen.json
+        {
+            print_note(&format!("note: going on without the agent {address}: {}", error.why));
+        }
+        Ok(member.ok())
+    }
+
+    /// Whether one is named or remembered, or runs on this machine.
+    pub fn has_agent(&self) -> Result<bool, CliError> {
+        Ok(self.find_agent(Scope::Fleet)?.1 != AgentSource::ThisMachine || usual_socket().exists())
+    }
+
+    /// A function that logs in anew, as after ssh has ended.
+    pub fn reconnector(&self) -> impl Fn() -> Option<Client> + Send + Sync + use<> {
+        let address = self.find_agent(Scope::Fleet).ok().map(|(address, _)| address);
+        // The client of a plain socket connects anew by itself.
+        move || address.as_ref().filter(|address| matches!(address, Address::Written(_)))?.connect().ok()
+    }
+
+    fn connect_once(&self, address: &Address) -> Result<Client, CliError> {
+        if let Some(client) = self.client.get() {
+            return Ok(client.clone());
+        }
+        let client = address.connect()?;
+        Ok(self.client.get_or_init(|| client).clone())
+    }
+
+    fn connect_to_member(&self, address: &Address) -> Result<Client, CliError> {
+        let client = address.connect()?;
+        let status = Daemon::new(client.clone())?.status()?.node;
+        self.check_fleet(&status)?;
+        if status.signing == Signing::NotEnrolled && !status.members.is_empty() {
+            let why = "it is not a member of the fleet";
+            return Err(CliError::new(
+                Code::Refused,
+                "cannot use this agent",
+                why,
+                "`swell fleet show` lists the members",
+            ));
+        }
+        Ok(client)
+    }
+
+    /// Fails if the fleet directory is there, and of another fleet than the agent.
+    pub fn check_fleet(&self, agent: &Status) -> Result<(), CliError> {
+        if !self.directory.bundle_path().exists() || self.directory.read_bundle()?.fleet() == agent.fleet {
+            return Ok(());
+        }
+        let why = "it belongs to another fleet than the fleet directory";
+        Err(CliError::new(Code::Refused, "cannot use this agent", why, "name another --agent or --dir"))
+    }
+
+    fn address_file(&self) -> PathBuf {
+        self.directory.path().join(ADDRESS_FILE)
+    }
+
+    pub fn remembered_agent(&self) -> Result<Option<String>, Problem> {
+        let path = self.address_file();
+        if !path.exists() {
+            return Ok(None);
+        }
+        let text = text::decode(read_bounded(&path, ADDRESS_BYTES_MAX)?).map_err(|why| {
+            let todo = "set it again with `swell fleet agent AGENT`";
+            Problem::bad_input(format!("cannot read {}", path.display()), why.to_string(), todo)
+        })?;
+        Ok(Some(text.trim().to_owned()).filter(|address| !address.is_empty()))
+    }
+
+    /// The agent that `--agent` or `--socket` names, as it would be remembered.
+    pub fn agent_of_options(&self) -> Option<String> {
+        let (address, source) = self.find_agent(Scope::OneMachine).ok()?;
+        address.absolute().filter(|_| source == AgentSource::Option)
+    }
+
+    /// Makes sure that `agent` is a member's, and returns it as it would be remembered.
+    pub fn check_agent(&self, agent: &str) -> Result<String, CliError> {
+        let address = Address::Written(agent.to_owned());
+        let address = address.absolute().map_or(address, Address::Written);
+        self.connect_to_member(&address)?;
+        Ok(address.to_string())
+    }
+
+    pub fn remember_agent(&self, agent: &str) -> Result<(), Problem> {
+        write_atomic(&self.address_file(), format!("{agent}\n").as_bytes(), 0o644)
+    }
+
+    pub fn forget_agent(&self) -> Result<(), Problem> {
+        let path = self.address_file();
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(Problem::writing(&path, &error))
+            }
+            _ => Ok(()),
+        }
+    }
+}

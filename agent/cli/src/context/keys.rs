@@ -1,0 +1,166 @@
+//! Finds the keys that a command signs with: key files, which may need a passphrase, and signing programs.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use groundswell_protocol::trust::policy::{Policy, RoleName};
+use groundswell_release::keys::{self, AnySigner, PassphrasePrompt, Passphrases, ProgramSigner};
+use groundswell_release::problem::{Problem, ProblemKind};
+use groundswell_release::text;
+
+use super::{Context, variable};
+use crate::prompt;
+
+const PASSPHRASE_VARIABLE: &str = "SWELL_PASSPHRASE_FILE";
+/// Most bytes read from a passphrase file.
+const PASSPHRASE_MAX: u64 = 64 * 1024;
+
+impl Context {
+    /// The rule by which every command finds its key files: those of `--key`, else the role's in the fleet directory.
+    pub fn key_files(&self, role: RoleName) -> Result<Vec<PathBuf>, Problem> {
+        // A census gets all its signatures at once, and one of them may be a hardware token's.
+        let adds_to_programs = role == RoleName::Enrol && self.args.key.is_empty();
+        if self.has_named_keys() && !adds_to_programs {
+            return Ok(self.args.key.clone());
+        }
+        let bundle = self.directory.read_bundle();
+        let listed = bundle.as_ref().map_or(&[][..], |bundle| &bundle.newest_policy().role(role).keys);
+        // Another role's file may be unreadable for this user, and the bundle may be older than a key.
+        let is_of_role = |path: &PathBuf| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(role.as_str()))
+                || keys::read_file(path).is_ok_and(|key| listed.contains(&key.public()))
+        };
+        Ok(self.files_in(&self.directory.keys_path())?.into_iter().filter(is_of_role).collect())
+    }
+
+    /// The signing programs, then the keys in [`Self::key_files`].
+    pub fn keys(&self, role: RoleName) -> Result<Vec<AnySigner>, Problem> {
+        self.open(&self.key_files(role)?)
+    }
+
+    /// For a release, which takes every key that it is given, and refuses those that `policy` has removed.
+    pub fn release_keys(&self, policy: &Policy) -> Result<Vec<AnySigner>, Problem> {
+        let mut keys = match self.keys(RoleName::Release) {
+            Err(problem) if problem.kind == ProblemKind::NotFound && !self.has_named_keys() => Vec::new(),
+            keys => keys?,
+        };
+        keys.retain(|key| self.has_named_keys() || policy.roles.release.keys.contains(&key.public()));
+        if keys.is_empty() {
+            let why = format!("{} has no key of the release role", self.directory.keys_path().display());
+            return Err(Problem::usage("nothing was signed", why, "name one with --key or --signer"));
+        }
+        Ok(keys)
+    }
+
+    /// For a new policy, which may need several roles: the named keys, the directory's, and those in `folder`.
+    pub fn all_keys(&self, folder: Option<&Path>) -> Result<Vec<AnySigner>, Problem> {
+        let mut files = self.args.key.clone();
+        for folder in [self.directory.keys_path().as_path()].into_iter().chain(folder) {
+            files.extend(self.files_in(folder)?);
+        }
+        self.open(&files)
+    }
+
+    /// The files of `--key`.
+    pub fn named_key_files(&self) -> &[PathBuf] {
+        &self.args.key
+    }
+
+    /// Whether `--key` or `--signer` is given.
+    pub fn has_named_keys(&self) -> bool {
+        !self.args.key.is_empty() || !self.args.signer.is_empty()
+    }
+
+    /// Those of `--signer`. If `interactive`, they may use the terminal.
+    pub fn signing_programs(&self, interactive: bool) -> Result<Vec<AnySigner>, Problem> {
+        let find = |command: &String| -> Result<AnySigner, Problem> {
+            Ok(Box::new(ProgramSigner::new(command, interactive)?))
+        };
+        self.args.signer.iter().map(find).collect()
+    }
+
+    /// With a signing program the folder is optional.
+    fn files_in(&self, folder: &Path) -> Result<Vec<PathBuf>, Problem> {
+        match keys::files_in(folder) {
+            Err(problem) if problem.kind == ProblemKind::NotFound && !self.args.signer.is_empty() => {
+                Ok(Vec::new())
+            }
+            Err(problem) if problem.kind == ProblemKind::NotFound => Err(Problem {
+                todo: "name the fleet directory with --dir, or a key with --key".to_owned(),
+                ..problem
+            }),
+            files => files,
+        }
+    }
+
+    fn open(&self, files: &[PathBuf]) -> Result<Vec<AnySigner>, Problem> {
+        let passphrases = self.passphrases()?;
+        let mut signers = self.signing_programs(true)?;
+        for file in files {
+            signers.push(keys::open(file, &passphrases)?);
+        }
+        Ok(signers)
+    }
+
+    /// Those from `--passphrase-file`, else from `$SWELL_PASSPHRASE_FILE`.
+    pub fn given_passphrases(&self) -> Result<Vec<String>, Problem> {
+        if let Some(read) = self.passphrases.get() {
+            return Ok(read.clone());
+        }
+        let mut files = self.args.passphrase_file.clone();
+        if files.is_empty() {
+            files.extend(variable(PASSPHRASE_VARIABLE).map(PathBuf::from));
+        }
+        let read = files.iter().map(|file| read_passphrase(file)).collect::<Result<Vec<_>, _>>()?;
+        Ok(self.passphrases.get_or_init(|| read).clone())
+    }
+
+    /// The given passphrases, with a terminal prompt as fallback.
+    pub fn passphrases(&self) -> Result<Rc<Passphrases>, Problem> {
+        let ask: PassphrasePrompt = Box::new(|path, tried| {
+            let again = if tried > 0 { "Wrong passphrase. " } else { "" };
+            prompt::secret(&format!("{again}Passphrase of {}: ", path.display()))
+        });
+        Ok(Rc::new(Passphrases::new(self.given_passphrases()?, prompt::is_interactive().then_some(ask))))
+    }
+}
+
+/// The passphrase in a file, which may be a pipe.
+pub fn read_passphrase(path: &Path) -> Result<String, Problem> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(PASSPHRASE_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| Problem::reading(path, &error))?;
+    parse_passphrase(bytes).map_err(|why| {
+        let what = format!("cannot use the passphrase in {}", path.display());
+        Problem::bad_input(what, why, "write the passphrase into it, on one line")
+    })
+}
+
+/// Strips the trailing newline that editors add.
+fn parse_passphrase(bytes: Vec<u8>) -> Result<String, String> {
+    let text = text::decode(bytes).map_err(|why| why.to_string())?;
+    let line = text.strip_suffix('\n').unwrap_or(&text);
+    let line = line.strip_suffix('\r').unwrap_or(line);
+    match line {
+        "" => Err("it is empty".to_owned()),
+        line if line.contains('\n') => Err("it has several lines".to_owned()),
+        line => Ok(line.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_passphrase_is_read_as_editors_save_it() {
+        for text in ["two words ", "two words \n", "two words \r\n", "\u{feff}two words \n"] {
+            assert_eq!(parse_passphrase(text.into()).as_deref(), Ok("two words "), "{text:?}");
+        }
+        for text in ["", "\n", "\r\n", "one\ntwo\n"] {
+            assert!(parse_passphrase(text.into()).is_err(), "{text:?}");
+        }
+    }
+}

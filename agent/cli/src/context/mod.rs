@@ -1,0 +1,120 @@
+//! The options that every command takes, and what they lead to: the fleet directory, the agent and the keys.
+
+mod agent;
+mod keys;
+
+use std::cell::OnceCell;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_api::Client;
+use groundswell_explain::Wording;
+use groundswell_protocol::node::status::Status;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
+
+pub use self::agent::{AgentSource, local_socket};
+pub use self::keys::read_passphrase;
+use crate::failure::{CliError, Code};
+use crate::screen::Screen;
+
+const USUAL_DIRECTORY: &str = "fleet";
+
+/// The options that every command takes.
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Options of every command", about = None, long_about = None)]
+pub struct CommonArgs {
+    /// The agent: ssh://HOST, a socket, or a name [default: see `swell help`]
+    #[arg(long, global = true, value_name = "AGENT")]
+    agent: Option<String>,
+    /// The agent, by its socket on this machine
+    #[arg(long, global = true, value_name = "PATH")]
+    socket: Option<PathBuf>,
+    /// The fleet directory [default: fleet]
+    #[arg(long, global = true, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// A key file to sign with [default: those in the fleet directory]
+    #[arg(long, global = true, value_name = "FILE")]
+    key: Vec<PathBuf>,
+    /// A program to sign with, as for a hardware token
+    #[arg(long, global = true, value_name = "COMMAND")]
+    signer: Vec<String>,
+    /// The passphrase of locked keys [default: $SWELL_PASSPHRASE_FILE, else prompt]
+    #[arg(long, global = true, value_name = "FILE")]
+    passphrase_file: Vec<PathBuf>,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+/// What a command works with, besides its own arguments. Nothing is read or contacted before the command asks for it.
+#[derive(Clone)]
+pub struct Context {
+    pub screen: Screen,
+    /// It need not exist.
+    pub directory: FleetDirectory,
+    args: CommonArgs,
+    /// A command logs in once, however often it asks.
+    client: OnceCell<Client>,
+    /// A pipe can be read only once.
+    passphrases: OnceCell<Vec<String>>,
+}
+
+impl Context {
+    pub fn new(args: CommonArgs) -> Self {
+        Self {
+            screen: Screen::new(args.json),
+            directory: FleetDirectory::at(args.dir.as_deref().unwrap_or(Path::new(USUAL_DIRECTORY))),
+            args,
+            client: OnceCell::new(),
+            passphrases: OnceCell::new(),
+        }
+    }
+
+    /// For a command on a folder of settings: without a fleet directory here, the one beside that folder is meant.
+    pub fn beside(&self, folder: &Path) -> Self {
+        let beside = FleetDirectory::at(&folder.join("..").join(USUAL_DIRECTORY));
+        if self.has_directory() || !beside.bundle_path().exists() {
+            return self.clone();
+        }
+        Self { directory: beside, client: OnceCell::new(), ..self.clone() }
+    }
+
+    /// Whether a fleet directory was named, or the usual one is there.
+    pub fn has_directory(&self) -> bool {
+        self.is_directory_named() || self.directory.bundle_path().exists()
+    }
+
+    pub fn is_directory_named(&self) -> bool {
+        self.args.dir.is_some()
+    }
+
+    /// The names of machines, as far as the fleet directory has them.
+    pub fn names(&self) -> Admitted {
+        Admitted::read(&self.directory).unwrap_or_default()
+    }
+
+    pub fn wording(&self, status: &Status) -> Wording {
+        Wording { names: self.names(), ..Wording::of(status) }
+    }
+
+    /// For a command that sets up the machine that it runs on, where these options would seem to configure it.
+    pub fn refuse_fleet_options(&self) -> Result<(), CliError> {
+        let CommonArgs { agent, socket, dir, key, .. } = &self.args;
+        let in_config = "leave it out; `swell default-config` shows what agent.toml can say";
+        let (option, todo) = match (agent, socket, dir, key.first()) {
+            (Some(_), ..) => ("--agent", "run it there: ssh HOST swell ..."),
+            (_, Some(_), ..) => ("--socket", in_config),
+            (.., Some(_), _) => ("--dir", in_config),
+            (.., Some(_)) => ("--key", in_config),
+            _ => return Ok(()),
+        };
+        let why = "this command sets up the machine that it runs on";
+        Err(CliError::new(Code::Usage, format!("cannot use {option}"), why, todo))
+    }
+}
+
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}

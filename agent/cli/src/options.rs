@@ -1,0 +1,60 @@
+//! Options and values that several commands take. Those of every command are in [`crate::context`].
+
+use clap::Args;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::is_note;
+use groundswell_release::definition::values::Time;
+
+const DAY_S: u64 = 86_400;
+
+/// The machines that a release is for.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct AudienceArgs {
+    /// Only for the machines of this zone; may be repeated
+    #[arg(long, value_name = "ZONE")]
+    zone: Vec<String>,
+    /// Only for the machines of this ring; may be repeated
+    #[arg(long, value_name = "RING")]
+    ring: Vec<String>,
+    /// Only for the machines of this class; may be repeated
+    #[arg(long, value_name = "CLASS")]
+    class: Vec<String>,
+}
+
+impl AudienceArgs {
+    pub(crate) fn of(select: Select) -> Self {
+        Self { zone: select.zones, ring: select.rings, class: select.classes }
+    }
+
+    pub(crate) fn select(&self) -> Select {
+        Select { zones: self.zone.clone(), rings: self.ring.clone(), classes: self.class.clone() }
+    }
+}
+
+pub(crate) fn parse_note(text: &str) -> Result<String, String> {
+    is_note(text).then(|| text.to_owned()).ok_or_else(|| "a note is at most 256 bytes on one line".to_owned())
+}
+
+/// The value of `--expires` for a document that lasts whole days, at most `MOST`. A number alone counts days.
+pub(crate) fn parse_days<const MOST: u32>(text: &str) -> Result<u32, String> {
+    let of_time = || {
+        let seconds = Time::try_from(toml::Value::from(text)).ok()?.0.as_secs();
+        u32::try_from(seconds / DAY_S).ok().filter(|_| seconds % DAY_S == 0)
+    };
+    let days = text.parse().ok().or_else(of_time).filter(|days| (1..=MOST).contains(days));
+    days.ok_or_else(|| format!("write whole days, from 1d to {MOST}d"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_is_in_whole_days() {
+        assert_eq!(["90", "90d", "48h"].map(parse_days::<365>), [Ok(90), Ok(90), Ok(2)]);
+        assert_eq!(parse_days::<36_500>("36500d"), Ok(36_500));
+        for text in ["", "0", "36h", "366d", "-1"] {
+            assert!(parse_days::<365>(text).is_err(), "{text}");
+        }
+    }
+}

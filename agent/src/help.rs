@@ -1,0 +1,92 @@
+//! What `swell --help` and `swell help` say: one screen with the daily commands first, and all the rest.
+
+use std::fmt::Write;
+
+use clap::Command;
+
+pub(crate) const ABOUT: &str = "Server-less software updates for fleets.
+
+Every machine runs an agent. A signed release spreads by gossip, its binary deltas travel from peer to \
+peer, it goes live in canary waves, and the fleet itself decides, on evidence, to go on or to roll back.";
+
+pub(crate) const AFTER_HELP: &str = "THE AGENT is the first of these:
+  --agent or --socket; $SWELL_SOCKET; $SWELL_AGENT
+  the one that the fleet directory remembers, unless the command is about one machine
+  this machine's, at data/agent.sock or /var/lib/groundswell/agent.sock
+
+EXIT CODES:
+  0  done
+  1  the result is negative (a stopped rollout, a demo that failed its checks)
+  2  the command line is wrong
+  3  a file or signature is bad
+  4  something named was not found
+  5  the agent cannot be reached
+  6  the fleet's rules refuse it
+  7  the disk is full, or another local error
+
+EXAMPLES:
+  swell demo                                       # a whole fleet right here
+  swell fleet init --name shop                     # keys, and a join token
+  swell fleet admit --all --agent ssh://web-1      # sign the machines in
+  swell release build --component web --release-version 1.2.0 --tree ./build
+  swell rollout explain                            # why is it where it is?
+  swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
+
+/// These get a line each.
+const DAILY: [&str; 8] = ["status", "release", "rollout", "rollback", "config", "logs", "console", "fleet"];
+/// The others are only named.
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Set up", &["demo", "join", "agent", "identity", "default-config"]),
+    ("Steer", &["pin", "unpin", "pins", "flag", "secret", "web"]),
+    ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload"]),
+    ("Look back", &["history", "incident"]),
+    ("Tools", &["delta", "bench", "completions", "manual"]),
+];
+
+/// The text of `swell --help`.
+pub(crate) fn overview(all: &Command) -> String {
+    let title = ABOUT.lines().next().unwrap_or_default();
+    let mut text = format!("{title}\n\nUsage: swell <COMMAND> [OPTIONS]\n\n");
+    for command in DAILY.iter().filter_map(|name| all.find_subcommand(name)) {
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        let _ = writeln!(text, "  {:<10}{about}", command.get_name());
+    }
+    text.push('\n');
+    for (heading, names) in GROUPS {
+        // Some exist only on Linux.
+        let names: Vec<&str> =
+            names.iter().copied().filter(|name| all.find_subcommand(name).is_some()).collect();
+        let _ = writeln!(text, "  {:<14}{}", format!("{heading}:"), names.join(", "));
+    }
+    text + "\nNew here? `swell demo` runs a whole fleet on this machine.\n\
+            `swell COMMAND --help` has examples. `swell help` describes every command,\n\
+            the options that all take (--agent, --dir, --key, --json) and the exit codes.\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::Cli;
+
+    #[test]
+    fn the_overview_fits_one_screen() {
+        let text = overview(&Cli::command());
+        assert!(text.lines().count() < 24, "the prompt needs a line too:\n{text}");
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_overview_names_every_command_once() {
+        let all = Cli::command();
+        let mut shown: Vec<_> =
+            all.get_subcommands().filter(|one| !one.is_hide_set()).map(Command::get_name).collect();
+        let mut named: Vec<_> =
+            DAILY.iter().chain(GROUPS.iter().flat_map(|(_, names)| *names)).copied().collect();
+        shown.sort_unstable();
+        named.sort_unstable();
+        assert_eq!(named, shown);
+    }
+}
