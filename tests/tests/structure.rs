@@ -74,7 +74,7 @@ fn crates_depend_on_each_other_in_one_direction() {
             assert!(is_before, "{package} depends on {used}");
         }
     }
-    assert_eq!(workspace_dependencies("agent/release"), ["delta", "protocol"]);
+    assert_eq!(workspace_dependencies("agent/release"), ["delta", "protocol", "units"]);
 }
 
 #[test]

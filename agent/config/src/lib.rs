@@ -18,6 +18,7 @@ pub mod timetable;
 mod transfer;
 mod warnings;
 pub mod web;
+pub mod window;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use groundswell_api::components::RunnerKind;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::trust::schedule::written::{read_fixed_zone, read_windows};
-use groundswell_release::definition::values::{Size, Time, command_line, name_or_number};
+use groundswell_release::definition::values::{Time, command_line, name_or_number};
 use groundswell_release::diagnostics::Diagnostics;
 use groundswell_release::nearest::nearest;
-use groundswell_release::plan_file::time_zones;
-use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+use groundswell_units::parse;
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
-use crate::timetable::{LocalWindow, Timetable};
-use groundswell_api::components::RunnerKind;
+use crate::timetable::Timetable;
+use crate::window::LocalWindow;
 
 const JOBS_MAX: usize = 64;
 const WINDOWS_MAX: usize = 16;
@@ -81,9 +80,7 @@ impl TryFrom<Value> for FreeSpace {
         let read = match value.as_str().and_then(|text| text.trim().strip_suffix('%')) {
             Some(number) => number.trim().parse().ok().filter(|percent| *percent <= 100).map(Self::Percent),
             // A bare number could mean either.
-            None => {
-                Size::try_from(value.clone()).ok().filter(|_| value.is_str()).map(|size| Self::Bytes(size.0))
-            }
+            None => value.as_str().and_then(parse::size).map(Self::Bytes),
         };
         read.ok_or_else(|| {
             format!("{value} is neither a share nor a size: write it like \"10%\" or \"5 GB\"")
@@ -194,7 +191,8 @@ impl JobFile {
             let own = kind.settings().join(", ");
             return Err((None, format!("`{key}` means nothing to a {} job, which has: {own}", kind.name())));
         }
-        let windows = self.window.as_ref().map(|written| texts(written, "window", WINDOWS_MAX, windows));
+        let windows =
+            self.window.as_ref().map(|written| texts(written, "window", WINDOWS_MAX, LocalWindow::read));
         let components = self.components.as_ref().map(|written| {
             texts(written, "components", known.len().max(PATHS_MAX), |name| component(name, known))
         });
@@ -326,28 +324,10 @@ fn component(written: &str, known: &BTreeSet<ComponentName>) -> Result<Component
     })
 }
 
-pub(super) fn windows(written: &str) -> Result<Vec<LocalWindow>, String> {
-    let resolved = read_windows(written)?.into_iter().map(|window| {
-        let time_zone = window.time_zone.as_deref().map(time_zone).transpose()?;
-        Ok(LocalWindow { window, time_zone })
-    });
-    resolved.collect()
-}
-
-/// Takes the same names as plans do.
-fn time_zone(written: &str) -> Result<TimeZone, String> {
-    let zone = match read_fixed_zone(written) {
-        Some(fixed) => Offset::from_seconds(fixed.offset_at(0)).map(TimeZone::fixed),
-        None => {
-            let name = time_zones::find(written)?.name;
-            TimeZone::get(&name).or_else(|_| TimeZoneDatabase::bundled().get(&name))
-        }
-    };
-    zone.map_err(|error| format!("the time zone {written:?} cannot be used: {error}"))
-}
-
 #[cfg(test)]
 mod tests {
+    use jiff::tz::TimeZone;
+
     use super::*;
     use crate::Config;
 

@@ -15,8 +15,7 @@ use lettre::message::Mailbox;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-use crate::maintenance::windows;
-use crate::timetable::LocalWindow;
+use crate::window::LocalWindow;
 
 const RECEIVERS_MAX: usize = 16;
 const LOST_AFTER: Duration = Duration::from_secs(300);
@@ -345,7 +344,7 @@ impl ReceiverFile {
             ComponentName::new(&one.to_lowercase()).map_err(|error| format!("components: {error}"))
         };
         let quiet = |one: &str| {
-            windows(one).map(|read| (one.to_owned(), read)).map_err(|why| format!("quiet: {why}"))
+            LocalWindow::read(one).map(|read| (one.to_owned(), read)).map_err(|why| format!("quiet: {why}"))
         };
         let receiver = Receiver {
             name,

@@ -10,16 +10,11 @@ use std::fmt;
 use groundswell_api::maintenance::Slot;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_protocol::trust::schedule::Window;
-use groundswell_units::words::exactly;
-use jiff::civil::Date;
-use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp};
+use groundswell_units::formatting::count;
 use serde::{Deserialize, Serialize};
 
-const DAY: u64 = 86_400;
-/// Enough for two openings of a weekly window.
-const DAYS_SEARCHED: usize = 17;
+use crate::window::{DAY, LocalWindow};
+
 /// When the clocks go forward, a day is this much shorter.
 const CLOCK_CHANGE: u64 = 3_600;
 
@@ -28,13 +23,6 @@ pub struct Timetable {
     pub windows: Vec<LocalWindow>,
     /// Seconds, at least one. Without it: once in each opening, or else daily.
     pub every: Option<u64>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LocalWindow {
-    pub window: Window,
-    /// `None` for the machine's.
-    pub time_zone: Option<TimeZone>,
 }
 
 /// This machine's zone among all zones, and its rank among the machines of that zone.
@@ -78,38 +66,6 @@ impl Place {
     }
 }
 
-impl LocalWindow {
-    pub fn is_open(&self, now: u64) -> bool {
-        self.openings(now).iter().any(|(start, end)| (*start..*end).contains(&now))
-    }
-
-    /// From two days before `from`.
-    fn openings(&self, from: u64) -> Vec<(u64, u64)> {
-        let zone = self.time_zone.clone().unwrap_or_else(TimeZone::system);
-        let first =
-            i64::try_from(from.saturating_sub(2 * DAY)).ok().and_then(|at| Timestamp::from_second(at).ok());
-        let Some(first) = first.map(|first| zone.to_datetime(first).date()) else { return Vec::new() };
-        let Window { days, from_s, to_s, .. } = self.window;
-        let moment = |day: Date, second: u64| {
-            let local =
-                day.at(0, 0, 0, 0).checked_add(SignedDuration::from_secs(second.try_into().ok()?)).ok()?;
-            // A time that the clocks skip becomes the moment at which they do.
-            let skipped = zone.to_ambiguous_timestamp(local);
-            let (earlier, at) = (skipped.earlier().ok()?, skipped.compatible().ok()?);
-            let change = zone.following(earlier).next().map(|change| change.timestamp());
-            u64::try_from(change.map_or(at, |change| at.min(change)).as_second()).ok()
-        };
-        let to_s = u64::from(to_s) + if to_s > from_s { 0 } else { DAY };
-        std::iter::successors(Some(first), |day| day.tomorrow().ok())
-            .take(DAYS_SEARCHED)
-            .filter(|day| days >> day.weekday().to_monday_zero_offset() & 1 == 1)
-            .filter_map(|day| Some((moment(day, from_s.into())?, moment(day, to_s)?)))
-            // A window that the clocks skip whole opens when they have, as with cron.
-            .map(|(start, end)| (start, if start < end { end } else { start + to_s - u64::from(from_s) }))
-            .collect()
-    }
-}
-
 impl Timetable {
     /// The first slot that is due by `progress` and not over at `now`.
     pub fn next(&self, place: Place, progress: Progress, now: u64) -> Option<Slot> {
@@ -143,11 +99,17 @@ impl Timetable {
     }
 }
 
+/// A job's record stores this text, and other words would make the job start afresh.
 impl fmt::Display for Timetable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let windows = self.windows.iter().map(|local| local.window.to_string());
         let every = self.every.or(self.windows.is_empty().then_some(DAY));
-        let every = every.map(|every| format!("every {}", exactly(every).trim_start_matches("1 ")));
+        let every = every.map(|every| {
+            let units = [(DAY, "day"), (3_600, "hour"), (60, "minute")];
+            let (unit, name) =
+                units.into_iter().find(|(unit, _)| every.is_multiple_of(*unit)).unwrap_or((1, "second"));
+            format!("every {}", count(every / unit, name).trim_start_matches("1 "))
+        });
         f.write_str(&windows.chain(every).collect::<Vec<_>>().join(", "))
     }
 }
@@ -155,6 +117,9 @@ impl fmt::Display for Timetable {
 #[cfg(test)]
 mod tests {
     use groundswell_protocol::identity::PublicKey;
+    use groundswell_protocol::trust::schedule::Window;
+    use jiff::Timestamp;
+    use jiff::tz::TimeZone;
 
     use super::*;
 

@@ -1,26 +1,28 @@
 //! The `[transfer]` section: bandwidth caps, their weekly schedule, and yielding to other traffic.
 
-use std::fmt;
-use std::str::FromStr;
+use std::ops::Range;
 
 use groundswell_api::network::Caps;
+use groundswell_protocol::trust::schedule::Window;
+use groundswell_units::parse;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
-const WINDOWS_MAX: usize = 64;
-const MINUTES_A_DAY: usize = 24 * 60;
-const MINUTES_A_WEEK: usize = 7 * MINUTES_A_DAY;
+use crate::window::LocalWindow;
+
+const ENTRIES_MAX: usize = 64;
+const DAY: u32 = 86_400;
+const WEEK: u32 = 7 * DAY;
 /// Bytes/s. Below this a piece takes over a minute, and peers give up.
 const RATE_MIN: u64 = 2_000;
 
-/// The caps, at every minute of the week.
+/// The caps, at every moment of the week.
 #[derive(Clone, Debug, Default)]
 pub struct TransferConfig {
     default_caps: Caps,
-    windows: Vec<TimeWindow>,
-    /// Index into `windows` for each minute since Monday 00:00; empty if there is no schedule.
-    minutes: Vec<Option<u8>>,
+    /// Other caps for some seconds since Monday 00:00 on the clocks of `zone`.
+    schedule: Vec<(Range<u32>, Caps)>,
     zone: Option<TimeZone>,
     yields: Option<YieldConfig>,
     metered: bool,
@@ -44,10 +46,10 @@ pub(super) struct TransferFile {
     metered: bool,
     interface: Option<String>,
     clock: ScheduleClock,
-    schedule: Vec<TimeWindow>,
+    schedule: Vec<ScheduleEntry>,
 }
 
-/// The time zone of a schedule.
+/// The time zone of windows that name none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum ScheduleClock {
@@ -57,41 +59,25 @@ enum ScheduleClock {
     Utc,
 }
 
-/// Overrides the caps between two times of day.
+/// Overrides the caps during a window.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TimeWindow {
-    from: TimeOfDay,
-    /// Exclusive. If before `from`, it is on the next day.
-    to: TimeOfDay,
+struct ScheduleEntry {
+    window: Option<String>,
+    /// `days`, `from` and `to` are the older way to write `window`.
     #[serde(default)]
-    days: Vec<Day>,
+    days: Vec<String>,
+    from: Option<String>,
+    to: Option<String>,
     upload: Option<Rate>,
     download: Option<Rate>,
     link_upload: Option<Rate>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Day {
-    Mon,
-    Tue,
-    Wed,
-    Thu,
-    Fri,
-    Sat,
-    Sun,
-}
-
-const DAYS: [Day; 7] = [Day::Mon, Day::Tue, Day::Wed, Day::Thu, Day::Fri, Day::Sat, Day::Sun];
-
 /// Bytes per second; none for `unlimited`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
 struct Rate(Option<u64>);
-
-/// Minutes since midnight, up to 24:00.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct TimeOfDay(usize);
 
 impl TransferConfig {
     /// Caps without a schedule.
@@ -130,177 +116,123 @@ impl TransferConfig {
             download_bytes_per_second: file.download.and_then(|rate| rate.0),
             link_upload_bytes_per_second: file.link_upload.and_then(|rate| rate.0),
         };
-        if file.schedule.is_empty() {
-            return Ok(Self::always(usual));
-        }
-        if file.schedule.len() > WINDOWS_MAX {
+        if file.schedule.len() > ENTRIES_MAX {
             let count = file.schedule.len();
-            return Err(format!("transfer.schedule has {count} windows; the limit is {WINDOWS_MAX}"));
+            return Err(format!("transfer.schedule has {count} windows; the limit is {ENTRIES_MAX}"));
         }
-        let mut minutes: Vec<Option<u8>> = vec![None; MINUTES_A_WEEK];
-        for (number, window) in (0_u8..).zip(&file.schedule) {
-            window.check()?;
-            for minute in window.minutes() {
-                if let Some(other) = minutes[minute].replace(number) {
-                    let other = &file.schedule[usize::from(other)];
-                    let at = TimeOfDay(minute % MINUTES_A_DAY);
+        let mut config = Self::always(usual);
+        let mut taken: Vec<(Range<u32>, Window)> = Vec::new();
+        for entry in &file.schedule {
+            let windows = entry.windows().map_err(|why| format!("transfer.schedule: {why}"))?;
+            for LocalWindow { window, time_zone } in windows {
+                let zone = time_zone.map_or_else(|| file.clock.time_zone(), Ok)?;
+                if *config.zone.get_or_insert_with(|| zone.clone()) != zone {
                     return Err(format!(
-                        "transfer.schedule: the windows {other} and {window} overlap at {at}: let one end where the \
-                         other begins"
+                        "transfer.schedule: the window {window} is in another time zone than those before it: name \
+                         the same in all"
                     ));
+                }
+                for seconds in seconds_of_week(&window) {
+                    let overlaps =
+                        |other: &Range<u32>| other.start < seconds.end && seconds.start < other.end;
+                    if let Some((_, other)) = taken.iter().find(|(other, _)| overlaps(other)) {
+                        return Err(format!(
+                            "transfer.schedule: the windows {other} and {window} overlap: let one end where the other \
+                             begins"
+                        ));
+                    }
+                    taken.push((seconds.clone(), window.clone()));
+                    config.schedule.push((seconds, entry.over(usual)));
                 }
             }
         }
-        let zone = match file.clock {
-            ScheduleClock::Utc => TimeZone::UTC,
-            ScheduleClock::Local => TimeZone::try_system().map_err(|error| {
-                format!("the machine's time zone is not known ({error}): set transfer.clock = \"utc\"")
-            })?,
-        };
-        Ok(Self { default_caps: usual, windows: file.schedule, minutes, zone: Some(zone), ..Self::default() })
+        Ok(config)
     }
 
     /// The caps at a moment, in milliseconds since 1970-01-01 UTC.
     pub fn caps_at(&self, unix_ms: u64) -> Caps {
-        let Some(window) = self.window_at(unix_ms) else { return self.default_caps };
-        let over = |rate: Option<Rate>, usual: Option<u64>| rate.map_or(usual, |rate| rate.0);
-        Caps {
-            upload_bytes_per_second: over(window.upload, self.default_caps.upload_bytes_per_second),
-            download_bytes_per_second: over(window.download, self.default_caps.download_bytes_per_second),
-            link_upload_bytes_per_second: over(
-                window.link_upload,
-                self.default_caps.link_upload_bytes_per_second,
-            ),
-        }
+        self.scheduled_at(unix_ms).unwrap_or(self.default_caps)
     }
 
-    fn window_at(&self, unix_ms: u64) -> Option<&TimeWindow> {
-        let zone = self.zone.clone()?;
-        let moment = Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()?.to_zoned(zone);
-        let day = usize::try_from(moment.weekday().to_monday_zero_offset()).ok()?;
-        let hour = usize::try_from(moment.hour()).ok()?;
-        let minute = usize::try_from(moment.minute()).ok()?;
-        let of_week = day * MINUTES_A_DAY + hour * 60 + minute;
-        self.windows.get(usize::from((*self.minutes.get(of_week)?)?))
+    fn scheduled_at(&self, unix_ms: u64) -> Option<Caps> {
+        let moment = Timestamp::from_millisecond(unix_ms.try_into().ok()?).ok()?;
+        let local = self.zone.as_ref()?.to_datetime(moment);
+        let [day, hour, minute, second] =
+            [local.weekday().to_monday_zero_offset(), local.hour(), local.minute(), local.second()]
+                .map(|number| u32::from(number.unsigned_abs()));
+        let of_week = day * DAY + hour * 3_600 + minute * 60 + second;
+        self.schedule.iter().find(|(seconds, _)| seconds.contains(&of_week)).map(|(_, caps)| *caps)
     }
 }
 
-impl TimeWindow {
-    fn check(&self) -> Result<(), String> {
-        if self.from == self.to {
-            return Err(format!(
-                "transfer.schedule: the window {self} is empty; a whole day is from 00:00 to 24:00"
-            ));
+impl ScheduleClock {
+    fn time_zone(self) -> Result<TimeZone, String> {
+        match self {
+            Self::Utc => Ok(TimeZone::UTC),
+            Self::Local => TimeZone::try_system().map_err(|error| {
+                format!("the machine's time zone is not known ({error}): set transfer.clock = \"utc\"")
+            }),
         }
-        if self.from.0 >= MINUTES_A_DAY {
-            return Err(format!("transfer.schedule: the window {self} begins at 24:00: write 00:00"));
-        }
+    }
+}
+
+impl ScheduleEntry {
+    fn windows(&self) -> Result<Vec<LocalWindow>, String> {
+        let written = match (&self.window, &self.from, &self.to) {
+            (Some(window), None, None) if self.days.is_empty() => window.clone(),
+            (None, Some(from), Some(to)) => format!("{} {from}-{to}", self.days.join(",")),
+            _ => {
+                return Err(
+                    "give each entry a window like \"Mon-Fri 08:00-18:00\", and no `from`, `to` or `days` \
+                            beside it"
+                        .to_owned(),
+                );
+            }
+        };
+        let written = written.trim();
         if self.upload.is_none() && self.download.is_none() && self.link_upload.is_none() {
             return Err(format!(
-                "transfer.schedule: the window {self} sets nothing: give it upload, download or link_upload"
+                "the window {written} sets nothing: give it upload, download or link_upload"
             ));
         }
-        Ok(())
+        LocalWindow::read(written)
     }
 
-    /// Minutes of the week that it covers, from Monday on.
-    fn minutes(&self) -> impl Iterator<Item = usize> {
-        let length = match self.to.0.checked_sub(self.from.0) {
-            Some(length) => length,
-            None => self.to.0 + MINUTES_A_DAY - self.from.0,
-        };
-        let from = self.from.0;
-        let begins = move |day: usize| day * MINUTES_A_DAY + from;
-        let days: Vec<usize> = (0..7).filter(|day| self.is_on(*day)).collect();
-        days.into_iter()
-            .flat_map(move |day| (begins(day)..begins(day) + length).map(|minute| minute % MINUTES_A_WEEK))
-    }
-
-    fn is_on(&self, day: usize) -> bool {
-        self.days.is_empty() || DAYS.get(day).is_some_and(|day| self.days.contains(day))
+    fn over(&self, usual: Caps) -> Caps {
+        let over = |rate: Option<Rate>, usual: Option<u64>| rate.map_or(usual, |rate| rate.0);
+        Caps {
+            upload_bytes_per_second: over(self.upload, usual.upload_bytes_per_second),
+            download_bytes_per_second: over(self.download, usual.download_bytes_per_second),
+            link_upload_bytes_per_second: over(self.link_upload, usual.link_upload_bytes_per_second),
+        }
     }
 }
 
-impl fmt::Display for TimeWindow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} to {}", self.from, self.to)
-    }
+/// When a window is open, in seconds since Monday 00:00. A Sunday night ends at the beginning of the week.
+fn seconds_of_week(window: &Window) -> impl Iterator<Item = Range<u32>> {
+    let Window { days, from_s, to_s, .. } = *window;
+    let to_s = if to_s > from_s { to_s } else { to_s + DAY };
+    (0..7)
+        .filter(move |day| days >> day & 1 == 1)
+        .map(move |day| (day * DAY + from_s, day * DAY + to_s))
+        .flat_map(|(start, end)| [start..end.min(WEEK), 0..end.saturating_sub(WEEK)])
+        .filter(|seconds| !seconds.is_empty())
 }
 
-impl fmt::Display for TimeOfDay {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:02}:{:02}", self.0 / 60, self.0 % 60)
-    }
-}
+impl TryFrom<String> for Rate {
+    type Error = String;
 
-impl FromStr for TimeOfDay {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let number = |text: &str| {
-            let digits = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
-            digits.then(|| text.parse::<usize>().ok()).flatten()
-        };
-        let parts = text.split_once(':').and_then(|(hour, minute)| Some((number(hour)?, number(minute)?)));
-        match parts {
-            Some((hour, minute)) if minute < 60 && (hour < 24 || (hour, minute) == (24, 0)) => {
-                Ok(Self(hour * 60 + minute))
+    fn try_from(text: String) -> Result<Self, String> {
+        match parse::rate(&text) {
+            Some(rate @ RATE_MIN..) => Ok(Self(Some(rate))),
+            Some(_) => {
+                Err(format!("`{text}` is too low: transfers time out below 2 kB/s; `unlimited` is no cap"))
             }
-            _ => Err(format!("`{text}` is not a time of day: write it like `08:00`, from 00:00 to 24:00")),
-        }
-    }
-}
-
-impl FromStr for Rate {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        if text.trim() == "unlimited" {
-            return Ok(Self(None));
-        }
-        let wrong = || {
-            format!(
+            None if text.trim().eq_ignore_ascii_case("unlimited") => Ok(Self(None)),
+            None => Err(format!(
                 "`{text}` is not a rate: write it like `2 MB/s`, `256 KiB/s`, `10 Mbit/s`, or `unlimited`"
-            )
-        };
-        let amount = text.trim().strip_suffix("/s").ok_or_else(wrong)?.trim_end();
-        let digits = amount.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(wrong)?;
-        let (number, unit) = amount.split_at(digits);
-        let (bytes, of) = match unit.trim() {
-            "B" => (1, 1),
-            "kB" | "KB" => (1_000, 1),
-            "KiB" => (1 << 10, 1),
-            "MB" => (1_000_000, 1),
-            "MiB" => (1 << 20, 1),
-            "GB" => (1_000_000_000, 1),
-            "GiB" => (1 << 30, 1),
-            "kbit" => (1_000, 8),
-            "Mbit" => (1_000_000, 8),
-            "Gbit" => (1_000_000_000, 8),
-            _ => return Err(wrong()),
-        };
-        let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-        if whole.is_empty() || whole.len() > 9 || part.len() > 3 || number.ends_with('.') {
-            return Err(wrong());
+            )),
         }
-        let thousandths: u64 = format!("{whole}{part:0<3}").parse().map_err(|_| wrong())?;
-        let rate = u128::from(thousandths) * bytes / 1000 / of;
-        match u64::try_from(rate) {
-            Ok(rate) if rate >= RATE_MIN => Ok(Self(Some(rate))),
-            _ => Err(format!("`{text}` is too low: transfers time out below 2 kB/s; `unlimited` is no cap")),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Rate {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
-    }
-}
-
-impl<'de> Deserialize<'de> for TimeOfDay {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }
 
@@ -319,23 +251,25 @@ mod tests {
     }
 
     #[test]
-    fn rates_parse_in_common_units() {
-        for (text, rate) in [
-            ("2 MB/s", Some(2_000_000)),
-            ("2MB/s", Some(2_000_000)),
-            ("16 KiB/s", Some(16_384)),
-            ("256 KB/s", Some(256_000)),
-            ("1.5 MiB/s", Some(1_572_864)),
-            ("10 Mbit/s", Some(1_250_000)),
-            ("unlimited", None),
+    fn from_to_and_days_mean_what_a_window_does() {
+        let schedule = |when: &str| {
+            read(&format!("clock = 'utc'\nschedule = [{{ {when}, upload = '1 MB/s' }}]"))
+                .expect(when)
+                .schedule
+        };
+        for (fields, window, hours) in [
+            ("from = '00:00', to = '24:00', days = ['tue', 'tue']", "Tue", &[(24, 48)][..]),
+            ("from = '08:00', to = '18:00', days = ['wed', 'mon']", "Mon,Wed 8-18", &[(8, 18), (56, 66)]),
+            ("from = '09:00', to = '05:00', days = ['mon']", "Mon 9am-5am", &[(9, 29)]),
+            ("from = '22:00', to = '00:00', days = ['sun']", "Sun 22:00-24:00", &[(166, 168)]),
+            ("from = '22:00', to = '06:00', days = ['sun']", "Sun 22:00-06:00 UTC", &[(166, 168), (0, 6)]),
         ] {
-            assert_eq!(text.parse(), Ok(Rate(rate)), "{text}");
+            let open: Vec<_> =
+                schedule(fields).iter().map(|(open, _)| (open.start / 3_600, open.end / 3_600)).collect();
+            assert_eq!(open, hours, "{fields}");
+            assert_eq!(schedule(fields), schedule(&format!("window = '{window}'")));
         }
-        for text in
-            ["", "2", "2 MB", "MB/s", "2 MBps", "-1 MB/s", "1.2345 MB/s", "2. MB/s", "0 MB/s", "1 B/s"]
-        {
-            assert!(text.parse::<Rate>().is_err(), "{text}");
-        }
+        assert_eq!(schedule("from = '01:00', to = '02:00', days = []"), schedule("window = 'daily 1-2'"));
     }
 
     #[test]
@@ -383,22 +317,25 @@ mod tests {
         for (text, expected) in [
             ("upload = '2 MBps'", "`2 MBps` is not a rate: write it like `2 MB/s`"),
             ("upload = '0 MB/s'", "is too low"),
+            ("schedule = [{ from = '08:00', to = '24:01', upload = '1 MB/s' }]", "from 00:00 to 24:00"),
+            ("schedule = [{ from = '08:00', to = '08:00', upload = '1 MB/s' }]", "never opens"),
+            ("schedule = [{ from = '24:00', to = '08:00', upload = '1 MB/s' }]", "cannot begin at 24:00"),
+            ("schedule = [{ from = '08:00', to = '18:00' }]", "08:00-18:00 sets nothing"),
+            ("schedule = [{ from = '08:00', upload = '1 MB/s' }]", "give each entry a window"),
+            ("schedule = [{ window = '8-18', days = ['mon'], upload = '1 MB/s' }]", "beside it"),
             (
-                "schedule = [{ from = '8:00', to = '18:00', upload = '1 MB/s' }]",
-                "`8:00` is not a time of day",
+                "schedule = [{ window = 'Mon UTC', upload = '1 MB/s' }, { window = 'Wed UTC+1', upload = '1 MB/s' }]",
+                "in another time zone",
             ),
-            ("schedule = [{ from = '08:00', to = '24:01', upload = '1 MB/s' }]", "`24:01` is not a time"),
-            ("schedule = [{ from = '08:00', to = '08:00', upload = '1 MB/s' }]", "08:00 to 08:00 is empty"),
-            ("schedule = [{ from = '08:00', to = '18:00' }]", "08:00 to 18:00 sets nothing"),
             (
                 "schedule = [{ from = '08:00', to = '18:00', upload = '1 MB/s' },\n\
                  { from = '17:30', to = '19:00', upload = '1 MB/s' }]",
-                "the windows 08:00 to 18:00 and 17:30 to 19:00 overlap at 17:30",
+                "the windows daily 08:00-18:00 and daily 17:30-19:00 overlap",
             ),
             (
                 "schedule = [{ from = '22:00', to = '06:00', upload = '1 MB/s' },\n\
                  { from = '05:00', to = '07:00', days = ['mon'], upload = '1 MB/s' }]",
-                "overlap at 05:00",
+                "Mon 05:00-07:00 overlap",
             ),
             ("schedule = [{ from = '08:00', to = '18:00', day = 'mon' }]", "unknown field `day`"),
             ("clock = 'berlin'", "unknown variant `berlin`"),
@@ -414,10 +351,7 @@ mod tests {
         let summer = "schedule = [{ from = '00:00', to = '24:00', upload = '3 MB/s' }]";
         let config = read(summer).expect("a zone is known, or UTC is");
         assert_eq!(config.caps_at(at(3, 23, 59)).upload_bytes_per_second, Some(3_000_000));
-        let mut config =
-            read("clock = 'utc'\nschedule = [{ from = '08:00', to = '09:00', upload = '3 MB/s' }]")
-                .expect("valid");
-        config.zone = Some(TimeZone::fixed(jiff::tz::offset(2)));
+        let config = read("schedule = [{ window = '08:00-09:00 UTC+2', upload = '3 MB/s' }]").expect("valid");
         assert_eq!(config.caps_at(at(0, 6, 30)).upload_bytes_per_second, Some(3_000_000));
         assert_eq!(config.caps_at(at(0, 8, 30)).upload_bytes_per_second, None);
     }

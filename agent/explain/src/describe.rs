@@ -19,6 +19,7 @@ use groundswell_protocol::node::{DocumentName, Event, SignedBy};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_units::formatting::{count, micros};
 
 use gates::{clock_direction, describe_pin, lacks_budget, utc, waits_for_budget};
 
@@ -211,7 +212,7 @@ pub fn describe_instruction(instruction: Instruction) -> String {
 
 /// `1 node`, `2 nodes`.
 pub fn nodes(number: u32) -> String {
-    if number == 1 { "1 node".to_owned() } else { format!("{number} nodes") }
+    count(number, "node")
 }
 
 pub fn describe_blame(blame: Blame) -> &'static str {
@@ -234,17 +235,9 @@ pub fn describe_health_numbers(numbers: &HealthNumbers) -> String {
         summary.push_str(&format!(", {restarts} restarts"));
     }
     if slowest_micros > 0 {
-        summary.push_str(&format!(", slowest {}", format_micros(slowest_micros)));
+        summary.push_str(&format!(", slowest {}", micros(slowest_micros)));
     }
     summary
-}
-
-fn format_micros(micros: u32) -> String {
-    match micros {
-        0..1_000 => format!("{micros} µs"),
-        1_000..1_000_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),
-        _ => format!("{}.{} s", micros / 1_000_000, micros % 1_000_000 / 100_000),
-    }
 }
 
 pub fn describe_health(health: Health) -> &'static str {
@@ -349,7 +342,7 @@ pub fn describe_event(event: &Event) -> String {
         }
         Event::Policy { version } => format!("Policy {version} is active."),
         Event::Census { version, members } => {
-            format!("Census {version} is active: {members} member{}.", if *members == 1 { "" } else { "s" })
+            format!("Census {version} is active: {}.", count(*members, "member"))
         }
         Event::Conflict { what } => format!("Conflict: {what}."),
         Event::Cloned => {

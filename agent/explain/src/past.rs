@@ -7,7 +7,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_release::joining::admitted::Admitted;
-use groundswell_units::clock::unix_ms;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, span, when};
 
 pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
@@ -37,7 +37,7 @@ pub fn found_worse(record: &RolloutRecord) -> String {
 }
 
 pub fn times(record: &RolloutRecord) -> String {
-    let now = unix_ms() / 1000;
+    let now = unix_seconds();
     let at = |ms: u64| when(ms / 1000, now);
     match (record.began_unix_ms, record.ended_unix_ms) {
         (Some(began), Some(ended)) => {

@@ -4,7 +4,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::pin::{Machines, Pin};
 use groundswell_release::joining::admitted::Admitted;
-use groundswell_units::clock::unix_ms;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{truncated_list, when};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
@@ -25,7 +25,7 @@ pub struct Wording {
 impl Wording {
     /// Goes by the fleet's time while the agent compares clocks.
     pub fn of(status: &Status) -> Self {
-        let now = status.clock.now.unwrap_or_else(|| unix_ms() / 1000);
+        let now = status.clock.now.unwrap_or_else(|| unix_seconds());
         Self { now, zone: TimeZone::system(), names: Admitted::default() }
     }
 

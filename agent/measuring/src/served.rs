@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use groundswell_protocol::measure::Served;
 use groundswell_protocol::measure::budget::OVER_MAX_S;
 use groundswell_release::disk::{read_bounded, write_atomic};
-use groundswell_units::clock::unix_ms;
+use groundswell_units::clock::unix_seconds;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -109,7 +109,7 @@ impl ServedLog {
         let file = path.clone();
         let bytes = tokio::task::spawn_blocking(move || read_bounded(&file, FILE_BYTES_MAX).ok()).await;
         let text = String::from_utf8_lossy(&bytes.ok().flatten().unwrap_or_default()).into_owned();
-        let spans = Spans::from_text(&text, unix_ms() / 1000);
+        let spans = Spans::from_text(&text, unix_seconds());
         Self { path, opened: Instant::now(), spans, saved_at: 0, is_changed: false, saving: None }
     }
 
@@ -148,7 +148,7 @@ impl ServedLog {
             return;
         }
         self.saved_at = self.now();
-        let (path, text) = (self.path.clone(), self.spans.to_text(self.saved_at, unix_ms() / 1000));
+        let (path, text) = (self.path.clone(), self.spans.to_text(self.saved_at, unix_seconds()));
         self.saving = Some(tokio::task::spawn_blocking(move || {
             let written = write_atomic(&path, text.as_bytes(), 0o600);
             if let Some(problem) = written.as_ref().err().filter(|_| !failed_before) {

@@ -17,6 +17,7 @@ use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::Approval;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_protocol::trust::schedule::TimeZone;
@@ -421,8 +422,8 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
     lines.extend(crate::plan_file::gates::describe(plan));
     lines.push(format!(
         "a node tries it for {}, then must stay healthy for {} before it counts",
-        format_seconds(plan.trial_s),
-        format_seconds(plan.bake_s)
+        write_time(plan.trial_s),
+        write_time(plan.bake_s)
     ));
     lines.push(format!(
         "failures of {} ‰ of the open nodes hold it, of {} ‰ stop it (with four or more nodes, a stop needs two failures)",
@@ -430,8 +431,8 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
     ));
     lines.push(format!(
         "no progress for {} stops it; a node that does not begin within {} is replaced",
-        format_seconds(plan.hold_s),
-        format_seconds(plan.stage_s)
+        write_time(plan.hold_s),
+        write_time(plan.stage_s)
     ));
     if !plan.traffic.is_empty() {
         let (shares, kept) = (&plan.traffic, plan.keep_old_time().0 / 1_000);
@@ -471,25 +472,9 @@ fn escape_and_truncate(text: &str) -> String {
     if clean.chars().count() < text.chars().count() { format!("{clean}…") } else { clean }
 }
 
-pub(crate) fn format_seconds(number: u32) -> String {
-    match number {
-        n if n >= 7200 && n % 3600 == 0 => format!("{} h", n / 3600),
-        n if n >= 120 && n % 60 == 0 => format!("{} min", n / 60),
-        n => format!("{n} s"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_use_readable_units() {
-        for (number, expected) in [(2, "2 s"), (90, "90 s"), (600, "10 min"), (3600, "60 min"), (7200, "2 h")]
-        {
-            assert_eq!(format_seconds(number), expected);
-        }
-    }
 
     #[test]
     fn offsets_that_do_not_fit_their_name_are_pointed_out() {

@@ -9,6 +9,7 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_units::formatting::count;
 
 use crate::bundle::FleetBundle;
 
@@ -80,8 +81,7 @@ impl VerifiedRelease {
 impl fmt::Display for VerifiedRelease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = |keys: &[PublicKey]| keys.iter().map(PublicKey::short).collect::<Vec<_>>().join(", ");
-        let nodes = if self.members == 1 { "node" } else { "nodes" };
-        write!(f, "for {} {nodes}, signed by {}", self.members, names(&self.signed_by))?;
+        write!(f, "for {}, signed by {}", count(self.members as u64, "node"), names(&self.signed_by))?;
         match &self.withdrawn[..] {
             [] => Ok(()),
             withdrawn => write!(f, " ({} may no longer sign)", names(withdrawn)),

@@ -4,8 +4,9 @@ use clap::Args;
 use groundswell_cli::failure::{CliError, Code};
 use groundswell_cli::progress::ProgressDisplay;
 use groundswell_cli::screen::{CommandOutput, Screen, table};
-use groundswell_lab::bench::{CapAccuracy, measure_cap_accuracy, size};
+use groundswell_lab::bench::{CapAccuracy, measure_cap_accuracy};
 use groundswell_units::formatting::bytes;
+use groundswell_units::parse::size;
 
 /// Default caps, down to what a slow uplink needs.
 const CAPS: [&str; 4] = ["16KiB", "64KiB", "1MiB", "8MiB"];

@@ -11,6 +11,7 @@ use groundswell_lab::bench::{
     BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
 };
 use groundswell_units::formatting::bytes;
+use groundswell_units::formatting::micros;
 
 use super::setup::{blob_directory, require_root, stop_on_signal, this_program, unless_interrupted};
 
@@ -66,8 +67,8 @@ fn render(measured: &BackgroundLimitReport, screen: Screen) -> String {
         let more = (shared.p99_us * 100 / measured.alone.p99_us.max(1)).saturating_sub(100);
         [
             what.to_owned(),
-            milliseconds(shared.median_us),
-            milliseconds(shared.p99_us),
+            micros(shared.median_us),
+            micros(shared.p99_us),
             format!("{more} %"),
             format!("{} a second", bytes(shared.line_bytes_per_second)),
             format!("{} a second", bytes(shared.afterwards_bytes_per_second)),
@@ -85,8 +86,4 @@ fn render(measured: &BackgroundLimitReport, screen: Screen) -> String {
     let growth = if permille <= GOAL_PERMILLE { screen.good(&growth) } else { screen.bad(&growth) };
     let _ = writeln!(text, "Beside a publisher that yields, p99 latency is {growth}; the goal is 10 %.");
     text
-}
-
-fn milliseconds(microseconds: u64) -> String {
-    format!("{}.{} ms", microseconds / 1000, microseconds % 1000 / 100)
 }

@@ -1,9 +1,16 @@
-//! The wall clock, for timestamps.
+//! The wall clock, for timestamps. A clock that is set before 1970 reads 0.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
-/// The current Unix time in milliseconds; 0 if the clock is before 1970.
+/// The time since 1970-01-01 UTC.
+pub fn unix_time() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+pub fn unix_seconds() -> u64 {
+    unix_time().as_secs()
+}
+
 pub fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(unix_time().as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,5 +1,7 @@
 //! Formats counts, sizes, durations and lists for display.
 
+use std::fmt::Display;
+
 const DAY: u64 = 86_400;
 const TWO_DAYS: u64 = 2 * DAY;
 
@@ -42,9 +44,29 @@ pub fn span(ms: u64) -> String {
         10..120 => format!("{seconds} s"),
         120..7_200 if seconds.is_multiple_of(60) => format!("{} min", seconds / 60),
         120..7_200 => format!("{} min {} s", seconds / 60, seconds % 60),
-        7_200..172_800 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
-        _ => format!("{} days", seconds / 86_400),
+        7_200..TWO_DAYS => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{} days", seconds / DAY),
     }
+}
+
+/// [`span`] for latencies, which may be below a millisecond: `250 µs`, `12.3 ms`.
+pub fn micros(number: impl Into<u64>) -> String {
+    match number.into() {
+        micros @ 0..1_000 => format!("{micros} µs"),
+        micros @ 1_000..1_000_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),
+        micros => span(micros / 1_000),
+    }
+}
+
+/// [`span`] rounded to one unit, for estimates and narrow columns: `90 s`, `3 min`, `47 h`, `5 days`.
+pub fn roughly(seconds: u64) -> String {
+    let (unit, name) = match seconds {
+        0..120 => (1, "s"),
+        120..7_200 => (60, "min"),
+        7_200..TWO_DAYS => (3_600, "h"),
+        _ => (DAY, "days"),
+    };
+    format!("{} {name}", seconds.saturating_add(unit / 2) / unit)
 }
 
 /// [`span`] for a duration in seconds.
@@ -74,9 +96,14 @@ pub fn bar(done: u32, of: u32, width: u32) -> String {
     format!("[{}{}]", "#".repeat(filled), ".".repeat(width - filled))
 }
 
-/// At most `most` of `items`, and how many more there are.
-pub fn truncated_list(items: &[String], most: usize) -> String {
-    let shown = items.iter().take(most).cloned().collect::<Vec<_>>().join(", ");
+/// At most `most` of `items`, and how many more there are: `a, b and 3 more`.
+pub fn truncated_list(items: &[impl Display], most: usize) -> String {
+    truncated_join(items, ", ", most)
+}
+
+/// [`truncated_list`] for items that have commas of their own.
+pub fn truncated_join(items: &[impl Display], separator: &str, most: usize) -> String {
+    let shown = items.iter().take(most).map(ToString::to_string).collect::<Vec<_>>().join(separator);
     match items.len().saturating_sub(most) {
         0 => shown,
         more => format!("{shown} and {more} more"),
@@ -115,9 +142,16 @@ mod tests {
         ] {
             assert_eq!(span(ms), expected);
         }
+        assert_eq!([12_u64, 12_340, 9_300_000].map(micros), ["12 µs", "12.3 ms", "9.3 s"]);
+        assert_eq!([90, 200, DAY - 5, 7 * DAY - 5].map(roughly), ["90 s", "3 min", "24 h", "7 days"]);
         assert_eq!(when(100, 40), "in 60 s");
         assert_eq!(when(40, 100), "60 s ago");
         assert_eq!(when(365 * DAY, 3), "in 365 days");
+    }
+
+    #[test]
+    fn a_list_counts_what_it_leaves_out() {
+        assert_eq!([2, 3].map(|most| truncated_list(&["a", "b", "c"], most)), ["a, b and 1 more", "a, b, c"]);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use groundswell_simulator::scenario::file;
 use groundswell_simulator::shrink::{Failing, Settings, ShrinkProgress, shrink};
 use groundswell_simulator::swarm::{self, RunResult};
 use groundswell_simulator::world::World;
+use groundswell_units::parse;
 
 use super::extras::ExtrasArgs;
 use super::{CliError, print_line, runner, sizes};
@@ -35,14 +36,10 @@ pub(crate) struct Shrink {
     threads: Option<usize>,
 }
 
+/// A bare number is seconds.
 fn budget(text: &str) -> Result<Duration, String> {
-    let (number, factor) = match text.strip_suffix('m') {
-        Some(minutes) => (minutes, 60),
-        None => (text.strip_suffix('s').unwrap_or(text), 1),
-    };
-    let seconds =
-        number.parse::<u64>().map_err(|_| format!("{text:?} is not a duration: write 90s or 5m"))?;
-    Ok(Duration::from_secs(seconds.saturating_mul(factor)))
+    let time = text.parse().ok().map(Duration::from_secs).or_else(|| parse::duration(text));
+    time.ok_or_else(|| format!("{text:?} is not a duration: write 90s or 5m"))
 }
 
 impl Shrink {

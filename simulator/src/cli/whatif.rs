@@ -14,6 +14,8 @@ use groundswell_simulator::scenario::{Group, NODES_MAX, calendar, file, notation
 use groundswell_simulator::whatif::{
     Answer, PUBLISH_AT_MS, Percentiles, Question, Situation, leave_out_own_metrics, predict, read_roster,
 };
+use groundswell_units::clock::unix_seconds;
+use groundswell_units::formatting::{bytes, span};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::{CliError, print_json, print_line, roster, time_zones};
@@ -90,7 +92,7 @@ fn latency(text: &str) -> Result<u64, String> {
 
 impl WhatIf {
     pub(crate) fn answer(&self) -> Result<u8, CliError> {
-        let now = std::time::UNIX_EPOCH.elapsed().map_or(WALL_START, |since| since.as_secs());
+        let now = unix_seconds();
         let mut plan = read_plan(&self.plan, self.at.unwrap_or(now))?;
         let left_out = leave_out_own_metrics(&mut plan);
         let groups = match &self.fleet {
@@ -257,8 +259,8 @@ fn describe(question: &Question, left_out: &[Rule], nodes: u32, answers: &[Answe
             }
         ));
         for (name, spread, unit) in [
-            ("settled", &answer.milliseconds, duration as fn(u64) -> String),
-            ("skipped", &answer.skipped_ms, duration),
+            ("settled", &answer.milliseconds, span as fn(u64) -> String),
+            ("skipped", &answer.skipped_ms, span),
             ("exposed", &answer.exposed, |machines| format!("{machines} machines")),
             ("payload", &answer.payload_bytes, bytes),
             ("talk", &answer.talk_bytes, bytes),
@@ -280,22 +282,4 @@ fn format_percentiles(spread: &Percentiles, unit: fn(u64) -> String) -> String {
         unit(spread.p95),
         unit(spread.worst)
     )
-}
-
-fn duration(milliseconds: u64) -> String {
-    let seconds = milliseconds / 1000;
-    match seconds {
-        0..60 => format!("{seconds}.{} s", milliseconds % 1000 / 100),
-        60..3600 => format!("{} min {:02} s", seconds / 60, seconds % 60),
-        _ => format!("{} h {:02} min", seconds / 3600, seconds % 3600 / 60),
-    }
-}
-
-fn bytes(count: u64) -> String {
-    match count {
-        0..10_000 => format!("{count} B"),
-        10_000..10_000_000 => format!("{} KB", count / 1_000),
-        10_000_000..10_000_000_000 => format!("{} MB", count / 1_000_000),
-        _ => format!("{} GB", count / 1_000_000_000),
-    }
 }

@@ -5,6 +5,7 @@
 
 use std::marker::PhantomData;
 
+use groundswell_units::parse;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -33,51 +34,65 @@ const SIZES: [(&str, u64); 7] = [
 /// Units of share, in thousandths.
 const SHARES: [(&str, u64); 2] = [("%", 10), ("‰", 1)];
 
-/// A kind of quantity: its name, an example, and its units.
+/// A kind of quantity: its name, an example, how it is read, and the units in which it is written.
 pub struct Dimension {
     name: &'static str,
     example: &'static str,
+    /// Returns a number of the smallest unit.
+    parse: fn(&str) -> Option<u64>,
     units: &'static [(&'static str, u64)],
 }
 
-const TIME: Dimension = Dimension { name: "time", example: "5s, 250ms or 2h", units: &TIMES };
-const SIZE: Dimension = Dimension { name: "size", example: "20MB or 64KiB", units: &SIZES };
-const SHARE: Dimension = Dimension { name: "share", example: "10% or 5‰", units: &SHARES };
+const TIME: Dimension = Dimension {
+    name: "time",
+    example: "5s, 250ms or 2h",
+    parse: |text| parse::duration(text)?.as_micros().try_into().ok(),
+    units: &TIMES,
+};
+const SIZE: Dimension =
+    Dimension { name: "size", example: "20MB or 64KiB", parse: parse::size, units: &SIZES };
+const SHARE: Dimension =
+    Dimension { name: "share", example: "10% or 5‰", parse: parse_share, units: &SHARES };
+
+fn parse_share(text: &str) -> Option<u64> {
+    let (number, factor) =
+        SHARES.iter().find_map(|(unit, factor)| Some((text.trim_end().strip_suffix(unit)?, factor)))?;
+    number.trim_end().parse::<u64>().ok()?.checked_mul(*factor)
+}
 
 fn error_message(what: &str, nearest: Option<&str>) -> String {
     nearest.map_or_else(|| what.to_owned(), |near| format!("{what}{NEAREST}{near}"))
 }
 
 impl Dimension {
-    /// Parses a quantity and returns it as a whole number of `grain`.
+    /// Parses a quantity and returns it as a whole number of `grain`. A bare number is refused.
     fn read(&self, text: &str, grain: u64) -> Result<u64, String> {
         let (name, example) = (self.name, self.example);
         if let Some(positive) = text.strip_prefix('-') {
             return Err(error_message(&format!("a {name} cannot be negative"), Some(positive)));
         }
-        let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-        let (number, unit) = text.split_at(digits);
-        let wrong = |nearest: Option<&str>| error_message(&format!("not a {name}: write {example}"), nearest);
-        let Ok(number) = number.parse::<u64>() else { return Err(wrong(None)) };
-        let Some((_, factor)) = self.units.iter().find(|(word, _)| *word == unit.trim()) else {
-            let names: Vec<&str> = self.units.iter().map(|(word, _)| *word).collect();
-            let near = match unit.trim() {
-                "" => Some(self.smallest(grain)),
-                unit => {
-                    nearest(unit, &names).or_else(|| names.iter().copied().find(|n| unit.starts_with(*n)))
-                }
-            };
-            let near = near.map(|unit| format!("{number}{unit}"));
-            return Err(wrong(near.as_deref()));
+        let Some(value) = (self.parse)(text).filter(|_| text.trim().parse::<f64>().is_err()) else {
+            let near = self.suggestion(text, grain);
+            return Err(error_message(&format!("not a {name}: write {example}"), near.as_deref()));
         };
-        let value = number.checked_mul(*factor).ok_or_else(|| wrong(None))?;
         if value % grain != 0 {
-            let smallest =
-                self.units.iter().find(|(_, factor)| *factor == grain).map_or("", |(word, _)| *word);
+            let smallest = self.smallest(grain);
             let near = format!("{}{smallest}", (value / grain).max(1));
             return Err(error_message(&format!("this {name} is counted in whole {smallest}"), Some(&near)));
         }
         Ok(value / grain)
+    }
+
+    /// The same number with the unit that was probably meant.
+    fn suggestion(&self, text: &str, grain: u64) -> Option<String> {
+        let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
+        let number: u64 = text.strip_suffix(unit)?.parse().ok()?;
+        let names: Vec<&str> = self.units.iter().map(|(word, _)| *word).collect();
+        let near = match unit.trim() {
+            "" => self.smallest(grain),
+            unit => nearest(unit, &names).or_else(|| names.iter().copied().find(|n| unit.starts_with(*n)))?,
+        };
+        Some(format!("{number}{near}"))
     }
 
     /// The name of the unit equal to `grain`.
@@ -210,8 +225,7 @@ impl QuantityVisitor {
         if number < 0 {
             return E::custom(error_message(&format!("a {} cannot be negative", self.kind.name), None));
         }
-        let unit =
-            self.kind.units.iter().find(|(_, factor)| *factor == self.grain).map_or("", |(word, _)| *word);
+        let unit = self.kind.smallest(self.grain);
         let what = format!("a {} needs a unit: write {}", self.kind.name, self.kind.example);
         E::custom(error_message(&what, Some(&format!("{number}{unit}"))))
     }
@@ -505,13 +519,7 @@ mod tests {
 
     #[test]
     fn invalid_quantity_gets_a_suggestion() {
-        for (text, near) in [
-            ("-5s", Some("5s")),
-            ("5sec", Some("5s")),
-            ("5 S", Some("5s")),
-            ("soon", None),
-            ("5", Some("5ms")),
-        ] {
+        for (text, near) in [("-5s", Some("5s")), ("5sek", Some("5s")), ("soon", None), ("5", Some("5ms"))] {
             let message = TIME.read(text, 1000).expect_err(text);
             assert_eq!(message.split_once(NEAREST).map(|(_, near)| near), near, "{text}");
         }

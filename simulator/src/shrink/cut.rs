@@ -1,5 +1,7 @@
 //! Shrinking pass that removes steps, liars and releases: halves first, then quarters, down to single items.
 
+use groundswell_units::formatting;
+
 use super::{Failing, ShrinkCandidate, Shrinker};
 use crate::scenario::{Act, Goal, Scenario, Step, When};
 
@@ -76,9 +78,10 @@ fn remove_chunks(
                 let mut failing = shrinker.best.clone();
                 retain(&mut failing.scenario, &kept);
                 fix_first_step(&mut failing.scenario);
-                let count = end - begin;
-                let many = if count == 1 { "" } else { "s" };
-                ShrinkCandidate { failing, what: format!("{count} {what}{many} removed") }
+                ShrinkCandidate {
+                    failing,
+                    what: format!("{} removed", formatting::count((end - begin) as u64, what)),
+                }
             })
             .collect();
         // After a success, retry the same size: one removal can enable another.

@@ -1,8 +1,8 @@
-//! The driver's clocks: monotonic time for the core, and the wall clock for expiry alone.
+//! Monotonic time for the core.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use groundswell_protocol::time::{Time, UnixSeconds};
+use groundswell_protocol::time::Time;
 use tokio::time::Instant;
 
 /// Monotonic time since the agent's start.
@@ -24,9 +24,4 @@ impl Clock {
     pub(super) fn instant(self, time: Time) -> Instant {
         self.origin + Duration::from_millis(time.0.min(u64::from(u32::MAX) * 1_000))
     }
-}
-
-/// Unix time in seconds; 0 if the clock is set before 1970.
-pub(super) fn wall_clock() -> UnixSeconds {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

@@ -68,12 +68,13 @@ use groundswell_running::self_update::channel::Launched;
 use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::BlobStore;
 use groundswell_storage::store::journal::{Outcomes, WriteOutcome, Writer};
+use groundswell_units::clock::unix_seconds;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, interval, sleep_until};
 
 use self::backend::Request;
 use self::choice::Choices;
-use self::clock::{Clock, wall_clock};
+use self::clock::Clock;
 use self::components::Components;
 use self::feedback::Staged;
 use self::fetch::{FetchResult, Fetcher};
@@ -170,7 +171,7 @@ impl Agent {
         if let Some(record) = self.membership.guest_record() {
             self.feed(Input::Guest(record.labels.clone()));
         }
-        self.feed(Input::WallClock(wall_clock()));
+        self.feed(Input::WallClock(unix_seconds()));
         self.feed(Input::TrialsAtOnce(self.config.trials_at_once.get()));
         loop {
             let wake = self.node.next_deadline().map(|at| self.clock.instant(at));
@@ -393,7 +394,7 @@ impl Agent {
         for rollout in self.fetcher.receiving() {
             self.feed(Input::Receiving(rollout));
         }
-        self.feed(Input::WallClock(wall_clock()));
+        self.feed(Input::WallClock(unix_seconds()));
     }
 
     fn swarm(&self) -> SwarmView {

@@ -11,7 +11,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Event, SignedBy, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_storage::archive::Archive;
-use groundswell_units::clock::unix_ms;
+use groundswell_units::clock::{unix_ms, unix_seconds};
 
 use super::Agent;
 
@@ -67,7 +67,7 @@ impl History {
         let changes = status.rollouts.iter().any(|one| one.ending.is_none() || one.gates.my_wait.is_some());
         let pause = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
         let pin_ends = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until).min();
-        let pin_left = pin_ends.map(|until| Duration::from_secs(until.saturating_sub(unix_ms() / 1000)));
+        let pin_left = pin_ends.map(|until| Duration::from_secs(until.saturating_sub(unix_seconds())));
         let idle = IDLE_REFRESH_EVERY.min(pin_left.unwrap_or(Duration::MAX));
         let due_in =
             if changes || has_receivers || !status.behind.is_empty() { Duration::ZERO } else { idle };

@@ -12,12 +12,13 @@ use groundswell_config::FreeSpace;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::{read_json, write_json};
 use groundswell_running::service::Folders;
-use groundswell_units::clock::unix_ms;
-use groundswell_units::words::{list, roughly, size};
+use groundswell_units::clock::unix_seconds;
+use groundswell_units::formatting::{bytes, roughly};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::jobs::Surroundings;
+use super::record::summary;
 
 /// In the data folder.
 const FILE: &str = "disks.json";
@@ -104,7 +105,7 @@ fn measure_one(folder: &Path) -> io::Result<DiskView> {
 }
 
 fn describe(disk: &DiskView) -> String {
-    format!("the disk of {} has {} of {} free", disk.path, size(disk.free_bytes), size(disk.bytes))
+    format!("the disk of {} has {} of {} free", disk.path, bytes(disk.free_bytes), bytes(disk.bytes))
 }
 
 /// What is wrong with a disk, if anything.
@@ -116,7 +117,7 @@ pub(super) fn shortage(disk: &DiskView, wanted: Option<FreeSpace>) -> Option<Str
     };
     let more = match disk.full_in_s {
         Some(left) => format!("and at its pace is full in {}", roughly(left)),
-        None if disk.free_bytes < least => format!("which is less than {}", size(least)),
+        None if disk.free_bytes < least => format!("which is less than {}", bytes(least)),
         None if disk.free_inodes < disk.inodes / 100 * LOW_INODES_PERCENT => {
             format!("but room for only {} more files", disk.free_inodes)
         }
@@ -144,8 +145,8 @@ pub(super) fn check(
     let problems: Vec<String> =
         absent.chain(disks.iter().filter_map(|disk| shortage(disk, wanted))).collect();
     match problems.is_empty() {
-        true => Ok(list(&disks.iter().map(describe).collect::<Vec<_>>())),
-        false => Err(list(&problems)),
+        true => Ok(summary(&disks.iter().map(describe).collect::<Vec<_>>())),
+        false => Err(summary(&problems)),
     }
 }
 
@@ -165,7 +166,7 @@ pub(super) fn watch(
             let sample = move || {
                 let mut samples = samples.or_else(|| read_json(&file).ok()?).unwrap_or_default();
                 let mut disks = measure(folders.iter());
-                if samples.add(&mut disks, unix_ms() / 1_000) {
+                if samples.add(&mut disks, unix_seconds()) {
                     // On a full disk the trend lasts only until a restart.
                     let _ = write_json(&file, &samples, 0o600);
                 }
@@ -232,7 +233,7 @@ mod tests {
     fn a_disk_is_short_by_space_trend_or_files() {
         assert_eq!(shortage(&disk(6 * GB), None), None);
         for (disk, wanted, words) in [
-            (disk(4 * GB), None, "has 4.0 GB of 500.0 GB free, which is less than 5.0 GB"),
+            (disk(4 * GB), None, "has 4.00 GB of 500 GB free, which is less than 5.00 GB"),
             (disk(40 * GB), Some(FreeSpace::Percent(10)), "less than 50.0 GB"),
             (DiskView { full_in_s: Some(72 * HOUR), ..disk(40 * GB) }, None, "full in 3 days"),
             (DiskView { inodes: 1_000, free_inodes: 7, ..disk(40 * GB) }, None, "only 7 more files"),

@@ -17,7 +17,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::nearest::nearest;
 use groundswell_running::service::systemd::timers;
-use groundswell_units::clock::unix_ms;
+use groundswell_units::clock::unix_seconds;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -203,7 +203,7 @@ impl Maintenance {
             self.surroundings.documents.borrow().as_ref().map(|bundle| bundle.newest_policy().expires);
         MaintenanceView {
             jobs: self.jobs.values().map(|handle| handle.view.borrow().clone()).collect(),
-            warnings: warnings::find(policy, self.token_expires, &disks, unix_ms() / 1_000),
+            warnings: warnings::find(policy, self.token_expires, &disks, unix_seconds()),
             disks,
         }
     }

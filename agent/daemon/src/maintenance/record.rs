@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use groundswell_api::maintenance::{Outcome, Run, StartedBy};
 use groundswell_config::timetable::Progress;
 use groundswell_release::disk::{read_json, write_json};
+use groundswell_units::formatting::truncated_join;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "record.json";
@@ -67,4 +68,10 @@ impl JobRecord {
         self.runs.insert(0, run);
         self.runs.truncate(RUNS_MAX);
     }
+}
+
+/// What a run did or found, in one line.
+pub(super) fn summary(parts: &[String]) -> String {
+    const SHOWN: usize = 5;
+    truncated_join(parts, "; ", SHOWN)
 }

@@ -9,8 +9,8 @@ use groundswell_api::maintenance::{DiskView, JobView, Outcome, Run, RunAnswer, R
 use groundswell_config::JobConfig;
 use groundswell_config::timetable::Place;
 use groundswell_running::service::systemd::timers::Timer;
-use groundswell_units::clock::unix_ms;
-use groundswell_units::words::roughly;
+use groundswell_units::clock::{unix_ms, unix_seconds};
+use groundswell_units::formatting::roughly;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -47,10 +47,6 @@ struct Scheduler {
     timer_for: Option<(Slot, bool)>,
     /// Why the run that is due has not begun.
     waits: Option<String>,
-}
-
-fn now() -> u64 {
-    unix_ms() / 1_000
 }
 
 /// What the configuration alone says of a job.
@@ -132,10 +128,10 @@ impl Scheduler {
 
     /// Does what is due. Returns how long nothing is.
     async fn step(&mut self) -> Duration {
-        self.record.follow(self.job.timetable.to_string(), now());
+        self.record.follow(self.job.timetable.to_string(), unix_seconds());
         self.report_missed().await;
         self.save().await;
-        let Some(slot) = self.next_slot(now()) else { return SLEEP_MAX };
+        let Some(slot) = self.next_slot(unix_seconds()) else { return SLEEP_MAX };
         let begin = match self.set_timer(slot).await {
             true => slot.at + TIMER_WAIT_MAX.min((slot.until - slot.at).div_ceil(2)),
             false => slot.at,
@@ -146,7 +142,7 @@ impl Scheduler {
         if self.waits.is_some() {
             return TRIAL_POLL;
         }
-        if left.is_zero() && now() < slot.until {
+        if left.is_zero() && unix_seconds() < slot.until {
             if self.timer_for == Some((slot, true)) {
                 tracing::warn!(
                     "{} did not start its job, so the agent does: see `systemctl status`.",
@@ -160,7 +156,7 @@ impl Scheduler {
 
     /// One report covers all slots that have passed.
     async fn report_missed(&mut self) {
-        let now = now();
+        let now = unix_seconds();
         let Some(missed) = self.next_slot(0).filter(|slot| slot.until <= now) else { return };
         self.record.progress.since =
             self.next_slot(now).map_or(now, |slot| slot.round.min(now)).max(missed.at + 1);
@@ -184,7 +180,7 @@ impl Scheduler {
             let mut is_set = false;
             if !work::uses_systemd(&self.job) {
                 self.timer.remove().await;
-            } else if slot.at > now() + 1 {
+            } else if slot.at > unix_seconds() + 1 {
                 let set = self.timer.set(slot.at, &self.surroundings.socket).await;
                 is_set = set
                     .inspect_err(|error| {
@@ -198,7 +194,7 @@ impl Scheduler {
     }
 
     async fn answer(&mut self, request: RunRequest) -> RunResult {
-        let (now, obstacle) = (now(), work::obstacle(&self.job, &self.surroundings));
+        let (now, obstacle) = (unix_seconds(), work::obstacle(&self.job, &self.surroundings));
         let run = match (request.if_due, self.next_slot(now).filter(|slot| slot.at <= now), obstacle) {
             (false, _, Some(why)) => return Err(ActionError::Refused(why)),
             (false, _, None) => self.perform(StartedBy::Operator, None).await,
@@ -214,7 +210,7 @@ impl Scheduler {
 
     /// An operator's run has no slot, and leaves the timetable alone.
     async fn perform(&mut self, started_by: StartedBy, slot: Option<Slot>) -> Run {
-        let (began, clock) = (now(), Instant::now());
+        let (began, clock) = (unix_seconds(), Instant::now());
         (self.record.running, self.waits) = (Some((began, started_by)), None);
         if let Some(slot) = slot {
             self.record.progress.tried_round = Some(slot.round);
@@ -247,7 +243,7 @@ impl Scheduler {
         match slot {
             // Slots that began during the run are left out.
             Some(slot) => {
-                progress.since = progress.since.max(now());
+                progress.since = progress.since.max(unix_seconds());
                 progress.done_round = (outcome == Outcome::Ok).then_some(slot.round).or(progress.done_round);
             }
             None => self.waits = Some("an operator's run went on".to_owned()),
@@ -279,11 +275,11 @@ impl Scheduler {
     }
 
     fn publish(&self) {
-        let next = self.next_slot(now());
+        let next = self.next_slot(unix_seconds());
         self.channels.view.send_replace(JobView {
             next,
             timer: self.timer_for.filter(|(_, is_set)| *is_set).map(|_| self.timer.name()),
-            waits: self.waits.clone().filter(|_| next.is_some_and(|slot| slot.at <= now())),
+            waits: self.waits.clone().filter(|_| next.is_some_and(|slot| slot.at <= unix_seconds())),
             running_since: self.record.running.map(|(began, _)| began),
             runs: self.record.runs.clone(),
             succeeded: self.record.succeeded,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use groundswell_api::maintenance::{DiskView, Resource, Warning};
-use groundswell_units::words::roughly;
+use groundswell_units::formatting::roughly;
 
 use super::disks::shortage;
 

@@ -13,10 +13,11 @@ use groundswell_running::service::process::ProcessRunner;
 use groundswell_running::service::runner::{Program, Runner, RunnerKind};
 use groundswell_running::service::systemd::{self, timers};
 use groundswell_units::clock::unix_ms;
-use groundswell_units::words::{count, list, size};
+use groundswell_units::formatting::{bytes, count};
 use tokio_util::sync::CancellationToken;
 
 use super::jobs::{Request, Surroundings};
+use super::record::summary;
 use super::{disks, record, rotation};
 
 /// How often a job that waits for a trial looks whether it has ended.
@@ -118,7 +119,7 @@ impl Attempt<'_> {
         let left_out = pending.iter().map(|component| format!("{component}: left out, since it is on trial"));
         let all: Vec<String> = failed.into_iter().chain(left_out).chain(done).collect();
         match self.job.kind {
-            _ if !all.is_empty() => (outcome, list(&all)),
+            _ if !all.is_empty() => (outcome, summary(&all)),
             // Whoever set it up believes that something is saved.
             JobKind::Backup { .. } => (Outcome::Failed, NOTHING_SAVED.to_owned()),
             _ => (outcome, "there was nothing to do".to_owned()),
@@ -147,7 +148,7 @@ impl Attempt<'_> {
         Some(
             match self.surroundings.ask(|answer| Request::BackUp(component.clone(), request, answer)).await? {
                 BackupOutcome::Saved(snapshot) => {
-                    Step::Done(format!("snapshot {}, {}", snapshot.id, size(snapshot.bytes)))
+                    Step::Done(format!("snapshot {}, {}", snapshot.id, bytes(snapshot.bytes)))
                 }
                 BackupOutcome::NoState => Step::Idle,
                 BackupOutcome::OnTrial => Step::OnTrial,
@@ -167,10 +168,10 @@ impl Attempt<'_> {
             CleanRequest { component: Some(component.clone()), versions, age_ms, ..CleanRequest::default() };
         let report = self.surroundings.ask(|answer| Request::Clean(request, answer)).await?;
         Some(match report.versions.iter().filter(|version| version.removed).count() as u64 {
-            _ if !report.errors.is_empty() => Step::Failed(list(&report.errors)),
+            _ if !report.errors.is_empty() => Step::Failed(summary(&report.errors)),
             0 => Step::Idle,
             removed => {
-                Step::Done(format!("removed {}, {}", count(removed, "version"), size(report.freed_bytes)))
+                Step::Done(format!("removed {}, {}", count(removed, "version"), bytes(report.freed_bytes)))
             }
         })
     }
@@ -181,9 +182,9 @@ impl Attempt<'_> {
             .await
             .ok()?;
         Some(match rotated.files {
-            _ if !rotated.errors.is_empty() => Step::Failed(list(&rotated.errors)),
+            _ if !rotated.errors.is_empty() => Step::Failed(summary(&rotated.errors)),
             0 => Step::Idle,
-            files => Step::Done(format!("rotated {}, {}", count(files, "file"), size(rotated.bytes))),
+            files => Step::Done(format!("rotated {}, {}", count(files, "file"), bytes(rotated.bytes))),
         })
     }
 

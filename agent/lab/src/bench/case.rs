@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use groundswell_units::parse::size;
 use serde::{Serialize, Serializer};
 
 /// Each receiver costs a process and a network namespace.
@@ -118,14 +119,6 @@ fn parse_rate(text: &str) -> Result<Option<u64>, String> {
     }
     let rate = size(text).filter(|rate| *rate >= 1024);
     rate.map(Some).ok_or_else(|| format!("`{text}` is neither `none` nor at least 1KiB a second"))
-}
-
-/// Parses `64MiB`, `256KiB`, `1GiB` or `1000B` into bytes.
-#[must_use]
-pub fn size(text: &str) -> Option<u64> {
-    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("B", 0)];
-    let (digits, shift) = units.iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift)))?;
-    digits.parse::<u64>().ok().filter(|digits| *digits <= BYTES_MAX).map(|digits| digits << shift)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub use background_limit::{
     BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
 };
 pub use caps::{CapAccuracy, measure_cap_accuracy};
-pub use case::{CAP, Case, size};
+pub use case::{CAP, Case};
 pub use chart::draw;
 pub use contender::Contender;
 pub use node::run as run_node;

@@ -11,7 +11,6 @@ use std::io::{self, BufRead};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use groundswell_config::addresses::parse_address;
 use groundswell_network::courtesy::{BackgroundLimit, Uplink};
@@ -21,6 +20,7 @@ use groundswell_network::transfer::{Transfer, TransferEvent, TransferLimits, Wan
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_storage::store::blobs::{BlobStore, StoreLimits};
+use groundswell_units::clock::unix_time;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -188,8 +188,7 @@ async fn drain(from: &mut (impl AsyncReadExt + Unpin), task: &NodeTask) -> Resul
 }
 
 fn report_stored() {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    println!("stored {}", now.as_nanos());
+    println!("stored {}", unix_time().as_nanos());
 }
 
 /// Fails at the end of stdin, which means that the parent has exited.

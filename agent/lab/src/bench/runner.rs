@@ -5,9 +5,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
+use groundswell_units::clock::unix_time;
 use serde::Serialize;
 
 use super::case::Case;
@@ -106,7 +107,7 @@ impl Runner<'_> {
             // The publisher is seeding once it has announced itself.
             wait_for_lines(&lines, "announced", 1, self.stop)?;
         }
-        let began = now_ns();
+        let began = unix_time().as_nanos();
         for number in first..nodes {
             running.push(self.start(&network, number, &sender)?);
         }
@@ -299,10 +300,6 @@ fn machine_ticks() -> Option<(u64, u64)> {
 fn busy_between(before: (u64, u64), after: (u64, u64)) -> f64 {
     let (all, idle) = (after.0.saturating_sub(before.0).max(1), after.1.saturating_sub(before.1));
     1.0 - idle as f64 / all as f64
-}
-
-fn now_ns() -> u128 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "only displayed")]

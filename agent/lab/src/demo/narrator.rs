@@ -69,37 +69,3 @@ impl Drop for Narrator {
         self.clear_live_line();
     }
 }
-
-/// Formats bytes in decimal units: `812 B`, `4.2 MB`.
-pub(super) fn bytes(number: u64) -> String {
-    let mut unit = 1;
-    for name in ["B", "kB", "MB", "GB"] {
-        if number < unit * 1_000 || name == "GB" {
-            let tenths = number / (unit / 10).max(1);
-            return match name {
-                "B" => format!("{number} B"),
-                _ => format!("{}.{} {name}", tenths / 10, tenths % 10),
-            };
-        }
-        unit *= 1_000;
-    }
-    format!("{number} B")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_are_formatted_in_the_largest_fitting_unit() {
-        for (number, expected) in [
-            (0, "0 B"),
-            (999, "999 B"),
-            (1_000, "1.0 kB"),
-            (4_260_000, "4.2 MB"),
-            (u64::MAX, "18446744073.7 GB"),
-        ] {
-            assert_eq!(bytes(number), expected);
-        }
-    }
-}

@@ -1,9 +1,9 @@
 //! Checks the demo's measurements against its pass criteria, which the report calls promises.
 
+use groundswell_units::formatting::bytes;
 use serde::Serialize;
 
 use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
-use super::narrator::bytes;
 
 /// Copies of the payload that the publisher's agent may send.
 const PUBLISHER_COPIES_MAX: u64 = 2;

@@ -1,7 +1,7 @@
 //! An in-process publisher: builds a release, signs it and publishes it to an agent.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use groundswell_api::Client;
 use groundswell_api::client::{ClientError, ClientErrorKind};
@@ -21,6 +21,7 @@ use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::{PublishSummary, Recipient, publish};
 use groundswell_release::sign::sign;
+use groundswell_units::clock::unix_time;
 use tokio::runtime::Handle;
 
 /// How long documents of a fleet on loopback are valid.
@@ -48,8 +49,7 @@ pub struct Draft {
 
 /// Expiry time for a document created now.
 pub fn valid_until() -> UnixSeconds {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    (now + VALID_FOR).as_secs()
+    (unix_time() + VALID_FOR).as_secs()
 }
 
 /// Builds a release and signs it with the fleet directory's release key. Blocks.

@@ -8,10 +8,11 @@ use groundswell_protocol::rollout::roster::Roster;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_units::clock::unix_ms;
+use groundswell_units::formatting::bytes;
 use tokio::time::Instant;
 
 use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
-use super::narrator::{Narrator, bytes};
+use super::narrator::Narrator;
 use super::publisher::{client_problem, publish_to_agent};
 use super::testbed::{CounterSnapshot, Testbed};
 use super::timeline::{Milestone, Timeline, seconds};

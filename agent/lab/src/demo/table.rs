@@ -2,8 +2,9 @@
 
 use std::fmt::Write;
 
+use groundswell_units::formatting::bytes;
+
 use super::json::{DemoReport, ReleaseOutcome, ReleaseReport};
-use super::narrator::bytes;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Style {

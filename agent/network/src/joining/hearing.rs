@@ -14,7 +14,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::joining::{BadToken, Machine, Request};
 use groundswell_release::signed::Signed;
 use groundswell_storage::join_record::JoinRecord;
-use groundswell_units::clock::unix_ms;
+use groundswell_units::clock::unix_seconds;
 
 use super::Documents;
 use super::answer::Answer;
@@ -138,8 +138,8 @@ impl Hearing {
 
     fn check(&self, request: &Request) -> Result<(), BadToken> {
         match (self.bundle(), &self.record) {
-            (Some(bundle), _) => request.check(bundle.fleet(), bundle.newest_policy(), unix_ms() / 1_000),
-            (None, Some(record)) => request.check_against(&record.token, unix_ms() / 1_000),
+            (Some(bundle), _) => request.check(bundle.fleet(), bundle.newest_policy(), unix_seconds()),
+            (None, Some(record)) => request.check_against(&record.token, unix_seconds()),
             (None, None) => Err(BadToken::OtherFleet),
         }
     }

@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use groundswell_config::addresses::{Transport, transport_of};
+use groundswell_units::clock::unix_seconds;
 use libp2p::Multiaddr;
 use libp2p::core::transport::{ListenerId, TransportError};
 use libp2p::swarm::{Swarm, SwarmEvent};
@@ -22,8 +23,7 @@ const QUIC_UNTIL: u64 = 67_090_118_400;
 
 /// Whether the local clock is within the validity of QUIC certificates.
 pub(super) fn clock_is_plausible() -> bool {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    (QUIC_FROM..QUIC_UNTIL).contains(&now)
+    (QUIC_FROM..QUIC_UNTIL).contains(&unix_seconds())
 }
 
 /// The configured listen addresses and their state.

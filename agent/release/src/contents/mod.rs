@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_delta::{EntryKind, ListedKind, ReadAt, ReadTree, Reading};
 use groundswell_protocol::digest::Digest;
+use groundswell_units::formatting::truncated_list;
 
 use self::ignoring::{IGNORE_FILE, Ignoring};
 use crate::directory::ReleaseDirectory;
@@ -28,12 +29,7 @@ const KEY_FILE_BYTES_MAX: u32 = 1024;
 
 /// Names the first few.
 pub fn name_some(paths: &[String]) -> String {
-    let named: Vec<String> =
-        paths.iter().take(NAMED_MAX).map(|path| path.escape_debug().to_string()).collect();
-    match paths.len() - named.len() {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    }
+    truncated_list(&paths.iter().map(|path| path.escape_debug()).collect::<Vec<_>>(), NAMED_MAX)
 }
 
 /// `paths` are the files of `tree` that hold a key. No option overrides this.

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use groundswell_protocol::measure::{Unit, read_scaled, unit_factor};
+use groundswell_protocol::measure::read_scaled;
+use groundswell_units::parse;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
@@ -76,27 +77,23 @@ pub(super) fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> O
     u64::try_from(read_scaled(&text_of(value), |unit| factor(unit).map(i128::from))?).ok()
 }
 
-/// The factor of a unit of `kind`, in `millionths` of a second or byte. Agents read definitions too, so spellings that
-/// only plans have stay out.
-fn factor(unit: &str, kind: Unit, millionths: i128) -> Option<u64> {
-    let (factor, of) =
-        unit_factor(unit).filter(|_| !["secs", "mins", "hr", "hrs", "bytes"].contains(&unit))?;
-    u64::try_from(factor / millionths).ok().filter(|factor| of == Some(kind) && *factor > 0)
+/// The text, if it is one number with a unit that every agent knows. Older agents read signed definitions too, and the
+/// configuration after a rollback, so the other spellings of [`parse`] stay out.
+fn known_to_all_agents(value: &Value) -> Option<String> {
+    const NEWER: [&str; 8] = ["us", "µs", "μs", "secs", "mins", "hr", "hrs", "bytes"];
+    quantity(value, |unit| (!NEWER.contains(&unit) && unit.chars().all(char::is_alphabetic)).then_some(0))?;
+    Some(text_of(value))
 }
 
+/// In whole milliseconds.
 fn time(value: &Value) -> Result<Duration, String> {
-    let milliseconds = quantity(value, |unit| factor(unit, Unit::Seconds, 1_000));
+    let time = known_to_all_agents(value).filter(|text| text != "0").and_then(|text| parse::duration(&text));
+    let milliseconds = time.and_then(|time| time.as_millis().try_into().ok());
     milliseconds.map(Duration::from_millis).ok_or_else(|| format!("{value} is not a time: write a number and one unit in quotes, like \"200ms\", \"30s\" or \"5 min\""))
 }
 
-/// `M` is a power of two, as for systemd and Docker; `MB` is a power of ten.
 fn size(value: &Value) -> Result<u64, String> {
-    let bytes = quantity(value, |unit| match unit {
-        "" => Some(1),
-        // Here it cannot mean minutes.
-        "m" => Some(1 << 20),
-        _ => factor(unit, Unit::Bytes, 1_000_000),
-    });
+    let bytes = known_to_all_agents(value).and_then(|text| parse::size(&text));
     bytes.ok_or_else(|| format!("{value} is not a size: write it like \"256 MiB\" or \"1.5 GB\""))
 }
 

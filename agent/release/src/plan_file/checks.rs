@@ -8,6 +8,7 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::schedule::written::format_time;
 use groundswell_protocol::trust::schedule::{DAY, Schedule};
 use groundswell_protocol::trust::unavailable::machines;
+use groundswell_units::formatting::truncated_list;
 
 use super::estimate::estimate;
 use super::fleet::Fleet;
@@ -57,16 +58,14 @@ struct Check<'a> {
     warnings: Vec<String>,
 }
 
-fn listed(names: &[&str]) -> String {
-    let more = if names.len() > NAMED_MAX { ", …" } else { "" };
-    format!("{}{more}", names[..names.len().min(NAMED_MAX)].join(", "))
-}
-
 fn suggest(written: &str, names: &[&str], option: &str) -> String {
     match nearest(written, names) {
         Some(near) => format!("did you mean {near:?}?"),
         None => {
-            format!("write one of {}, or enrol machines with `swell fleet enrol {option}`", listed(names))
+            format!(
+                "write one of {}, or enrol machines with `swell fleet enrol {option}`",
+                truncated_list(names, NAMED_MAX)
+            )
         }
     }
 }
@@ -112,7 +111,7 @@ impl Check<'_> {
             }
         }
         if !unlisted.is_empty() {
-            let names = listed(&Vec::from_iter(unlisted));
+            let names = truncated_list(&Vec::from_iter(unlisted), NAMED_MAX);
             let why =
                 format!("`rings` does not list {names}, whose machines go with its last ring, {}", last.name);
             self.warn(Place::of("rings"), why);
@@ -148,7 +147,10 @@ impl Check<'_> {
         }
         self.refuse(
             Place::of("zone_times"),
-            format!("`zone_times` has no time zone for {}", listed(&Vec::from_iter(unnamed))),
+            format!(
+                "`zone_times` has no time zone for {}",
+                truncated_list(&Vec::from_iter(unnamed), NAMED_MAX)
+            ),
             "add them, or set one for all other zones, like time_zone = \"UTC\"",
         )
     }

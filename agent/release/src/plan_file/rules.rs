@@ -5,6 +5,7 @@ use std::path::Path;
 use groundswell_protocol::measure::rule::usual_rules;
 use groundswell_protocol::measure::{Metric, Objective, Rule, Test, read_seconds};
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::probe::ProbeAction;
 use toml::{Table, Value};
 
@@ -13,7 +14,6 @@ use crate::definition::Definition;
 use crate::diagnostics::describe_type_mismatch;
 use crate::nearest::nearest;
 use crate::problem::Problem;
-use crate::review::format_seconds;
 
 const RULE_FIELDS: [&str; 11] = [
     "metric",
@@ -147,12 +147,12 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
     let wave_s = plan.trial_s.saturating_add(plan.bake_s);
     let slow = plan.rules.iter().filter(|rule| rule.judges_machines() && rule.for_s > wave_s);
     let slow: Vec<String> =
-        slow.map(|rule| format!("{} ({})", rule.metric, format_seconds(rule.for_s))).collect();
+        slow.map(|rule| format!("{} ({})", rule.metric, write_time(rule.for_s))).collect();
     if !slow.is_empty() {
         warnings.push(format!(
             "trial and bake take {}, less than the `for` of {}: a wave waits longer only while a machine is beyond \
              the limit, so later trouble does not hold it",
-            format_seconds(wave_s),
+            write_time(wave_s),
             slow.join(", ")
         ));
     }

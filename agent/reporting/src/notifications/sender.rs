@@ -12,7 +12,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_release::disk::{read_json, write_atomic};
-use groundswell_units::clock::unix_ms;
+use groundswell_units::clock::{unix_ms, unix_seconds};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
@@ -173,7 +173,7 @@ impl Notifier {
             }
             _ => open.is_unanswered_rollback(status),
         };
-        let current = notice::conditions(status, running, config.lost_after, unix_ms() / 1000);
+        let current = notice::conditions(status, running, config.lost_after, unix_seconds());
         stored.outbox.update(current, stays, &config.receivers, now);
         stored.observed_unix_ms = unix_ms();
         if is_first || stored.outbox != before {
@@ -184,7 +184,7 @@ impl Notifier {
     pub fn views(&self) -> Vec<ReceiverView> {
         let state = self.state();
         let view = |receiver: &Receiver| {
-            state.stored.outbox.view(receiver, receiver.is_quiet(unix_ms() / 1000), state.now())
+            state.stored.outbox.view(receiver, receiver.is_quiet(unix_seconds()), state.now())
         };
         state.config.receivers.iter().map(view).collect()
     }
@@ -275,7 +275,7 @@ impl Notifier {
         while let Some((receiver, origin)) = self.receiver(&name) {
             let due = {
                 let state = self.state();
-                state.stored.outbox.due(&name, receiver.is_quiet(unix_ms() / 1000), state.now())
+                state.stored.outbox.due(&name, receiver.is_quiet(unix_seconds()), state.now())
             };
             if due.is_empty() {
                 tokio::time::sleep(POLL).await;

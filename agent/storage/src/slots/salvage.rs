@@ -11,7 +11,8 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+
+use groundswell_units::clock::unix_seconds;
 
 use super::disk;
 
@@ -28,9 +29,8 @@ pub(super) struct SalvageFolder {
 
 impl SalvageFolder {
     pub(super) fn of(directory: &Path, short: &str) -> Self {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         // The clock may have been set back, and the folder be there already.
-        let free = (now..).map(|moment| directory.join(format!("{moment:013}-{short}")));
+        let free = (unix_seconds()..).map(|moment| directory.join(format!("{moment:013}-{short}")));
         let folder = free.into_iter().find(|folder| folder.symlink_metadata().is_err());
         Self { folder: folder.expect("BUG: no unused folder name"), kept: 0 }
     }

@@ -30,9 +30,10 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use groundswell_release::disk::{parent, sync_directory};
+use groundswell_units::clock::unix_ms;
 
 use content::Content;
 pub use error::SnapshotError;
@@ -228,10 +229,8 @@ impl Snapshots {
     ) -> Result<Snapshot, SnapshotError> {
         let previous = self.ids()?.pop();
         let id = self.begin(previous).at(&self.root)?;
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         let mut snapshot =
-            Snapshot { id, version: version.to_owned(), reason, unix_ms, ..Snapshot::default() };
+            Snapshot { id, version: version.to_owned(), reason, unix_ms: unix_ms(), ..Snapshot::default() };
         fill(previous, &mut snapshot)?;
         let path = self.folder(id).join(SUMMARY);
         write_durably(&path, &serde_json::to_vec(&snapshot).at(&path)?).at(&path)?;

@@ -87,7 +87,7 @@ async fn the_four_jobs_do_their_work() {
 
     assert_eq!(story.run_job("check-disks").await.outcome, Outcome::Failed);
     story.until_status("failed  job check-disks").await;
-    story.until_status("warning the policy that names the fleet's keys expires in 24 hours").await;
+    story.until_status("warning the policy that names the fleet's keys expires in 24 h").await;
     let metrics = story.fleet.client(0).metrics().await.expect("metrics");
     for line in [
         r#"maintenance_runs_total{name="backup",outcome="ok"} 3"#,

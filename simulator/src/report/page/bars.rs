@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::html::{bytes, count, duration, px};
+use groundswell_units::formatting::{self, bytes};
+
+use super::html::{count, px};
 use super::scale::{LEFT, WIDTH};
 use crate::report::trace::{FrameKind, Histogram, Trace};
 
@@ -112,8 +114,12 @@ fn draw_histogram(out: &mut String, text: &str, histogram: &Histogram, top: u64,
         let x = log_x(micros, decades);
         let _ = write!(out, "<path class=\"{class}\" d=\"M{x} {}V{}\"/>", top + 4, base + 3);
     }
-    let figures =
-        [duration(half), duration(most_of), duration(histogram.longest_micros()), count(histogram.total())];
+    let figures = [
+        formatting::micros(half),
+        formatting::micros(most_of),
+        formatting::micros(histogram.longest_micros()),
+        count(histogram.total()),
+    ];
     for ((x, _), figure) in COLUMNS.into_iter().zip(figures) {
         let _ = write!(
             out,

@@ -2,7 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::html::{Escaped, duration};
+use groundswell_units::formatting;
+
+use super::html::Escaped;
 use crate::report::trace::{CausalLink, Causation, Chain};
 
 pub(super) fn draw(out: &mut String, chain: &Chain) {
@@ -24,7 +26,7 @@ fn folded(links: &[CausalLink]) -> Vec<(CausalLink, Option<String>)> {
             (Causation::SameNode(micros), Some((before, sent @ None)))
                 if only_sends && before.actions.iter().any(|action| action.starts_with("signs its ")) =>
             {
-                *sent = Some(format!("sends it {} later, once it is durable", duration(micros)));
+                *sent = Some(format!("sends it {} later, once it is durable", formatting::micros(micros)));
             }
             _ => folded.push((link.clone(), None)),
         }
@@ -45,8 +47,8 @@ fn list(out: &mut String, chain: &Chain) {
     for (index, (link, sent)) in links.iter().enumerate() {
         let (class, cause) = match link.causation {
             Causation::Beginning => ("start", String::new()),
-            Causation::Message(micros) => ("message", format!("↘ {} later", duration(micros))),
-            Causation::SameNode(micros) => ("memory", format!("↓ {} later", duration(micros))),
+            Causation::Message(micros) => ("message", format!("↘ {} later", formatting::micros(micros))),
+            Causation::SameNode(micros) => ("memory", format!("↓ {} later", formatting::micros(micros))),
         };
         let last = if index + 1 == links.len() { " last" } else { "" };
         let who = link.node.map_or("the world".to_owned(), |node| format!("machine {node}"));

@@ -69,41 +69,6 @@ pub(super) fn count(number: u64) -> String {
     grouped
 }
 
-/// Formats `thousandths` of a unit to three significant digits.
-fn three_digits(thousandths: u64) -> String {
-    match thousandths {
-        0..10_000 => format!("{}.{:02}", thousandths / 1000, thousandths % 1000 / 10),
-        10_000..100_000 => format!("{}.{}", thousandths / 1000, thousandths % 1000 / 100),
-        _ => count(thousandths / 1000),
-    }
-}
-
-pub(super) fn bytes(number: u64) -> String {
-    let mut unit = 1_u64;
-    for name in ["B", "kB", "MB", "GB", "TB"] {
-        if number < unit.saturating_mul(1000) || name == "TB" {
-            return if unit == 1 {
-                format!("{number} B")
-            } else {
-                format!("{} {name}", three_digits(number / (unit / 1000)))
-            };
-        }
-        unit = unit.saturating_mul(1000);
-    }
-    format!("{number} B")
-}
-
-pub(super) fn duration(micros: u64) -> String {
-    let seconds = micros / 1_000_000;
-    match micros {
-        0..1_000 => format!("{micros} µs"),
-        1_000..1_000_000 => format!("{} ms", three_digits(micros)),
-        1_000_000..120_000_000 => format!("{}.{} s", seconds, micros % 1_000_000 / 100_000),
-        120_000_000..7_200_000_000 => format!("{} min {:02} s", seconds / 60, seconds % 60),
-        _ => format!("{} h {:02} min", seconds / 3600, seconds % 3600 / 60),
-    }
-}
-
 /// A count followed by the singular or plural noun.
 pub(super) fn pluralise(number: u64, one: &str, more: &str) -> String {
     format!("{} {}", count(number), if number == 1 { one } else { more })
@@ -122,12 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_have_units_and_three_digits() {
+    fn counts_are_grouped_by_thousands() {
         assert_eq!(count(1_234_567), "1\u{202f}234\u{202f}567");
-        assert_eq!((bytes(999).as_str(), bytes(6_715_916).as_str()), ("999 B", "6.71 MB"));
-        assert_eq!((bytes(45_000).as_str(), bytes(792_000).as_str()), ("45.0 kB", "792 kB"));
-        let long: Vec<String> =
-            [12, 12_340, 312_000, 9_300_000, 190_000_000, 9_000_000_000].map(duration).into();
-        assert_eq!(long, ["12 µs", "12.3 ms", "312 ms", "9.3 s", "3 min 10 s", "2 h 30 min"]);
     }
 }

@@ -2,14 +2,12 @@
 
 use std::fmt::Write as _;
 
-use super::html::{Escaped, bytes, count, duration, pluralise};
+use groundswell_units::formatting::{bytes, micros, span};
+
+use super::html::{Escaped, count, pluralise};
 use crate::checkers::Property;
 use crate::report::trace::{RolloutHistory, Trace};
 use crate::report::{EXIT_OK, EXIT_UNSAFE, Outcome};
-
-fn span(milliseconds: u64) -> String {
-    duration(milliseconds.saturating_mul(1000))
-}
 
 /// The overall result as CSS class, symbol and text.
 fn verdict(outcome: &Outcome) -> (&'static str, &'static str, String) {
@@ -35,7 +33,7 @@ fn describe_rollout(outcome: &Outcome, history: Option<&RolloutHistory>) -> Stri
     let since = history.published.map(|(at, _)| at);
     let end = match &history.end {
         Some(end) => {
-            let after = duration(end.at.0.saturating_sub(since.unwrap_or_default().0));
+            let after = micros(end.at.0.saturating_sub(since.unwrap_or_default().0));
             match &end.stopped {
                 Some(why) => format!("{version} was stopped {after} after it was published: {why}."),
                 None => format!("{version} was done {after} after it was published."),
