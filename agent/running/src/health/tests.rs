@@ -92,9 +92,14 @@ async fn serve_fixed(head: &'static str, filler: usize) -> u16 {
 }
 
 #[tokio::test]
-async fn an_http_probe_passes_on_200_however_long_the_answer_is() {
+async fn an_http_probe_passes_on_200_however_sloppy_or_long_the_answer_is() {
     for head in [
         "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok",
+        "HTTP/1.0 200 OK\r\n\r\nok",
+        "HTTP/1.1 200\r\n\r\n",
+        "HTTP/1.0 200 OK\nServer: a script\n\nok\n",
+        "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\n\r\n",
+        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nno chunk",
         // Gigabytes are promised, and sent for as long as somebody reads.
         "HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n",
     ] {
@@ -181,6 +186,14 @@ async fn an_http_probe_fails_at_its_threshold_and_says_why() {
     let report = TestMonitor::start(vec![get(port)], bare_target(slot.path())).until(Health::Unhealthy).await;
     assert_eq!(report.note, "GET /health answered 500, 2 times in a row");
     assert_eq!((report.numbers.failed, report.numbers.failed_in_a_row), (2, 2));
+}
+
+#[tokio::test]
+async fn an_error_whose_body_stalls_fails_by_its_status() {
+    let port = serve_fixed("HTTP/1.0 503 Busy\n\nloading", 0).await;
+    let slot = slot();
+    let report = TestMonitor::start(vec![get(port)], bare_target(slot.path())).until(Health::Unhealthy).await;
+    assert!(report.note.starts_with("GET /health answered 503"), "{}", report.note);
 }
 
 #[tokio::test]
