@@ -1,7 +1,7 @@
 //! Many small blobs in one request: for each its digest, its length in 8 bytes (little-endian), and its bytes.
 
-use axum::body::Bytes;
 use groundswell_protocol::digest::Digest;
+use hyper::body::Bytes;
 
 /// In bytes.
 pub const BODY_MAX: usize = 16 << 20;

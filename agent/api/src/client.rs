@@ -9,25 +9,23 @@ mod stored;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
+use groundswell_http::client::{self, Answer};
+use groundswell_http::{Body, Stream};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::{BUNDLE_MAX, decode_facts};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
+use hyper::body::Bytes;
 use hyper::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, DuplexStream};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_util::either::Either;
 use tokio_util::io::ReaderStream;
 
 use crate::batch;
@@ -49,6 +47,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Bytes of a blob that are read at once.
 const UPLOAD_CHUNK: usize = 256 * 1024;
+const BUFFER_MAX: usize = 400 << 10;
 
 /// A client of the agent behind one socket.
 #[derive(Clone, Debug)]
@@ -99,11 +98,11 @@ impl ClientError {
         Self { kind, what: what.to_owned(), why: why.into(), todo: todo.to_owned() }
     }
 
-    fn interrupted(why: impl Into<String>) -> Self {
+    fn interrupted(error: &std::io::Error) -> Self {
         Self::new(
             ClientErrorKind::AgentFailure,
             "the agent's response was interrupted",
-            why,
+            error.to_string(),
             "look at the agent's log; if it was stopped meanwhile, start it and try again",
         )
     }
@@ -139,13 +138,12 @@ impl Client {
     }
 
     pub async fn status(&self) -> Result<AgentStatus, ClientError> {
-        self.json(request(Method::GET, "/v1/status", Body::empty())).await
+        self.get("/v1/status").await
     }
 
     /// The rollout history, newest first. Empty for agents before 0.2.0.
     pub async fn rollouts(&self) -> Result<Vec<RolloutRecord>, ClientError> {
-        let asked: Result<RolloutsAnswer, _> =
-            self.json(request(Method::GET, "/v1/rollouts", Body::empty())).await;
+        let asked: Result<RolloutsAnswer, _> = self.get("/v1/rollouts").await;
         match asked {
             Err(error) if error.kind == ClientErrorKind::NotFound => Ok(Vec::new()),
             answer => answer.map(|answer| answer.rollouts),
@@ -155,8 +153,7 @@ impl Client {
     /// Streams buffered events numbered above `after` (0 for all), then live ones until the agent stops.
     pub async fn events(&self, after: u64) -> Result<EventReader, ClientError> {
         let path = format!("/v1/events?after={after}");
-        let response = self.send(request(Method::GET, &path, Body::empty()), ANSWER_TIMEOUT).await?;
-        Ok(EventReader { body: response.into_body(), buffer: Vec::new() })
+        self.lines(&path).await.map(EventReader)
     }
 
     /// Submits a signed fact. Fails with `Refused` and the violated rule if the node rejects it.
@@ -276,39 +273,44 @@ impl Client {
         String::from_utf8(bytes.into()).map_err(|error| ClientError::invalid_response(error.to_string()))
     }
 
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        self.json(request(Method::GET, path, Body::empty())).await
+    }
+
     async fn json<T: DeserializeOwned>(&self, request: Request<Body>) -> Result<T, ClientError> {
-        let bytes = self.bytes(request, ANSWER_MAX).await?;
-        serde_json::from_slice(&bytes).map_err(|error| ClientError::invalid_response(error.to_string()))
+        decode(&self.bytes(request, ANSWER_MAX).await?)
     }
 
     async fn bytes(&self, request: Request<Body>, max: usize) -> Result<Bytes, ClientError> {
-        let response = self.send(request, ANSWER_TIMEOUT).await?;
-        read_body(response.into_body(), max).await
+        read_body(self.send(request, ANSWER_TIMEOUT).await?, max).await
     }
 
-    /// Sends a request and turns a non-success status into an error.
-    async fn send(
+    async fn lines(&self, path: &str) -> Result<Lines, ClientError> {
+        let answer = self.send(request(Method::GET, path, Body::empty()), ANSWER_TIMEOUT).await?;
+        Ok(Lines { answer, buffer: Vec::new(), taken: 0 })
+    }
+
+    /// Sends a request and turns a non-success status into an error. Boxed, so that no caller compiles it again.
+    fn send(
         &self,
         request: Request<Body>,
         time_limit: Duration,
-    ) -> Result<Response<Incoming>, ClientError> {
-        let mut sender = self.connect().await?;
-        let answer = timeout(time_limit, sender.send_request(request));
-        let response = answer
-            .await
-            .map_err(|_| ClientError::timed_out(time_limit))?
-            .map_err(|error| ClientError::interrupted(error.to_string()))?;
-        if response.status().is_success() {
-            return Ok(response);
-        }
-        let status = response.status();
-        let body = read_body(response.into_body(), ERROR_MAX).await?;
-        Err(error_from_response(status, &body))
+    ) -> BoxFuture<'_, Result<Answer, ClientError>> {
+        Box::pin(async move {
+            let answer = timeout(time_limit, client::send(self.connect().await?, request, BUFFER_MAX))
+                .await
+                .map_err(|_| ClientError::timed_out(time_limit))?
+                .map_err(|error| ClientError::interrupted(&error))?;
+            match answer.status() {
+                status if status.is_success() => Ok(answer),
+                status => Err(error_from_response(status, &read_body(answer, ERROR_MAX).await?)),
+            }
+        })
     }
 
-    async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
-        let stream = match &self.endpoint {
-            Endpoint::Socket(socket) => Either::Left(Self::open(socket).await?),
+    async fn connect(&self) -> Result<Box<dyn Stream>, ClientError> {
+        match &self.endpoint {
+            Endpoint::Socket(socket) => Ok(Box::new(Self::open(socket).await?)),
             Endpoint::Tunnel(tunnel) => {
                 let (near, far) = tokio::io::duplex(UPLOAD_CHUNK);
                 tunnel.send(far).await.map_err(|_| {
@@ -319,17 +321,9 @@ impl Client {
                         "check that ssh to it works, and try again",
                     )
                 })?;
-                Either::Right(near)
+                Ok(Box::new(near))
             }
-        };
-        let (sender, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| ClientError::interrupted(error.to_string()))?;
-        // Connection errors surface through the request.
-        tokio::spawn(async move {
-            let _ = connection.await;
-        });
-        Ok(sender)
+        }
     }
 
     /// Connects to a socket. While the agent is being updated, it waits for the next one.
@@ -384,11 +378,37 @@ impl Client {
     }
 }
 
-/// The live stream of events.
-pub struct EventReader {
-    body: Incoming,
+/// The lines of an answer that may never end.
+struct Lines {
+    answer: Answer,
     buffer: Vec<u8>,
+    /// Bytes of `buffer` that were returned.
+    taken: usize,
 }
+
+impl Lines {
+    /// Cancel-safe. `name` says in an error what the lines are of.
+    async fn next(&mut self, name: &str) -> Result<Option<&[u8]>, ClientError> {
+        loop {
+            let start = self.taken;
+            if let Some(length) = self.buffer[start..].iter().position(|byte| *byte == b'\n') {
+                self.taken += length + 1;
+                return Ok(Some(&self.buffer[start..start + length]));
+            }
+            self.buffer.drain(..std::mem::take(&mut self.taken));
+            if self.buffer.len() > LINE_MAX {
+                return Err(ClientError::invalid_response(format!("a line of {name} is too long")));
+            }
+            match self.answer.next().await.map_err(|error| ClientError::interrupted(&error))? {
+                Some(bytes) => self.buffer.extend_from_slice(&bytes),
+                None => return Ok(None),
+            }
+        }
+    }
+}
+
+/// The live stream of events.
+pub struct EventReader(Lines);
 
 impl EventReader {
     /// Waits for the next line; `None` once the agent stops. Cancel-safe.
@@ -396,25 +416,14 @@ impl EventReader {
     /// # Errors
     /// `AgentFailure` if the agent disconnects or sends invalid data. Do not read further after an error.
     pub async fn next(&mut self) -> Result<Option<StreamLine>, ClientError> {
-        loop {
-            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.buffer.drain(..=end).collect();
-                match serde_json::from_slice(&line) {
-                    Ok(line) => return Ok(Some(line)),
-                    // A newer agent may send unknown kinds of event.
-                    Err(_) if is_event(&line) => continue,
-                    Err(error) => return Err(ClientError::invalid_response(error.to_string())),
-                }
-            }
-            if self.buffer.len() > LINE_MAX {
-                return Err(ClientError::invalid_response("a line of the event stream is too long"));
-            }
-            let Some(frame) = self.body.frame().await else { return Ok(None) };
-            if let Ok(bytes) = frame.map_err(|error| ClientError::interrupted(error.to_string()))?.into_data()
-            {
-                self.buffer.extend_from_slice(&bytes);
+        while let Some(line) = self.0.next("the event stream").await? {
+            match decode(line) {
+                // A newer agent may send unknown kinds of event.
+                Err(_) if is_event(line) => {}
+                decoded => return decoded.map(Some),
             }
         }
+        Ok(None)
     }
 
     /// Returns the next line if it has already arrived, so that a burst can be handled together.
@@ -448,17 +457,16 @@ fn request(method: Method, path: &str, body: Body) -> Request<Body> {
         .expect("BUG: paths are made here of plain characters")
 }
 
-async fn read_body(body: Incoming, max: usize) -> Result<Bytes, ClientError> {
-    let collected = timeout(BODY_TIMEOUT, Limited::new(body, max).collect())
-        .await
-        .map_err(|_| ClientError::timed_out(BODY_TIMEOUT))?;
-    collected.map(http_body_util::Collected::to_bytes).map_err(|error| {
-        if error.is::<LengthLimitError>() {
-            ClientError::invalid_response(format!("it is longer than {max} bytes"))
-        } else {
-            ClientError::interrupted(error.to_string())
-        }
-    })
+async fn read_body(mut answer: Answer, max: usize) -> Result<Bytes, ClientError> {
+    match timeout(BODY_TIMEOUT, answer.read(max)).await.map_err(|_| ClientError::timed_out(BODY_TIMEOUT))? {
+        Ok(body) if body.len() <= max => Ok(body.into()),
+        Ok(_) => Err(ClientError::invalid_response(format!("it is longer than {max} bytes"))),
+        Err(error) => Err(ClientError::interrupted(&error)),
+    }
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
+    serde_json::from_slice(bytes).map_err(|error| ClientError::invalid_response(error.to_string()))
 }
 
 fn error_from_response(status: StatusCode, body: &[u8]) -> ClientError {

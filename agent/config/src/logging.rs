@@ -74,11 +74,12 @@ pub fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
 /// Up to version 0.2 the agent was this one crate.
 const FORMER_CRATE: &str = "groundswell_agent";
 /// Those of its modules that log, and where they are now.
-const MOVED: [(&str, &str); 22] = [
+const MOVED: [(&str, &str); 23] = [
     ("access", "groundswell_storage::access"),
     ("audit", "groundswell_history::audit"),
     ("component", "groundswell_components"),
     ("control", "groundswell_daemon::control"),
+    ("control::server", "groundswell_http::server"),
     ("courtesy", "groundswell_network::courtesy"),
     ("driver", "groundswell_daemon::event_loop"),
     ("flags", "groundswell_components::flags"),

@@ -100,14 +100,6 @@ impl Drop for Share {
     }
 }
 
-/// Has the kernel end a connection whose client takes nothing of an answer for that long, which frees the answer.
-#[cfg(target_os = "linux")]
-pub fn end_when_unread(stream: &tokio::net::TcpStream, after: Duration) {
-    let milliseconds = u32::try_from(after.as_millis()).unwrap_or(u32::MAX);
-    // It fails only on a connection that has ended.
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(stream, milliseconds);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,25 @@
-//! Requests to other servers, and the memory that a listener may give to those that it receives.
+//! The agent's one HTTP client and its one HTTP server, both on hyper.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`client`] | one request over any stream |
+//! | [`post`], [`tls`], [`secret`] | a request to a configured URL, with its proxy, authorities and secrets |
+//! | [`server`] | accepts connections, answers them within limits, and ends them in order |
+//! | [`budget`] | the memory that a listener may give to requests and answers |
+//!
+//! Streams, bodies, handlers and futures are boxed at this boundary. Otherwise hyper's connection code, which is large
+//! and generic, would be compiled again for each user.
 
 pub mod budget;
+pub mod client;
 pub mod post;
 pub mod secret;
+pub mod server;
 pub mod tls;
+
+pub use axum_core::body::Body;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// What HTTP is spoken over: a socket, TLS or a tunnel.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}

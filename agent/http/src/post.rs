@@ -1,32 +1,29 @@
-//! One request over a connection of its own, usually a POST. Errors name the host alone, since a URL's path may be the secret.
+//! A request to a configured URL, usually a POST. Errors name the host alone, since a URL's path may be the secret.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1;
 use hyper::header::{
     AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT,
 };
-use hyper::{Method, Request, Response};
+use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
-use tokio_util::task::AbortOnDropHandle;
 use url::{Position, Url};
 
+use crate::client::{self, Answer};
 use crate::secret::Secret;
-use crate::tls;
+use crate::{Body, Stream, tls};
 
 /// For a whole request, and likewise for a mail or a command.
 pub const TIMEOUT: Duration = Duration::from_secs(15);
 /// Of an answer that is quoted in an error.
 const QUOTED_MAX: usize = 160;
+const BUFFER_MAX: usize = 64 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendError {
@@ -74,9 +71,6 @@ fn basic_authorization(url: &Url) -> Option<String> {
     (pair != ":").then(|| format!("Basic {}", data_encoding::BASE64.encode(&bytes)))
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
 /// An endpoint with its secrets read.
 pub struct Target {
     pub url: Url,
@@ -85,9 +79,6 @@ pub struct Target {
     /// Without this file, those of the system are trusted.
     pub authorities: Option<PathBuf>,
 }
-
-/// Dropping it closes the connection.
-pub type Connection = AbortOnDropHandle<hyper::Result<()>>;
 
 impl Endpoint {
     pub fn read(&self) -> Result<Target, String> {
@@ -120,7 +111,7 @@ impl Target {
         method: Method,
         more: (HeaderName, &'static str),
         body: Vec<u8>,
-    ) -> Result<(Response<Incoming>, Connection), String> {
+    ) -> Result<Answer, String> {
         let (url, is_plain) = (&self.url, self.url.scheme() == "http");
         let (host, path) = (
             &url[Position::BeforeHost..Position::AfterPort],
@@ -135,7 +126,7 @@ impl Target {
         request = basic_authorization(url)
             .into_iter()
             .fold(request, |request, login| request.header(AUTHORIZATION, login));
-        let mut request = request.body(Full::from(body)).map_err(|error| error.to_string())?;
+        let mut request = request.body(body.into()).map_err(|error| error.to_string())?;
         for (name, value) in &self.headers {
             request.headers_mut().insert(name, value.clone());
         }
@@ -151,19 +142,13 @@ impl Target {
     }
 
     async fn send(&self, content_type: &'static str, body: Vec<u8>) -> Result<(), SendError> {
-        let (answer, _connection) = self.ask(Method::POST, (CONTENT_TYPE, content_type), body).await?;
+        let mut answer = self.ask(Method::POST, (CONTENT_TYPE, content_type), body).await?;
         let status = answer.status();
         if status.is_success() {
             return Ok(());
         }
-        let retry_after =
-            answer.headers().get(RETRY_AFTER).and_then(|value| retry_after(value.to_str().ok()?));
-        let start = answer
-            .into_body()
-            .frame()
-            .await
-            .and_then(|frame| frame.ok()?.into_data().ok())
-            .unwrap_or_default();
+        let retry_after = answer.header(&RETRY_AFTER).and_then(|value| retry_after(&value));
+        let start = answer.next().await.ok().flatten().unwrap_or_default();
         let said = self.without_secrets(&String::from_utf8_lossy(&start));
         let said: String =
             said.split_whitespace().flat_map(|word| word.chars().chain([' '])).take(QUOTED_MAX).collect();
@@ -193,13 +178,13 @@ impl Target {
             let port = self.url.port_or_known_default().unwrap_or_default();
             let far = format!("{}:{port}", self.url.host_str().unwrap_or_default());
             let request =
-                with_proxy_login(Request::connect(&far).header(HOST, &far), proxy).body(Full::default());
-            let (answer, _connection) = exchange(stream, request.map_err(|error| error.to_string())?).await?;
+                with_proxy_login(Request::connect(&far).header(HOST, &far), proxy).body(Body::empty());
+            let answer = exchange(stream, request.map_err(|error| error.to_string())?).await?;
             if !answer.status().is_success() {
                 return Err(format!("the proxy answered {}", answer.status()));
             }
-            stream =
-                Box::new(TokioIo::new(hyper::upgrade::on(answer).await.map_err(|error| error.to_string())?));
+            let tunnel = hyper::upgrade::on(answer.into_response()).await;
+            stream = Box::new(TokioIo::new(tunnel.map_err(|error| error.to_string())?));
         }
         let name = ServerName::try_from(host_of(&self.url).to_owned()).map_err(|error| error.to_string())?;
         let authorities = self.authorities.clone();
@@ -225,16 +210,8 @@ fn with_proxy_login(request: hyper::http::request::Builder, proxy: &Url) -> hype
         .fold(request, |request, login| request.header(PROXY_AUTHORIZATION, login))
 }
 
-async fn exchange(
-    stream: Box<dyn Stream>,
-    request: Request<Full<Bytes>>,
-) -> Result<(Response<Incoming>, Connection), String> {
-    let failed = |error: hyper::Error| format!("no HTTP answer: {error}");
-    let mut builder = http1::Builder::new();
-    let handshake = builder.title_case_headers(true).max_buf_size(64 << 10).handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(failed)?;
-    let connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
-    Ok((sender.send_request(request).await.map_err(failed)?, connection))
+async fn exchange(stream: Box<dyn Stream>, request: Request<Body>) -> Result<Answer, String> {
+    client::send(stream, request, BUFFER_MAX).await.map_err(|error| format!("no HTTP answer: {error}"))
 }
 
 #[cfg(test)]

@@ -6,13 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flate2::write::MultiGzDecoder;
+use groundswell_http::Body;
+use groundswell_http::client::{self, Answer};
 use groundswell_protocol::measure::Missing;
-use hyper::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
+use hyper::Request;
+use hyper::header::{
+    ACCEPT, ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, USER_AGENT,
+};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-use url::{Host, Url};
+use url::{Host, Position, Url};
 
-use crate::http::{self, Answer};
 use crate::owner::{self, Process};
 use crate::page::Page;
 use crate::reader::{PAGE_MAX, Reader, too_large, too_slow};
@@ -20,6 +24,8 @@ use crate::{Endpoint, Failure, off_runtime, quote};
 
 const FORMATS: &str = "text/plain;version=0.0.4,application/openmetrics-text;version=1.0.0;q=0.5,*/*;q=0.1";
 const REDIRECTS_MAX: usize = 5;
+/// Longest response head in bytes, and the most that is read at once.
+const BUFFER_MAX: usize = 64 << 10;
 /// Bytes handed to a blocking thread at a time.
 const BATCH: usize = 128 << 10;
 /// How long the request is held back until a worker accepts, and how often that is looked at.
@@ -61,7 +67,7 @@ async fn follow(
     let mut address = endpoint.address;
     for _ in 0..=REDIRECTS_MAX {
         let (answer, process) = ask(address, &url, processes, accept_wait).await?;
-        let (status, location) = (answer.status, answer.header(&LOCATION));
+        let (status, location) = (answer.status(), answer.header(&LOCATION).unwrap_or_default());
         match status.as_u16() {
             200..300 => return Ok((answer, process)),
             300..=399 if !location.is_empty() => {}
@@ -118,8 +124,15 @@ async fn ask(
     let ends = (stream.peer_addr().map_err(refused)?, stream.local_addr().map_err(refused)?);
     // Before the request, because a server closes its end as soon as it has answered.
     let mut process = find_process(processes, ends, accept_wait).await;
-    let headers = [(ACCEPT, FORMATS), (ACCEPT_ENCODING, "identity")];
-    let answer = http::get(stream, url, &headers).await;
+    let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
+        .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
+        .header(USER_AGENT, "groundswell-metrics")
+        .header(CONNECTION, "close")
+        .header(ACCEPT, FORMATS)
+        .header(ACCEPT_ENCODING, "identity")
+        .body(Body::empty())
+        .map_err(|error| no_endpoint(&format!("it is no URL: {error}")))?;
+    let answer = client::send(Box::new(stream), request, BUFFER_MAX).await;
     let answer = answer.map_err(|error| no_endpoint(&format!("no HTTP answer: {error}")))?;
     if process.is_none() {
         // Some servers accept only when the request is there.
@@ -172,12 +185,17 @@ impl Decoder {
 async fn read(mut answer: Answer, reader: Reader) -> Result<Page, Failure> {
     let at = Instant::now();
     // Other types say little: many applications send metrics as their framework's default, text/html.
-    let format = answer.header(&CONTENT_TYPE).to_ascii_lowercase();
+    let format = answer.header(&CONTENT_TYPE).unwrap_or_default().to_ascii_lowercase();
     if format.contains("protobuf") {
         let why = "the answer is protobuf; let the exporter send Prometheus or OpenMetrics text";
         return Err(Failure::new(Missing::Malformed, why));
     }
-    if answer.header(&CONTENT_LENGTH).parse().is_ok_and(|length: u64| length > PAGE_MAX as u64) {
+    if answer
+        .header(&CONTENT_LENGTH)
+        .unwrap_or_default()
+        .parse()
+        .is_ok_and(|length: u64| length > PAGE_MAX as u64)
+    {
         return Err(too_large());
     }
     let broke_off =
@@ -194,7 +212,7 @@ async fn read(mut answer: Answer, reader: Reader) -> Result<Page, Failure> {
         Decoder::Plain(Box::new(reader))
     };
     let mut received = batch.len();
-    while batch.len() >= BATCH {
+    while batch.len() > BATCH {
         decoder = off_runtime(move || decoder.write(&batch).map(|()| decoder)).await?.map_err(undecodable)?;
         batch = answer.read(BATCH).await.map_err(broke_off)?;
         received += batch.len();

@@ -2,7 +2,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `http`, `fetch` | one bounded request; the page behind an endpoint |
+//! | `fetch` | the page behind an endpoint |
 //! | `line`, `selector` | the syntax of a page's line, and of a selector |
 //! | `conventions` | the names under which HTTP servers publish their requests |
 //! | `reader`, `page` | keep the series of a page that matter |
@@ -12,7 +12,6 @@
 
 mod conventions;
 mod fetch;
-mod http;
 mod line;
 mod owner;
 mod page;

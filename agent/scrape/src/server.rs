@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use groundswell_config::prometheus::PrometheusServer;
+use groundswell_http::client::Answer;
 use groundswell_http::post::{Endpoint, Target};
 use groundswell_http::secret::Secret;
 use groundswell_http::tls;
@@ -12,7 +13,6 @@ use hyper::header::{ACCEPT, LOCATION};
 use hyper::{Method, StatusCode};
 use url::Url;
 
-use crate::http::Answer;
 use crate::{Failure, quote, to_value};
 
 /// Bytes of an answer. One series needs a few hundred.
@@ -43,8 +43,7 @@ pub(crate) async fn query_trusting(
     let ask = async {
         let target = target(server, &url, authorities).map_err(|why| misconfigured(&why))?;
         let asked = target.ask(Method::GET, (ACCEPT, "application/json"), Vec::new()).await;
-        let (response, connection) = asked.map_err(|why| misconfigured(&why))?;
-        read(Answer::new(response, connection), &target).await
+        read(asked.map_err(|why| misconfigured(&why))?, &target).await
     };
     let result = tokio::time::timeout(timeout, ask).await.unwrap_or_else(|_| {
         let why = format!("no answer within {timeout:?}; check the server, or make the query cheaper");
@@ -79,9 +78,9 @@ fn misconfigured(cause: &str) -> Failure {
 
 async fn read(mut answer: Answer, target: &Target) -> Result<Value, Failure> {
     let said = |text: &str| quote(&target.without_secrets(text));
-    let status = answer.status;
+    let status = answer.status();
     if status.is_redirection() {
-        let to = quote(&answer.header(&LOCATION));
+        let to = quote(&answer.header(&LOCATION).unwrap_or_default());
         let why = format!("it redirects to {to}, which is not followed; put the final URL in agent.toml");
         return Err(Failure::new(Missing::Redirected, why));
     }
@@ -90,10 +89,8 @@ async fn read(mut answer: Answer, target: &Target) -> Result<Value, Failure> {
             "it answered {status}; check user:password@, `token` or the tenant in `headers` of `prometheus` in agent.toml"
         )));
     }
-    let body = answer
-        .read(ANSWER_MAX + 1)
-        .await
-        .map_err(|error| failed(&format!("the answer broke off: {error}")))?;
+    let body =
+        answer.read(ANSWER_MAX).await.map_err(|error| failed(&format!("the answer broke off: {error}")))?;
     if body.len() > ANSWER_MAX && status.is_success() {
         let why =
             format!("the answer is larger than {} KiB; make it one number with sum()", ANSWER_MAX >> 10);

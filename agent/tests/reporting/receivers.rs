@@ -2,12 +2,17 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
+use groundswell_http::server::{Handler, Limits, serve};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
+
+const LIMITS: Limits =
+    Limits { connections: 256, buffer: 64 << 10, head_time: Duration::from_secs(60), unread_time: None };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behaviour {
@@ -44,7 +49,7 @@ impl HttpServer {
             state: Arc::new(Mutex::new((Behaviour::Takes, Vec::new()))),
         };
         let router = axum::Router::new().fallback(Self::take).with_state(server.clone());
-        tokio::spawn(async { axum::serve(listener, router).await });
+        tokio::spawn(serve(listener, LIMITS, Handler::of_router(router), Default::default()));
         server
     }
 

@@ -19,12 +19,13 @@ impl Caller for Client {
             IMPORT_TIMEOUT,
         )
         .await;
-        let response = sent.map_err(|error| match error.kind {
+        let answer = sent.map_err(|error| match error.kind {
             ClientErrorKind::NotFound => {
                 io::Error::new(io::ErrorKind::Unsupported, "this needs agent 0.2.0 or later")
             }
             _ => io::Error::new(io::ErrorKind::NotConnected, error.why),
         })?;
-        Ok(Box::new(StreamReader::new(response.into_body().into_data_stream().map_err(io::Error::other))))
+        let body = answer.into_response().into_body();
+        Ok(Box::new(StreamReader::new(body.into_data_stream().map_err(io::Error::other))))
     }
 }

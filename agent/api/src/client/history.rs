@@ -2,10 +2,10 @@
 
 use std::io::Write;
 
-use axum::body::{Body, Bytes};
+use groundswell_http::Body;
 use groundswell_protocol::facts::RolloutId;
-use http_body_util::BodyExt;
 use hyper::Method;
+use hyper::body::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::timeout;
 
@@ -16,13 +16,14 @@ use crate::timeline::Step;
 impl Client {
     /// Copies the audit log as it is on the agent's disk. `NotFound` if the agent is too old to have one.
     pub async fn copy_audit_log(&self, out: &mut impl Write) -> Result<(), ClientError> {
-        let mut body =
-            self.send(request(Method::GET, "/v1/history", Body::empty()), ANSWER_TIMEOUT).await?.into_body();
-        while let Some(frame) =
-            timeout(ANSWER_TIMEOUT, body.frame()).await.map_err(|_| ClientError::timed_out(ANSWER_TIMEOUT))?
+        let mut answer =
+            self.send(request(Method::GET, "/v1/history", Body::empty()), ANSWER_TIMEOUT).await?;
+        while let Some(bytes) = timeout(ANSWER_TIMEOUT, answer.next())
+            .await
+            .map_err(|_| ClientError::timed_out(ANSWER_TIMEOUT))?
+            .map_err(|error| ClientError::interrupted(&error))?
         {
-            let frame = frame.map_err(|error| ClientError::interrupted(error.to_string()))?;
-            out.write_all(&frame.into_data().unwrap_or_default()).map_err(|error| {
+            out.write_all(&bytes).map_err(|error| {
                 let todo = "make room in the temporary folder, or set TMPDIR";
                 ClientError::new(
                     ClientErrorKind::Disk,
@@ -42,12 +43,7 @@ impl Client {
 
     /// All but the first `skipped` steps of a rollout since the agent started.
     pub async fn timeline(&self, rollout: RolloutId, skipped: usize) -> Result<Vec<Step>, ClientError> {
-        self.json(request(
-            Method::GET,
-            &format!("/v1/rollouts/{rollout}/timeline?skip={skipped}"),
-            Body::empty(),
-        ))
-        .await
+        self.get(&format!("/v1/rollouts/{rollout}/timeline?skip={skipped}")).await
     }
 
     /// Waits until a test message is delivered, or has failed.

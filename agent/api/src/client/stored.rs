@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
+use groundswell_http::Body;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::ArchivedRelease;
 use hyper::Method;
 
-use super::{Client, ClientError, read_body, request};
+use super::{Client, ClientError, decode, read_body, request};
 use crate::messages::ERROR_MAX;
 use crate::settings::{FlagList, SettingsView};
 use crate::snapshots::{SnapshotVerdict, SnapshotView};
@@ -18,21 +18,21 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 impl Client {
     /// The archived releases of a component, not verified. `NotFound` if the agent is too old to keep any.
     pub async fn releases(&self, component: &ComponentName) -> Result<Vec<ArchivedRelease>, ClientError> {
-        self.json(request(Method::GET, &format!("/v1/releases/{component}"), Body::empty())).await
+        self.get(&format!("/v1/releases/{component}")).await
     }
 
     /// The version that is active on the agent's machine.
     pub async fn settings(&self, component: &ComponentName) -> Result<SettingsView, ClientError> {
-        self.json(request(Method::GET, &format!("/v1/settings/{component}"), Body::empty())).await
+        self.get(&format!("/v1/settings/{component}")).await
     }
 
     pub async fn flags(&self) -> Result<FlagList, ClientError> {
-        self.json(request(Method::GET, "/v1/flags", Body::empty())).await
+        self.get("/v1/flags").await
     }
 
     /// The oldest first.
     pub async fn snapshots(&self, component: &ComponentName) -> Result<Vec<SnapshotView>, ClientError> {
-        self.json(request(Method::GET, &format!("/v1/snapshots/{component}"), Body::empty())).await
+        self.get(&format!("/v1/snapshots/{component}")).await
     }
 
     pub async fn verify_snapshot(
@@ -41,8 +41,7 @@ impl Client {
         id: u64,
     ) -> Result<SnapshotVerdict, ClientError> {
         let asked = request(Method::POST, &format!("/v1/snapshots/{component}/{id}/verify"), Body::empty());
-        let body = read_body(self.send(asked, SNAPSHOT_TIMEOUT).await?.into_body(), ERROR_MAX).await?;
-        serde_json::from_slice(&body).map_err(|error| ClientError::invalid_response(error.to_string()))
+        decode(&read_body(self.send(asked, SNAPSHOT_TIMEOUT).await?, ERROR_MAX).await?)
     }
 
     /// `Refused` if it is pinned, unless forced.

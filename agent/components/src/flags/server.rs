@@ -3,27 +3,24 @@
 //! `POST /ofrep/v1/evaluate/flags[/KEY]` asks all components, and of two with one key the first by name answers.
 //! `/COMPONENT` before that path asks only one.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::body::Bytes;
-use groundswell_http::budget::{Budget, end_when_unread};
+use groundswell_http::Body;
+use groundswell_http::budget::Budget;
+use groundswell_http::server::{self, Handler, Limits};
 use groundswell_protocol::digest::Digest;
 use groundswell_settings::flags::{Failure, Flag};
 use groundswell_units::clock::unix_ms;
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderValue, IF_NONE_MATCH};
-use hyper::server::conn::http1;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use percent_encoding::percent_decode_str;
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::{Flags, State};
@@ -43,7 +40,6 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECTIONS_MAX: u64 = 8_192;
 const BACKLOG: i32 = 4_096;
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub fn bind(address: std::net::SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
@@ -62,46 +58,31 @@ pub fn start(
     ready: impl Future<Output = ()> + Send + 'static,
     stop: CancellationToken,
 ) -> io::Result<()> {
+    let budget = Budget::new(MEMORY_MAX, SMALL);
+    let handler = Handler::new(move |request| {
+        let (flags, budget) = (Arc::clone(&flags), budget.clone());
+        async move { within(&budget, answer(&flags, &budget, request).await) }
+    });
     let serve = async move {
-        ready.await;
-        accept(tokio::net::TcpListener::from_std(listener)?, flags).await
+        stop.run_until_cancelled(ready).await;
+        server::serve(tokio::net::TcpListener::from_std(listener)?, limits(), handler, stop).await;
+        Ok(())
     };
     let thread = std::thread::Builder::new().name("flags".to_owned()).spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        if let Err(error) =
-            runtime.and_then(|runtime| runtime.block_on(stop.run_until_cancelled(serve)).transpose())
-        {
+        if let Err(error) = runtime.and_then(|runtime| runtime.block_on(serve)) {
             tracing::error!("Flags are not answered: {error}.");
         }
     });
     thread.map(drop)
 }
 
-async fn accept(listener: tokio::net::TcpListener, flags: Arc<Flags>) -> io::Result<()> {
+fn limits() -> Limits {
     // The other half of the descriptors is for rollouts.
     let most =
         getrlimit(Resource::Nofile).current.map_or(CONNECTIONS_MAX, |all| (all / 2).min(CONNECTIONS_MAX));
-    let permits = Arc::new(Semaphore::new(usize::try_from(most).unwrap_or(1)));
-    let budget = Budget::new(MEMORY_MAX, SMALL);
-    loop {
-        let permit = Arc::clone(&permits).acquire_owned().await.map_err(io::Error::other)?;
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let (flags, budget, _) = (Arc::clone(&flags), budget.clone(), stream.set_nodelay(true));
-        end_when_unread(&stream, TRANSFER_TIMEOUT);
-        tokio::spawn(async move {
-            let service = hyper::service::service_fn(|request| async {
-                Ok::<_, Infallible>(within(&budget, answer(&flags, &budget, request).await))
-            });
-            let mut builder = http1::Builder::new();
-            builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(HEAD_MAX);
-            // The client's own trouble.
-            let _ = builder.serve_connection(TokioIo::new(stream), service).await;
-            drop(permit);
-        });
-    }
+    let connections = usize::try_from(most).unwrap_or(1);
+    Limits { connections, buffer: HEAD_MAX, head_time: IDLE_TIMEOUT, unread_time: Some(TRANSFER_TIMEOUT) }
 }
 
 #[derive(Serialize)]
@@ -170,7 +151,7 @@ fn busy() -> Response<Vec<u8>> {
 }
 
 /// An answer takes memory until its client has read it.
-fn within(budget: &Budget, response: Response<Vec<u8>>) -> Response<Full<Bytes>> {
+fn within(budget: &Budget, response: Response<Vec<u8>>) -> Response<Body> {
     let mut share = budget.share();
     let response = if share.try_grow(response.body().capacity()) { response } else { busy() };
     response.map(|body| share.holding(body).into())

@@ -4,6 +4,10 @@
 //! exits. There is no keep-alive, so a version switch never cuts an idle connection. `/metrics` has the times of its
 //! answers to `/`, under OpenTelemetry's name for them.
 
+use groundswell_http::Body;
+use groundswell_http::server::{self, Handler, Limits};
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Response, StatusCode};
 use listenfd::ListenFd;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::family::Family;
@@ -16,23 +20,20 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
+use tokio_util::task::TaskTracker;
 
 /// The hidden subcommand of `swell` that must call [`run`].
 pub const DEMO_SERVICE_COMMAND: &str = "demo-service";
 /// Relative to the version's directory.
 const SETTINGS_FILE: &str = "service.toml";
 const SETTINGS_BYTES_MAX: u64 = 64 * 1024;
-/// Longest request head that is read.
-const HEAD_MAX: usize = 8 * 1024;
-/// Further connections wait in the listen backlog.
-const CONNECTIONS_MAX: usize = 512;
 /// Covers reading the request and writing the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+const LIMITS: Limits =
+    Limits { connections: 512, buffer: 8 << 10, head_time: CONNECTION_TIMEOUT, unread_time: None };
 
 /// Why the service could not start.
 #[derive(Debug, thiserror::Error)]
@@ -97,7 +98,7 @@ async fn serve(settings: Settings) -> Result<(), DemoServiceError> {
             let _ = writeln!(io::stderr(), "version {version} ends by itself, as its settings say");
             std::process::exit(1);
         }
-        outcome = accept_until(&mut terminate, listener, &service) => Ok(outcome?),
+        () = accept_until(&mut terminate, listener, Arc::clone(&service)) => Ok(()),
     }
 }
 
@@ -115,37 +116,30 @@ fn notify_ready() -> io::Result<()> {
     Ok(())
 }
 
-async fn accept_until(
-    terminate: &mut Signal,
-    listener: TcpListener,
-    service: &Arc<Service>,
-) -> io::Result<()> {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let permit = Arc::clone(&permits).acquire_owned().await.map_err(io::Error::other)?;
-        let stream = tokio::select! {
-            // Check the signal first: under load there is always another connection. The next version accepts those
-            // still queued.
-            biased;
-            _ = terminate.recv() => break,
-            accepted = listener.accept() => accepted.map(|(stream, _)| stream),
-        };
-        let Ok(stream) = stream else {
-            // Out of descriptors, or the client has already disconnected.
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            continue;
-        };
-        let service = Arc::clone(service);
-        tokio::spawn(async move {
-            // A slow or disconnected client affects only itself.
-            let _ = timeout(CONNECTION_TIMEOUT, service.answer(stream)).await;
-            drop(permit);
+async fn accept_until(terminate: &mut Signal, listener: TcpListener, service: Arc<Service>) {
+    let handler = Handler::new(move |request| {
+        let service = Arc::clone(&service);
+        async move { service.answer(request.method(), request.uri().path()).await }
+    });
+    let connections = TaskTracker::new();
+    let accepting = server::accept(listener, LIMITS, |stream, _, place| {
+        // It is not closed at the signal, since its one request may be on the way.
+        let never = Box::pin(std::future::pending());
+        let serving = server::serve_connection(Box::new(stream), LIMITS, handler.clone(), never);
+        connections.spawn(async move {
+            let _ = timeout(CONNECTION_TIMEOUT, serving).await;
+            drop(place);
         });
+    });
+    tokio::select! {
+        // Check the signal first: under load there is always another connection. The next version accepts those
+        // still queued.
+        biased;
+        _ = terminate.recv() => {}
+        () = accepting => {}
     }
-    drop(listener);
-    // Holding all permits means that every connection has finished or timed out.
-    let every = u32::try_from(CONNECTIONS_MAX).map_err(io::Error::other)?;
-    permits.acquire_many(every).await.map(drop).map_err(io::Error::other)
+    connections.close();
+    connections.wait().await;
 }
 
 struct Service {
@@ -157,7 +151,7 @@ struct Service {
     registry: Registry,
 }
 
-type Durations = Family<[(&'static str, &'static str); 1], Histogram>;
+type Durations = Family<[(&'static str, u16); 1], Histogram>;
 
 impl Service {
     fn new(settings: Settings) -> Self {
@@ -182,38 +176,28 @@ impl Service {
         }
     }
 
-    async fn answer(&self, mut stream: TcpStream) -> io::Result<()> {
-        let Some(head) = read_head(&mut stream).await? else { return Ok(()) };
-        let (status, body) = self.response(&head).await;
-        let response = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-            body.len()
-        );
-        stream.write_all(response.as_bytes()).await?;
-        stream.shutdown().await
-    }
-
-    async fn response(&self, head: &[u8]) -> (&'static str, String) {
-        let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
-        let line = String::from_utf8_lossy(line);
-        let mut words = line.split(' ');
-        let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        match (method, path) {
-            ("GET", "/") => self.work().await,
-            ("GET", "/metrics") => {
+    async fn answer(&self, method: &Method, path: &str) -> Response<Body> {
+        let (status, body) = match path {
+            _ if method != Method::GET => (StatusCode::METHOD_NOT_ALLOWED, "only GET\n".to_owned()),
+            "/" => self.work().await,
+            "/metrics" => {
                 let mut text = String::new();
                 // Writing to a string cannot fail.
                 let _ = encode(&mut text, &self.registry);
-                ("200 OK", text)
+                (StatusCode::OK, text)
             }
-            ("GET", "/health") if self.fails() => self.failure(),
-            ("GET", "/health") => ("200 OK", "ok\n".to_owned()),
-            ("GET", _) => ("404 Not Found", "not found\n".to_owned()),
-            _ => ("405 Method Not Allowed", "only GET\n".to_owned()),
-        }
+            "/health" if self.fails() => self.failure(),
+            "/health" => (StatusCode::OK, "ok\n".to_owned()),
+            _ => (StatusCode::NOT_FOUND, "not found\n".to_owned()),
+        };
+        let mut response = Response::new(body.into());
+        *response.status_mut() = status;
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response
     }
 
-    async fn work(&self) -> (&'static str, String) {
+    async fn work(&self) -> (StatusCode, String) {
         let (began, number) = (Instant::now(), self.requests.fetch_add(1, Ordering::Relaxed) + 1);
         if let Some(milliseconds) = self.settings.work_ms {
             tokio::time::sleep(Duration::from_millis(milliseconds)).await;
@@ -225,30 +209,19 @@ impl Service {
         let fails =
             self.fails() || self.settings.fail_every.is_some_and(|every| number.is_multiple_of(every));
         let (status, body) =
-            if fails { self.failure() } else { ("200 OK", format!("{}\n", self.settings.version)) };
-        let labels = [("http_response_status_code", &status[..3])];
+            if fails { self.failure() } else { (StatusCode::OK, format!("{}\n", self.settings.version)) };
+        let labels = [("http_response_status_code", status.as_u16())];
         self.durations.get_or_create(&labels).observe(began.elapsed().as_secs_f64());
         (status, body)
     }
 
-    fn failure(&self) -> (&'static str, String) {
-        ("500 Internal Server Error", format!("version {} has failed\n", self.settings.version))
+    fn failure(&self) -> (StatusCode, String) {
+        (StatusCode::INTERNAL_SERVER_ERROR, format!("version {} has failed\n", self.settings.version))
     }
 
     fn fails(&self) -> bool {
         self.settings.fail_after_ms.is_some_and(|age| self.started.elapsed() >= Duration::from_millis(age))
     }
-}
-
-/// Reads up to the blank line; `None` if the client disconnects first or sends too much.
-async fn read_head(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
-    let mut head = Vec::with_capacity(512);
-    while !head.ends_with(b"\r\n\r\n") {
-        if head.len() >= HEAD_MAX || stream.read_buf(&mut head).await? == 0 {
-            return Ok(None);
-        }
-    }
-    Ok(Some(head))
 }
 
 #[cfg(test)]

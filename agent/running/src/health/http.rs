@@ -2,11 +2,10 @@
 
 use super::endpoint::ProbeEndpoint;
 use super::note::{ProbeFailure, non_blank_lines, shorten};
-use http_body_util::{BodyExt, Empty};
-use hyper::body::{Bytes, Incoming};
+use groundswell_http::Body;
+use groundswell_http::client::{self, Answer};
+use hyper::Request;
 use hyper::header::{CONNECTION, HOST, LOCATION, USER_AGENT};
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -96,56 +95,32 @@ async fn send_request(
     target: &str,
 ) -> Result<HttpOutcome, ProbeFailure> {
     let title = shorten(target, LINE_MAX);
-    let broken = |error: hyper::Error| format!("GET {title} on {endpoint} broke off: {error}");
-    let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
-        .max_buf_size(HEAD_MAX)
-        .handshake(TokioIo::new(stream))
-        .await
-        .map_err(broken)?;
     let request = Request::get(target)
         .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
         .header(USER_AGENT, "groundswell-probe")
         .header(CONNECTION, "close")
-        .body(Empty::<Bytes>::new())
+        .body(Body::empty())
         .map_err(|error| format!("GET {title} cannot be asked: {error}"))?;
-    let exchange = async {
-        let response = sender.send_request(request).await.map_err(broken)?;
-        evaluate_response(&title, response).await
-    };
-    let transport = async {
-        // Connection errors surface through the exchange.
-        let _ = connection.await;
-        std::future::pending::<()>().await;
-    };
-    tokio::select! {
-        outcome = exchange => outcome,
-        () = transport => Err(format!("GET {title} on {endpoint} broke off").into()),
-    }
-}
-
-async fn evaluate_response(title: &str, response: Response<Incoming>) -> Result<HttpOutcome, ProbeFailure> {
-    let status = response.status().as_u16();
-    let location = response.headers().get(LOCATION);
-    match (status, location) {
+    let answer = client::send(Box::new(stream), request, HEAD_MAX).await;
+    let answer = answer.map_err(|error| format!("GET {title} on {endpoint} broke off: {error}"))?;
+    let status = answer.status().as_u16();
+    match (status, answer.header(&LOCATION)) {
         (200..300, _) => return Ok(HttpOutcome::Passes(None)),
-        (301 | 302 | 303 | 307 | 308, Some(location)) => {
-            return Ok(HttpOutcome::Redirects(String::from_utf8_lossy(location.as_bytes()).into_owned()));
-        }
+        (301 | 302 | 303 | 307 | 308, Some(location)) => return Ok(HttpOutcome::Redirects(location)),
         (300..400, _) => return Ok(HttpOutcome::Passes(Some(format!("GET {title} answered {status}")))),
         _ => {}
     }
-    let line = tokio::time::timeout(BODY_TIME, first_line(response.into_body())).await.ok().flatten();
+    let line = tokio::time::timeout(BODY_TIME, first_line(answer)).await.ok().flatten();
     let last_line = line.map(|line| shorten(&line, LINE_MAX));
     Err(ProbeFailure { why: format!("GET {title} answered {status}"), output: last_line })
 }
 
-async fn first_line(mut body: Incoming) -> Option<String> {
+async fn first_line(mut answer: Answer) -> Option<String> {
     let mut start = Vec::new();
-    while start.len() < BODY_MAX {
-        let Some(Ok(frame)) = body.frame().await else { break };
-        if let Some(data) = frame.data_ref() {
-            start.extend_from_slice(&data[..data.len().min(BODY_MAX - start.len())]);
-        }
+    while start.len() < BODY_MAX
+        && let Ok(Some(data)) = answer.next().await
+    {
+        start.extend_from_slice(&data[..data.len().min(BODY_MAX - start.len())]);
     }
     non_blank_lines(&start, start.len() == BODY_MAX).into_iter().next()
 }

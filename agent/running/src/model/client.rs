@@ -1,15 +1,14 @@
 //! One HTTP request to a server on this machine.
 
-use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use axum::body::{Body, Bytes, to_bytes};
+use groundswell_http::Body;
+use groundswell_http::client::{self, Answer};
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -39,17 +38,15 @@ impl AsyncWrite for LenientWriter {
 /// Of a head, and of what is read or written at once, on either side of the proxy.
 pub(super) const BUFFER_MAX: usize = 64 << 10;
 
-/// Each request has a connection of its own: a server may close an idle one just as it is used again.
-pub(super) async fn send(to: SocketAddr, request: Request<Body>) -> io::Result<Response<Incoming>> {
+async fn ask(to: SocketAddr, request: Request<Body>) -> io::Result<Answer> {
     let stream = TcpStream::connect(to).await?;
     stream.set_nodelay(true)?;
     let (reader, writer) = stream.into_split();
-    let stream = TokioIo::new(tokio::io::join(reader, LenientWriter(writer)));
-    let mut builder = hyper::client::conn::http1::Builder::new();
-    let (mut sender, connection) =
-        builder.max_buf_size(BUFFER_MAX).handshake(stream).await.map_err(explain)?;
-    tokio::spawn(connection.with_upgrades());
-    sender.send_request(request).await.map_err(explain)
+    client::send(Box::new(tokio::io::join(reader, LenientWriter(writer))), request, BUFFER_MAX).await
+}
+
+pub(super) async fn send(to: SocketAddr, request: Request<Body>) -> io::Result<Response<Incoming>> {
+    ask(to, request).await.map(Answer::into_response)
 }
 
 /// Fails for an answer of more than `bytes_max`.
@@ -57,11 +54,10 @@ pub(super) async fn fetch(
     to: SocketAddr,
     request: Request<Body>,
     bytes_max: usize,
-) -> io::Result<(StatusCode, Bytes)> {
-    let (head, body) = send(to, request).await?.into_parts();
-    Ok((head.status, to_bytes(Body::new(body), bytes_max).await.map_err(explain)?))
-}
-
-fn explain(error: impl Error) -> io::Error {
-    io::Error::other(error.source().map_or_else(|| error.to_string(), ToString::to_string))
+) -> io::Result<(StatusCode, Vec<u8>)> {
+    let mut answer = ask(to, request).await?;
+    match answer.read(bytes_max).await? {
+        body if body.len() > bytes_max => Err(io::Error::other("length limit exceeded")),
+        body => Ok((answer.status(), body)),
+    }
 }

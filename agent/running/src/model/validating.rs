@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use axum::body::Body;
+use groundswell_http::Body;
 use groundswell_protocol::measure::{ONE, Value};
 use groundswell_release::definition::Answers;
 use groundswell_release::validation::{Case, Outcome};

@@ -13,14 +13,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::{Extension, Router};
+use groundswell_http::Stream;
+use groundswell_http::server::{self, Handler, Limits};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
@@ -34,6 +32,9 @@ pub const CONNECTIONS_MAX: usize = 256;
 /// Not for loopback, where a proxy may speak for many.
 const PER_ADDRESS_MAX: usize = 64;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
+/// One connection more is accepted, to be turned away at once.
+const LIMITS: Limits =
+    Limits { connections: CONNECTIONS_MAX + 1, buffer: 64 << 10, head_time: HEAD_TIMEOUT, unread_time: None };
 const LIFETIME: Duration = Duration::from_secs(240);
 /// After that, for an answer in progress. A hardware token may wait for its owner.
 const GRACE: Duration = Duration::from_secs(60);
@@ -69,9 +70,9 @@ pub async fn bind(address: SocketAddr) -> Result<TcpListener, Problem> {
 }
 
 /// A connection's place among those of its address.
-struct Place(Arc<Mutex<BTreeMap<IpAddr, usize>>>, IpAddr);
+struct AddressPlace(Arc<Mutex<BTreeMap<IpAddr, usize>>>, IpAddr);
 
-impl Place {
+impl AddressPlace {
     fn take(all: &Arc<Mutex<BTreeMap<IpAddr, usize>>>, address: IpAddr) -> Option<Self> {
         let mut counts = all.lock().unwrap_or_else(PoisonError::into_inner);
         let has_room = counts.values().sum::<usize>() < CONNECTIONS_MAX
@@ -83,7 +84,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for AddressPlace {
     fn drop(&mut self) {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         counts.entry(self.1).and_modify(|count| *count -= 1);
@@ -96,29 +97,23 @@ pub async fn serve(listener: TcpListener, site: Site) {
     let (site, places) = (Arc::new(site), Arc::default());
     let (router, port) =
         (routes::router(Arc::clone(&site)), listener.local_addr().map_or(0, |own| own.port()));
-    loop {
-        let Ok((stream, from)) = listener.accept().await else {
-            // Usually no file descriptor is left.
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
-        };
+    server::accept(listener, LIMITS, |stream, from, place| {
         let address = from.ip().to_canonical();
-        let Some(place) = Place::take(&places, address) else {
-            tracing::debug!(%from, "The web page has too many connections.");
-            continue;
+        let Some(address_place) = AddressPlace::take(&places, address) else {
+            return tracing::debug!(%from, "The web page has too many connections.");
         };
         let peer = Peer { address, certificates: Arc::default(), port, closing: CancellationToken::new() };
         let serving = secure(stream, peer, Arc::clone(&site), router.clone());
         tokio::spawn(async move {
             let _ = timeout(LIFETIME + GRACE, serving).await;
-            drop(place);
+            drop((address_place, place));
         });
-    }
+    })
+    .await;
 }
 
 async fn secure(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Router) {
-    let _ = stream.set_nodelay(true);
-    let Some(tls) = site.access.tls() else { return answer(stream, peer, router).await };
+    let Some(tls) = site.access.tls() else { return answer(Box::new(stream), peer, router).await };
     let mut first = [0; 4096];
     match timeout(HEAD_TIMEOUT, stream.peek(&mut first[..1])).await {
         Ok(Ok(1)) if first[0].is_ascii_uppercase() => {
@@ -135,7 +130,7 @@ async fn secure(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Rout
     match timeout(HEAD_TIMEOUT, tls.acceptor.accept(stream.compat())).await {
         Ok(Ok(stream)) => {
             let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default().into();
-            answer(stream.compat(), Peer { certificates, ..peer }, router).await;
+            answer(Box::new(stream.compat()), Peer { certificates, ..peer }, router).await;
         }
         Ok(Err(error)) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(rustls::Error::InvalidCertificate(why)) => {
@@ -147,21 +142,15 @@ async fn secure(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Rout
     }
 }
 
-async fn answer(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer, router: Router) {
-    let (closing, routes) = (peer.closing.clone(), TowerToHyperService::new(router.layer(Extension(peer))));
-    let service = service_fn(move |mut request| {
+async fn answer(stream: Box<dyn Stream>, peer: Peer, router: Router) {
+    let (streams, routes) = (peer.closing.clone(), Handler::of_router(router.layer(Extension(peer))));
+    let handler = Handler::new(move |mut request| {
         room::take_from(&mut request);
-        routes.call(request)
+        routes.answer(request)
     });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(64 << 10)
-        .serve_connection(TokioIo::new(stream), service);
-    let mut connection = std::pin::pin!(connection);
-    if timeout(LIFETIME, connection.as_mut()).await.is_err() {
-        closing.cancel();
-        connection.as_mut().graceful_shutdown();
-        let _ = connection.await;
-    }
+    let closing = async move {
+        tokio::time::sleep(LIFETIME).await;
+        streams.cancel();
+    };
+    server::serve_connection(stream, LIMITS, handler, Box::pin(closing)).await;
 }

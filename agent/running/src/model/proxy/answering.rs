@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use groundswell_http::Body;
 use groundswell_http::budget::Share;
 use groundswell_protocol::measure::ONE;
 use groundswell_release::definition::{Ab, Answers};
 use groundswell_release::validation::Answer;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::header::{ACCEPT_ENCODING, CONNECTION, EXPECT, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Version};

@@ -1,13 +1,14 @@
 //! Bodies on their way through the proxy.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use axum::body::{Body, Bytes};
 use futures::{StreamExt, stream};
+use groundswell_http::Body;
 use groundswell_http::budget::Budget;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 
 /// No more of a request or an answer is kept.
 pub(super) const BODY_MAX: usize = 1 << 20;
@@ -28,10 +29,10 @@ pub(super) fn noting_errors(body: Incoming, has_failed: &Arc<AtomicBool>) -> Bod
 }
 
 /// The size of a chunked body shows only as it is read.
-pub(super) async fn read_if_small(body: Body) -> Result<Upload, axum::Error> {
+pub(super) async fn read_if_small(body: Body) -> io::Result<Upload> {
     let (mut read, mut rest, mut share) = (Vec::new(), body.into_data_stream(), KEPT.share());
     while let Some(data) = rest.next().await {
-        let data = data?;
+        let data = data.map_err(io::Error::other)?;
         if read.len() + data.len() > BODY_MAX || !share.try_grow(data.len()) {
             let start = stream::iter([Ok(share.holding(read)), Ok(data)]);
             return Ok(Upload::Large(Body::from_stream(start.chain(rest))));

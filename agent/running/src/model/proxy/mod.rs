@@ -14,7 +14,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
+use groundswell_http::Body;
 use groundswell_release::definition::Answers;
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
