@@ -96,6 +96,7 @@ fn apply_instruction(rollout: &mut RolloutStatus, instruction: Instruction) {
     }
 }
 
+#[async_trait::async_trait]
 impl Backend for Preview {
     async fn status(&self) -> AgentStatus {
         let usage = own_usage::usage().unwrap_or_default();
@@ -162,13 +163,18 @@ impl Backend for Preview {
         digests
     }
 
-    async fn import(&self, _: Digest, _: u64, _: impl AsyncRead + Send + Unpin) -> Result<(), ImportError> {
+    async fn import(
+        &self,
+        _: Digest,
+        _: u64,
+        _: &mut (dyn AsyncRead + Send + Unpin),
+    ) -> Result<(), ImportError> {
         Err(ImportError::Local("a preview keeps no blobs".to_owned()))
     }
 
     async fn import_many(&self, blobs: Vec<(Digest, axum::body::Bytes)>) -> Result<(), ImportError> {
         for (digest, content) in blobs {
-            self.import(digest, content.len() as u64, &content[..]).await?;
+            self.import(digest, content.len() as u64, &mut &content[..]).await?;
         }
         Ok(())
     }
@@ -198,7 +204,7 @@ async fn serve(socket: PathBuf) -> Result<(), Box<dyn Error>> {
     };
     preview.emit(vec![Event::Recovered { boot: 2 }, Event::Census { version: 3, members: 12 }]);
     let stop = CancellationToken::new();
-    let serving = tokio::spawn(server.serve(preview.clone(), stop.clone()));
+    let serving = tokio::spawn(server.serve(Arc::new(preview.clone()), stop.clone()));
     tokio::select! {
         () = preview.run_releases() => {}
         ended = tokio::signal::ctrl_c() => ended?,

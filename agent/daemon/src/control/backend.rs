@@ -1,7 +1,6 @@
 //! The interface that an agent implements to serve the control API.
 
-use std::future::Future;
-
+use async_trait::async_trait;
 use axum::body::Bytes;
 use groundswell_api::calls::Answers;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
@@ -19,67 +18,57 @@ use tokio::io::AsyncRead;
 
 use super::events::EventStream;
 
-/// An agent, as the control API's server sees it.
-pub trait Backend: Clone + Send + Sync + 'static {
-    fn status(&self) -> impl Future<Output = AgentStatus> + Send;
+/// An agent, as the control API's server sees it. It is used as `dyn`, so that the routes are compiled once.
+#[async_trait]
+pub trait Backend: Send + Sync {
+    async fn status(&self) -> AgentStatus;
     /// `None` if it has no disk.
     fn storage(&self) -> Option<super::stored::Storage> {
         None
     }
     /// Passes a fact to the node as `Input::Submitted`.
-    fn submit(&self, fact: SignedFact) -> impl Future<Output = InputVerdict> + Send;
+    async fn submit(&self, fact: SignedFact) -> InputVerdict;
     /// The policy chain and the newest census.
-    fn trust(&self) -> impl Future<Output = Vec<SignedFact>> + Send;
+    async fn trust(&self) -> Vec<SignedFact>;
     /// A rollout's manifest and pinned census; empty if the rollout is not kept here.
-    fn release(&self, rollout: RolloutId) -> impl Future<Output = Vec<SignedFact>> + Send;
+    async fn release(&self, rollout: RolloutId) -> Vec<SignedFact>;
     /// Buffered events numbered above `after`, then live ones.
     fn events(&self, after: u64) -> EventStream;
     /// Those of `digests` that the store does not have.
-    fn missing(&self, digests: Vec<Digest>) -> impl Future<Output = Vec<Digest>> + Send;
+    async fn missing(&self, digests: Vec<Digest>) -> Vec<Digest>;
     /// Stores a blob of exactly `bytes` bytes. `body` yields at most that many, and fails if the sender disconnects
     /// early. Nothing is stored on error.
-    fn import(
+    async fn import(
         &self,
         digest: Digest,
         bytes: u64,
-        body: impl AsyncRead + Send + Unpin,
-    ) -> impl Future<Output = Result<(), ImportError>> + Send;
+        body: &mut (dyn AsyncRead + Send + Unpin),
+    ) -> Result<(), ImportError>;
     /// Stores a batch of small blobs.
-    fn import_many(
-        &self,
-        blobs: Vec<(Digest, Bytes)>,
-    ) -> impl Future<Output = Result<(), ImportError>> + Send;
+    async fn import_many(&self, blobs: Vec<(Digest, Bytes)>) -> Result<(), ImportError>;
     /// Sets a release's budget.
-    fn set_egress(&self, request: EgressRequest) -> impl Future<Output = Result<(), String>> + Send;
+    async fn set_egress(&self, request: EgressRequest) -> Result<(), String>;
     /// Reloads the configuration; nothing changes if it is invalid.
-    fn reload(&self) -> impl Future<Output = Result<ReloadOutcome, String>> + Send;
+    async fn reload(&self) -> Result<ReloadOutcome, String>;
     /// The rollout history, newest first.
-    fn rollouts(&self) -> impl Future<Output = Vec<RolloutRecord>> + Send;
+    async fn rollouts(&self) -> Vec<RolloutRecord>;
     /// The metrics as OpenMetrics text.
     fn metrics(&self) -> String;
     /// Steers a component, even if the caller does not wait. Like the next two, `None` if nothing runs components.
-    fn act(
-        &self,
-        _: ComponentName,
-        _: Action,
-    ) -> impl Future<Output = Option<Result<ActionOutcome, ActionError>>> + Send {
-        async { None }
+    async fn act(&self, _: ComponentName, _: Action) -> Option<Result<ActionOutcome, ActionError>> {
+        None
     }
     /// Removes old versions.
-    fn clean(&self, _: CleanRequest) -> impl Future<Output = Option<CleanReport>> + Send {
-        async { None }
+    async fn clean(&self, _: CleanRequest) -> Option<CleanReport> {
+        None
     }
     /// Runs a maintenance job to its end, even if the caller does not wait.
-    fn run_job(
-        &self,
-        _: String,
-        _: RunRequest,
-    ) -> impl Future<Output = Option<Result<RunAnswer, ActionError>>> + Send {
-        async { None }
+    async fn run_job(&self, _: String, _: RunRequest) -> Option<Result<RunAnswer, ActionError>> {
+        None
     }
     /// Delivers a call to a node, which may be this one.
-    fn forward(&self, _: NodeId, _: Vec<u8>) -> impl Future<Output = std::io::Result<Answers>> + Send {
-        async { Err(std::io::ErrorKind::Unsupported.into()) }
+    async fn forward(&self, _: NodeId, _: Vec<u8>) -> std::io::Result<Answers> {
+        Err(std::io::ErrorKind::Unsupported.into())
     }
 
     /// A rollout's steps, without the first so many.
@@ -92,12 +81,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
     }
 
     /// Sends a test message. `None` if there is no such receiver.
-    fn test_receiver(&self, _: String) -> impl Future<Output = Option<Result<(), String>>> + Send {
-        async { None }
+    async fn test_receiver(&self, _: String) -> Option<Result<(), String>> {
+        None
     }
 
-    fn log_sources(&self, _: ComponentName) -> impl Future<Output = Option<LogSources>> + Send {
-        async { None }
+    async fn log_sources(&self, _: ComponentName) -> Option<LogSources> {
+        None
     }
 }
 

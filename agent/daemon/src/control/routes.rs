@@ -6,7 +6,7 @@ mod maintenance;
 mod settings;
 mod stored;
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::Router;
@@ -48,41 +48,41 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 static BODIES: LazyLock<Budget> = LazyLock::new(|| Budget::new(4 * PART_MAX, 64 << 10));
 
 #[derive(Clone)]
-struct RouterState<B> {
-    backend: B,
+struct RouterState {
+    backend: Arc<dyn Backend>,
     stop: CancellationToken,
 }
 
 /// The whole API, for the Unix socket. Live streams end at `stop`.
-pub(super) fn control<B: Backend>(backend: B, stop: CancellationToken) -> Router {
+pub(super) fn control(backend: Arc<dyn Backend>, stop: CancellationToken) -> Router {
     Router::new()
         .merge(stored::routes())
-        .route("/v1/status", get(status::<B>))
-        .route("/v1/rollouts", get(rollouts::<B>))
-        .route("/v1/rollouts/{rollout}", get(release::<B>))
-        .route("/v1/events", get(events::<B>))
-        .route("/v1/facts", post(submit::<B>))
-        .route("/v1/trust", get(trust::<B>))
-        .route("/v1/blobs", post(import_many::<B>))
-        .route("/v1/blobs/missing", post(missing::<B>))
-        .route("/v1/blobs/{digest}", put(import::<B>))
-        .route("/v1/egress", put(egress::<B>))
-        .route("/v1/reload", post(reload::<B>))
-        .route("/v1/calls/{node}", post(call::<B>))
+        .route("/v1/status", get(status))
+        .route("/v1/rollouts", get(rollouts))
+        .route("/v1/rollouts/{rollout}", get(release))
+        .route("/v1/events", get(events))
+        .route("/v1/facts", post(submit))
+        .route("/v1/trust", get(trust))
+        .route("/v1/blobs", post(import_many))
+        .route("/v1/blobs/missing", post(missing))
+        .route("/v1/blobs/{digest}", put(import))
+        .route("/v1/egress", put(egress))
+        .route("/v1/reload", post(reload))
+        .route("/v1/calls/{node}", post(call))
         .merge(components::routes())
         .merge(settings::routes())
         .merge(history::routes())
         .merge(maintenance::routes())
-        .route("/metrics", get(metrics_text::<B>))
+        .route("/metrics", get(metrics_text))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .with_state(RouterState { backend, stop })
 }
 
 /// `GET /metrics` and nothing else, for a TCP address.
-pub(super) fn metrics<B: Backend>(backend: B) -> Router {
+pub(super) fn metrics(backend: Arc<dyn Backend>) -> Router {
     Router::new()
-        .route("/metrics", get(metrics_text::<B>))
+        .route("/metrics", get(metrics_text))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)
         .with_state(RouterState { backend, stop: CancellationToken::new() })
@@ -111,12 +111,12 @@ impl IntoResponse for ApiError {
     }
 }
 
-async fn status<B: Backend>(State(shared): State<RouterState<B>>) -> Response {
+async fn status(State(shared): State<RouterState>) -> Response {
     Json(shared.backend.status().await).into_response()
 }
 
-async fn events<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn events(
+    State(shared): State<RouterState>,
     query: Result<Query<EventsQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Query(query) = query.map_err(|error| {
@@ -137,10 +137,7 @@ async fn events<B: Backend>(
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
-async fn submit<B: Backend>(
-    State(shared): State<RouterState<B>>,
-    request: Request,
-) -> Result<Json<Submission>, ApiError> {
+async fn submit(State(shared): State<RouterState>, request: Request) -> Result<Json<Submission>, ApiError> {
     let body = read_body(request, FACT_BODY_MAX, "fact").await?;
     let fact: SignedFact = codec::decode(&body).map_err(|error| {
         let todo = "send the file that `swell release sign` or `swell fleet` wrote, unchanged";
@@ -158,13 +155,13 @@ async fn submit<B: Backend>(
     }
 }
 
-async fn trust<B: Backend>(State(shared): State<RouterState<B>>) -> Response {
+async fn trust(State(shared): State<RouterState>) -> Response {
     let bundle = encode_facts(&shared.backend.trust().await);
     ([(CONTENT_TYPE, "application/octet-stream")], bundle).into_response()
 }
 
-async fn release<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn release(
+    State(shared): State<RouterState>,
     Path(rollout): Path<String>,
 ) -> Result<Response, ApiError> {
     let rollout: Digest = rollout.parse().map_err(|error: groundswell_protocol::digest::NotHex| {
@@ -179,8 +176,8 @@ async fn release<B: Backend>(
     Ok(([(CONTENT_TYPE, "application/octet-stream")], codec::encode(&documents)).into_response())
 }
 
-async fn missing<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn missing(
+    State(shared): State<RouterState>,
     request: Request,
 ) -> Result<Json<MissingAnswer>, ApiError> {
     let todo = "send {\"digests\": [...]} with at most 100,000 digests of 64 hexadecimal digits";
@@ -200,10 +197,7 @@ async fn missing<B: Backend>(
     Ok(Json(MissingAnswer { missing: shared.backend.missing(digests).await }))
 }
 
-async fn egress<B: Backend>(
-    State(shared): State<RouterState<B>>,
-    request: Request,
-) -> Result<StatusCode, ApiError> {
+async fn egress(State(shared): State<RouterState>, request: Request) -> Result<StatusCode, ApiError> {
     let body = read_body(request, JSON_BODY_MAX, "budget").await?;
     let request: EgressRequest = serde_json::from_slice(&body).map_err(|error| {
         let todo = "send {\"release\": ..., \"permille\": 1050, \"digests\": [...]}";
@@ -226,15 +220,15 @@ async fn egress<B: Backend>(
     })
 }
 
-async fn reload<B: Backend>(State(shared): State<RouterState<B>>) -> Result<Json<ReloadOutcome>, ApiError> {
+async fn reload(State(shared): State<RouterState>) -> Result<Json<ReloadOutcome>, ApiError> {
     shared.backend.reload().await.map(Json).map_err(|why| {
         let todo = "correct it, and try again; the agent goes on as before";
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "the configuration was not applied", why, todo)
     })
 }
 
-async fn call<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn call(
+    State(shared): State<RouterState>,
     Path(node): Path<String>,
     request: Request,
 ) -> Result<Body, ApiError> {
@@ -257,8 +251,8 @@ async fn call<B: Backend>(
     ))
 }
 
-async fn import<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn import(
+    State(shared): State<RouterState>,
     Path(digest): Path<String>,
     request: Request,
 ) -> Result<StatusCode, ApiError> {
@@ -273,10 +267,7 @@ async fn import<B: Backend>(
     Err(import_error(&format!("the blob {} was not stored", digest.short()), &error))
 }
 
-async fn import_many<B: Backend>(
-    State(shared): State<RouterState<B>>,
-    request: Request,
-) -> Result<StatusCode, ApiError> {
+async fn import_many(State(shared): State<RouterState>, request: Request) -> Result<StatusCode, ApiError> {
     let body = read_body(request, batch::BODY_MAX, "batch of blobs").await?;
     let blobs = batch::decode(&body).ok_or_else(|| {
         let why = format!("it is cut short, or has more than {} blobs", batch::BLOBS_MAX);
@@ -375,12 +366,12 @@ fn import_error(what: &str, error: &ImportError) -> ApiError {
     ApiError::new(status, what, error.to_string(), todo)
 }
 
-async fn metrics_text<B: Backend>(State(shared): State<RouterState<B>>, headers: HeaderMap) -> Response {
+async fn metrics_text(State(shared): State<RouterState>, headers: HeaderMap) -> Response {
     let (kind, text) = exposition::negotiate(shared.backend.metrics(), &headers);
     ([(CONTENT_TYPE, kind)], text).into_response()
 }
 
-async fn rollouts<B: Backend>(State(shared): State<RouterState<B>>) -> Response {
+async fn rollouts(State(shared): State<RouterState>) -> Response {
     Json(RolloutsAnswer { rollouts: shared.backend.rollouts().await }).into_response()
 }
 

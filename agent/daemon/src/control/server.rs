@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_http::server::{Handler, Limits, serve};
@@ -51,8 +52,8 @@ impl Server {
 
     /// Serves `backend` until `stop`. Then ends live streams, removes the socket file, and briefly waits for in-flight
     /// responses.
-    pub async fn serve(self, backend: impl Backend, stop: CancellationToken) {
-        let control = Handler::of_router(routes::control(backend.clone(), stop.clone()));
+    pub async fn serve(self, backend: Arc<dyn Backend>, stop: CancellationToken) {
+        let control = Handler::of_router(routes::control(Arc::clone(&backend), stop.clone()));
         let metrics = async {
             if let Some(listener) = self.metrics {
                 serve(listener, LIMITS, Handler::of_router(routes::metrics(backend)), stop.clone()).await;

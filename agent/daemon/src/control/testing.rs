@@ -177,6 +177,7 @@ pub fn large_fleet(machines: u32, more: u32) -> Shown {
     (Status { rollouts: vec![web], ..status }, steps)
 }
 
+#[async_trait::async_trait]
 impl Backend for FakeBackend {
     async fn status(&self) -> AgentStatus {
         let shown = self.shown.lock().unwrap();
@@ -232,7 +233,7 @@ impl Backend for FakeBackend {
         &self,
         digest: Digest,
         bytes: u64,
-        mut body: impl AsyncRead + Send + Unpin,
+        body: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<(), ImportError> {
         if bytes > CAPACITY_BYTES {
             return Err(ImportError::NoSpace("the disk is full".to_owned()));
@@ -249,7 +250,7 @@ impl Backend for FakeBackend {
 
     async fn import_many(&self, blobs: Vec<(Digest, axum::body::Bytes)>) -> Result<(), ImportError> {
         for (digest, content) in blobs {
-            self.import(digest, content.len() as u64, &content[..]).await?;
+            self.import(digest, content.len() as u64, &mut &content[..]).await?;
         }
         Ok(())
     }
@@ -300,7 +301,7 @@ impl TestServer {
         let server = Server::bind(&socket, Some("127.0.0.1:0".parse().unwrap())).await.unwrap();
         let metrics = server.metrics_address().unwrap();
         let (fake, stop) = (FakeBackend::default(), CancellationToken::new());
-        let serving = tokio::spawn(server.serve(fake.clone(), stop.clone()));
+        let serving = tokio::spawn(server.serve(Arc::new(fake.clone()), stop.clone()));
         Self { directory, fake, client: Client::new(socket), stop, serving, metrics }
     }
 

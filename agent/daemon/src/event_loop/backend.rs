@@ -130,6 +130,7 @@ fn check_program_exists(component: &ComponentConfig, data: &Path) -> Result<(), 
     }
 }
 
+#[async_trait::async_trait]
 impl Backend for AgentBackend {
     async fn status(&self) -> AgentStatus {
         match self.ask(Request::Status).await {
@@ -172,7 +173,7 @@ impl Backend for AgentBackend {
         &self,
         digest: Digest,
         bytes: u64,
-        body: impl AsyncRead + Send + Unpin,
+        body: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<(), ImportError> {
         self.arrivals.record(digest);
         let store = self.store.clone();
@@ -291,11 +292,11 @@ async fn import(
     store: BlobStore,
     digest: Digest,
     bytes: u64,
-    mut body: impl AsyncRead + Send + Unpin,
+    body: &mut (dyn AsyncRead + Send + Unpin),
 ) -> Result<(), ImportError> {
     let (mut into, out_of) = tokio::io::duplex(256 * 1024);
     let work = tokio::task::spawn_blocking(move || store.import(SyncIoBridge::new(out_of), digest, bytes));
-    let copied = tokio::io::copy(&mut body, &mut into).await;
+    let copied = tokio::io::copy(body, &mut into).await;
     drop(into);
     let stored = work.await.map_err(|panic| panic_error(&panic))?;
     match (copied, stored) {

@@ -295,7 +295,8 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
             .map_err(|source| AgentError::System { what: "cannot start the thread for flags", source })?;
     }
     let backend = backend(&agent, file.to_owned(), requests);
-    let (tasks, serving) = (agent.start_member_tasks(&backend), server.serve(backend, stop.clone()));
+    let (tasks, serving) =
+        (agent.start_member_tasks(&backend), server.serve(Arc::new(backend), stop.clone()));
     let served = tokio::spawn(async {
         serving.await;
         drop(tasks);

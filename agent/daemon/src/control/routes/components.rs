@@ -35,27 +35,27 @@ const BODY_MAX: usize = 4 * 1024;
 const READERS_MAX: usize = CONNECTIONS_MAX / 2;
 static READERS: Semaphore = Semaphore::const_new(READERS_MAX);
 
-pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
+pub(super) fn routes() -> Router<RouterState> {
     Router::new()
-        .route("/v1/components", get(list::<B>))
-        .route("/v1/components/{component}/actions", post(act::<B>))
-        .route("/v1/components/{component}/history", get(history::<B>))
-        .route("/v1/components/{component}/diff", get(diff::<B>))
-        .route("/v1/components/{component}/logs", get(output::<B>))
-        .route("/v1/clean", post(clean::<B>))
+        .route("/v1/components", get(list))
+        .route("/v1/components/{component}/actions", post(act))
+        .route("/v1/components/{component}/history", get(history))
+        .route("/v1/components/{component}/diff", get(diff))
+        .route("/v1/components/{component}/logs", get(output))
+        .route("/v1/clean", post(clean))
 }
 
-async fn list<B: Backend>(State(shared): State<RouterState<B>>) -> Json<ComponentList> {
+async fn list(State(shared): State<RouterState>) -> Json<ComponentList> {
     Json(ComponentList { components: shared.backend.status().await.components })
 }
 
-async fn act<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn act(
+    State(shared): State<RouterState>,
     Path(name): Path<String>,
     request: Request,
 ) -> Result<Json<ActionOutcome>, ApiError> {
     let action = read_json(request, r#"{"action": "scale", "instances": 2}"#).await?;
-    let component = find(&shared.backend, &name).await?.component;
+    let component = find(&*shared.backend, &name).await?.component;
     let verb = match action {
         Action::Start => "start",
         Action::Stop => "stop",
@@ -81,21 +81,21 @@ async fn act<B: Backend>(
     })
 }
 
-async fn history<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn history(
+    State(shared): State<RouterState>,
     Path(name): Path<String>,
 ) -> Result<Json<History>, ApiError> {
-    with_history(&shared.backend, &name, |_, history| Ok(history)).await
+    with_history(&*shared.backend, &name, |_, history| Ok(history)).await
 }
 
-async fn diff<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn diff(
+    State(shared): State<RouterState>,
     Path(name): Path<String>,
     query: Result<Query<DiffRequest>, QueryRejection>,
 ) -> Result<Json<VersionDiff>, ApiError> {
     let Query(which) = query.map_err(|error| unreadable(error.body_text(), "?from=1.0&to=1.1"))?;
     let todo = format!("`swell component history {name}` lists the versions");
-    with_history(&shared.backend, &name, move |slots, history| {
+    with_history(&*shared.backend, &name, move |slots, history| {
         let missing =
             |why, todo: &str| ApiError::new(StatusCode::NOT_FOUND, "cannot compare the versions", why, todo);
         let open = |wanted| {
@@ -116,24 +116,21 @@ async fn diff<B: Backend>(
     .await
 }
 
-async fn clean<B: Backend>(
-    State(shared): State<RouterState<B>>,
-    request: Request,
-) -> Result<Json<CleanReport>, ApiError> {
+async fn clean(State(shared): State<RouterState>, request: Request) -> Result<Json<CleanReport>, ApiError> {
     let what: CleanRequest = read_json(request, r#"{"component": "web", "dry_run": true}"#).await?;
     if let Some(name) = &what.component {
-        find(&shared.backend, name.as_str()).await?;
+        find(&*shared.backend, name.as_str()).await?;
     }
     shared.backend.clean(what).await.map(Json).ok_or_else(shutting_down)
 }
 
-async fn output<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn output(
+    State(shared): State<RouterState>,
     Path(name): Path<String>,
     query: Result<Query<LogRequest>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let Query(which) = query.map_err(|error| unreadable(error.body_text(), "?lines=100&follow=true"))?;
-    let component = find(&shared.backend, &name).await?.component;
+    let component = find(&*shared.backend, &name).await?.component;
     let permit = READERS.try_acquire().map_err(|_| {
         let why = format!("{READERS_MAX} others are reading output");
         ApiError::new(StatusCode::CONFLICT, "cannot read the output", why, "end a `swell logs -f`")
@@ -156,7 +153,7 @@ fn encode(batch: io::Result<Vec<LogLine>>) -> serde_json::Result<String> {
 }
 
 /// The configured component of this name.
-async fn find(backend: &impl Backend, name: &str) -> Result<ComponentStatus, ApiError> {
+async fn find(backend: &dyn Backend, name: &str) -> Result<ComponentStatus, ApiError> {
     let all = backend.status().await.node.components;
     all.iter().find(|one| one.component.as_str() == name).cloned().ok_or_else(|| {
         let names: Vec<&str> = all.iter().map(|one| one.component.as_str()).collect();
@@ -171,7 +168,7 @@ async fn find(backend: &impl Backend, name: &str) -> Result<ComponentStatus, Api
 
 /// Reads the history and runs `work`, on a thread that may block.
 async fn with_history<T: Send + 'static>(
-    backend: &impl Backend,
+    backend: &dyn Backend,
     name: &str,
     work: impl FnOnce(&Component, History) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<Json<T>, ApiError> {

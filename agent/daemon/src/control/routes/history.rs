@@ -18,13 +18,12 @@ use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
 
 use super::{ApiError, RouterState};
-use crate::control::Backend;
 
-pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
+pub(super) fn routes() -> Router<RouterState> {
     Router::new()
-        .route("/v1/history", get(history::<B>))
-        .route("/v1/rollouts/{rollout}/timeline", get(timeline::<B>))
-        .route("/v1/receivers/{name}/test", post(test::<B>))
+        .route("/v1/history", get(history))
+        .route("/v1/rollouts/{rollout}/timeline", get(timeline))
+        .route("/v1/receivers/{name}/test", post(test))
 }
 
 #[derive(Deserialize)]
@@ -41,8 +40,8 @@ fn part(query: Result<Query<Part>, QueryRejection>) -> Result<Part, ApiError> {
         .map_err(|error| ApiError::bad_request("cannot tell what is meant", error.body_text(), todo))
 }
 
-async fn history<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn history(
+    State(shared): State<RouterState>,
     query: Result<Query<Part>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let (last, storage) = (part(query)?.last, shared.backend.storage());
@@ -75,8 +74,8 @@ async fn history<B: Backend>(
         .into_response())
 }
 
-async fn timeline<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn timeline(
+    State(shared): State<RouterState>,
     Path(rollout): Path<String>,
     query: Result<Query<Part>, QueryRejection>,
 ) -> Result<Json<Vec<Step>>, ApiError> {
@@ -86,10 +85,7 @@ async fn timeline<B: Backend>(
     Ok(Json(shared.backend.timeline(rollout, part(query)?.skip.unwrap_or(0))))
 }
 
-async fn test<B: Backend>(
-    State(shared): State<RouterState<B>>,
-    Path(name): Path<String>,
-) -> Result<Json<()>, ApiError> {
+async fn test(State(shared): State<RouterState>, Path(name): Path<String>) -> Result<Json<()>, ApiError> {
     let what = format!("cannot tell the receiver {name}");
     match shared.backend.test_receiver(name).await {
         Some(sent) => sent.map(Json).map_err(|why| {

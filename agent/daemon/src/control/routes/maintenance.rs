@@ -9,14 +9,13 @@ use groundswell_api::maintenance::RunAnswer;
 
 use super::components::read_json;
 use super::{ApiError, RouterState};
-use crate::control::Backend;
 
-pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
-    Router::new().route("/v1/maintenance/{job}/run", post(run::<B>))
+pub(super) fn routes() -> Router<RouterState> {
+    Router::new().route("/v1/maintenance/{job}/run", post(run))
 }
 
-async fn run<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn run(
+    State(shared): State<RouterState>,
     Path(job): Path<String>,
     request: Request,
 ) -> Result<Json<RunAnswer>, ApiError> {

@@ -12,22 +12,21 @@ use groundswell_settings::folder::Folder;
 
 use super::stored::on_disk;
 use super::{ApiError, RouterState};
-use crate::control::Backend;
 
-pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
-    Router::new().route("/v1/flags", get(flags::<B>)).route("/v1/settings/{component}", get(settings::<B>))
+pub(super) fn routes() -> Router<RouterState> {
+    Router::new().route("/v1/flags", get(flags)).route("/v1/settings/{component}", get(settings))
 }
 
-async fn flags<B: Backend>(State(shared): State<RouterState<B>>) -> Json<FlagList> {
+async fn flags(State(shared): State<RouterState>) -> Json<FlagList> {
     Json(shared.backend.flags())
 }
 
 /// The active version as it was released, so secrets stay sealed.
-async fn settings<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn settings(
+    State(shared): State<RouterState>,
     Path(component): Path<String>,
 ) -> Result<Json<SettingsView>, ApiError> {
-    on_disk(&shared.backend, &component, |storage, component| {
+    on_disk(&*shared.backend, &component, |storage, component| {
         let missing = |why: String| {
             let what = format!("this agent has no settings {component}");
             ApiError::new(

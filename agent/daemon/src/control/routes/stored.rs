@@ -17,30 +17,30 @@ use crate::control::stored::Storage;
 
 const SEE_LIST: &str = "see those that exist with `swell snapshot list`";
 
-pub(super) fn routes<B: Backend>() -> Router<RouterState<B>> {
+pub(super) fn routes() -> Router<RouterState> {
     Router::new()
-        .route("/v1/releases/{component}", get(releases::<B>))
-        .route("/v1/snapshots/{component}", get(list::<B>))
-        .route("/v1/snapshots/{component}/{id}", delete(remove::<B>))
-        .route("/v1/snapshots/{component}/{id}/verify", post(verify::<B>))
+        .route("/v1/releases/{component}", get(releases))
+        .route("/v1/snapshots/{component}", get(list))
+        .route("/v1/snapshots/{component}/{id}", delete(remove))
+        .route("/v1/snapshots/{component}/{id}/verify", post(verify))
 }
 
-async fn releases<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn releases(
+    State(shared): State<RouterState>,
     Path(component): Path<String>,
 ) -> Result<Json<Vec<ArchivedRelease>>, ApiError> {
-    on_disk(&shared.backend, &component, |storage, component| {
+    on_disk(&*shared.backend, &component, |storage, component| {
         archive::read(&storage.data, component, |tree| storage.slots.read_index(tree).is_some())
             .map_err(|error| disk_error(&error))
     })
     .await
 }
 
-async fn list<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn list(
+    State(shared): State<RouterState>,
     Path(component): Path<String>,
 ) -> Result<Json<Vec<SnapshotView>>, ApiError> {
-    on_disk(&shared.backend, &component, |storage, component| {
+    on_disk(&*shared.backend, &component, |storage, component| {
         // A damaged record must not hide the snapshots.
         let pinned = pinned(storage, component).unwrap_or_default();
         let all = Snapshots::new(&storage.data, component.as_str()).list()?.into_iter();
@@ -49,12 +49,12 @@ async fn list<B: Backend>(
     .await
 }
 
-async fn verify<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn verify(
+    State(shared): State<RouterState>,
     Path((component, id)): Path<(String, String)>,
 ) -> Result<Json<SnapshotVerdict>, ApiError> {
     let id = parse_id(&id)?;
-    on_disk(&shared.backend, &component, move |storage, component| {
+    on_disk(&*shared.backend, &component, move |storage, component| {
         match Snapshots::new(&storage.data, component.as_str()).verify(id) {
             Err(error @ SnapshotError::NotFound { .. }) => Err(error.into()),
             outcome => Ok(SnapshotVerdict { id, damage: outcome.err().map(|error| error.to_string()) }),
@@ -63,13 +63,13 @@ async fn verify<B: Backend>(
     .await
 }
 
-async fn remove<B: Backend>(
-    State(shared): State<RouterState<B>>,
+async fn remove(
+    State(shared): State<RouterState>,
     Path((component, id)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<()>, ApiError> {
     let (id, force) = (parse_id(&id)?, query.as_deref() == Some("force=true"));
-    on_disk(&shared.backend, &component, move |storage, component| {
+    on_disk(&*shared.backend, &component, move |storage, component| {
         let snapshots = Snapshots::new(&storage.data, component.as_str());
         let version = snapshots.get(id)?.version;
         if !force && pinned(storage, component)?.contains(&id) {
@@ -84,7 +84,7 @@ async fn remove<B: Backend>(
 }
 
 pub(super) async fn on_disk<T: Send + 'static>(
-    backend: &impl Backend,
+    backend: &dyn Backend,
     component: &str,
     work: impl FnOnce(&Storage, &ComponentName) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<Json<T>, ApiError> {
