@@ -7,13 +7,12 @@ use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
-use groundswell_running::service::package;
 use groundswell_storage::snapshots::Snapshots;
 
-use crate::record::{ComponentRecord, StoppedBy};
+use crate::record::{ComponentRecord, StoppedBy, parse_definition};
 use crate::status::Statuses;
-use crate::version::{choose_runner, parse};
-use crate::{boot, memory, permission};
+use crate::version::choose_runner;
+use crate::{drivers, memory, permission};
 
 pub fn admit(
     manifest: &Manifest,
@@ -29,7 +28,7 @@ pub fn admit(
         return Err(format!("an operator stopped it here: run `swell component start {name}`"));
     }
     memory::check_total(&definition, manifest.bytes, definition.instances.min)?;
-    definition.boot.iter().try_for_each(|boot| boot::check_machine(boot, manifest, config))?;
+    drivers::admit(&definition, manifest, config)?;
     if manifest.rolls_back {
         check_snapshot(manifest, data)?;
     }
@@ -37,7 +36,7 @@ pub fn admit(
     let earlier = earlier_parts(manifest, node, statuses);
     let part_of = |other: &ComponentName| earlier.iter().find(|part| part.component == *other);
     let mut unbundled = definition.config.iter().filter(|settings| part_of(settings).is_none());
-    if let Some(why) = unbundled.find_map(|settings| misfit(settings, manifest, node, statuses)) {
+    if let Some(why) = unbundled.find_map(|settings| label_mismatch(settings, manifest, node, statuses)) {
         return Err(why);
     }
     let needs_at_switch = |other: &ComponentName| match part_of(other) {
@@ -70,7 +69,12 @@ pub fn admit(
 }
 
 /// A machine that got other labels must not start the code for those with the settings and secrets for its old ones.
-fn misfit(settings: &ComponentName, code: &Manifest, node: &Node, statuses: &Statuses) -> Option<String> {
+fn label_mismatch(
+    settings: &ComponentName,
+    code: &Manifest,
+    node: &Node,
+    statuses: &Statuses,
+) -> Option<String> {
     let status = statuses.get(settings)?.borrow();
     let tree = status.version.as_ref()?.0;
     let own = node
@@ -78,7 +82,7 @@ fn misfit(settings: &ComponentName, code: &Manifest, node: &Node, statuses: &Sta
         .map(|(_, one)| one)
         .filter(|one| one.tree == tree)
         .max_by_key(|one| one.order);
-    status.offer.as_ref()?.misfit(own.map(|own| &own.select), &code.select)
+    status.offer.as_ref()?.label_mismatch(own.map(|own| &own.select), &code.select)
 }
 
 /// The parts of its bundle that run here before the core lets this one begin.
@@ -93,8 +97,8 @@ fn earlier_parts<'a>(manifest: &'a Manifest, node: &'a Node, statuses: &Statuses
 }
 
 /// Returns the definition that applies here. Checked again at the switch, since `agent.toml` may have changed.
-pub(super) fn check_fits(manifest: &Manifest, config: &ComponentConfig) -> Result<Definition, String> {
-    let released = parse(manifest.definition.as_deref())?;
+pub(crate) fn check_fits(manifest: &Manifest, config: &ComponentConfig) -> Result<Definition, String> {
+    let released = parse_definition(manifest.definition.as_deref())?;
     released.iter().try_for_each(|released| config.check_allowed(released))?;
     choose_runner(config, released.as_ref())?;
     let definition = config.resolve(released.as_ref());
@@ -104,16 +108,13 @@ pub(super) fn check_fits(manifest: &Manifest, config: &ComponentConfig) -> Resul
                 .to_owned(),
         );
     }
-    if !definition.packages.is_empty() && package::is_busy() {
-        return Err("another package manager is at work".to_owned());
-    }
     Ok(definition)
 }
 
 /// The component's record, and the definition of its current version.
 fn installed(component: &ComponentName, data: &Path) -> Option<(ComponentRecord, Definition)> {
     let record = ComponentRecord::read(data, component.as_str()).ok()?;
-    let definition = parse(record.version(record.switch?.to)?.definition.as_deref()).ok()??;
+    let definition = record.released(record.switch?.to)?;
     Some((record, definition))
 }
 

@@ -1,11 +1,11 @@
-//! Why a worker's job failed.
+//! Why a component's job failed.
 
 use groundswell_protocol::node::DriverError;
 use groundswell_running::service::ServiceError;
 use groundswell_storage::slots::SlotError;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum WorkError {
+pub(crate) enum WorkError {
     #[error(transparent)]
     Service(#[from] ServiceError),
     #[error(transparent)]
@@ -18,16 +18,20 @@ pub(super) enum WorkError {
 }
 
 impl WorkError {
-    pub(super) fn is_blocked(&self) -> bool {
+    pub(crate) fn rollout_stopped() -> Self {
+        Self::Failed("the rollout was stopped".to_owned())
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
         matches!(self, Self::Blocked(_)) || matches!(self, Self::Service(error) if error.is_local_problem())
     }
 
-    pub(super) fn is_shutdown(&self) -> bool {
+    pub(crate) fn is_shutdown(&self) -> bool {
         matches!(self, Self::Service(ServiceError::Closed))
     }
 
     /// For the fleet, so without any program's output.
-    pub(super) fn to_driver_error(&self) -> DriverError {
+    pub(crate) fn to_driver_error(&self) -> DriverError {
         match self {
             Self::Service(error) => DriverError::Local(error.redacted_message()),
             Self::Slots(error) => error.to_driver_error(),
@@ -36,7 +40,7 @@ impl WorkError {
     }
 }
 
-pub(super) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, WorkError> {
     tokio::task::spawn_blocking(work)

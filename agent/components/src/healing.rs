@@ -6,13 +6,14 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::HealStep;
-use groundswell_running::service::{ServiceState, ServiceStatus};
+use groundswell_running::service::ServiceState;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::record::{Direction, Replacement, StoppedBy};
-use crate::version::Version;
-use crate::worker::{Report, Worker};
+use crate::decryption;
+use crate::jobs::Report;
+use crate::lifecycle::Lifecycle;
+use crate::record::{Replacement, StoppedBy};
 
 /// Between repairs of a missing program.
 const REPAIR_PAUSE: Duration = Duration::from_secs(5);
@@ -21,198 +22,208 @@ const STABLE_TIME: Duration = Duration::from_secs(60);
 
 type RepairOutcome = Result<(), DriverError>;
 
+#[derive(Clone, Copy)]
+struct Symptoms {
+    state: ServiceState,
+    has_exited: bool,
+    lacks_program: bool,
+}
+
 #[derive(Debug, Default)]
-pub(super) struct Healing {
-    restarts_seen: u32,
+pub(crate) struct Healer {
+    /// The start that all of this is about.
+    fresh_starts: u32,
     /// When it was last seen down.
     down_at: Option<Instant>,
     exits_in_a_row: u32,
-    /// The same, but only since anything was done about them.
-    crashes: u32,
     /// A program that alters its files at each start is repaired only once.
     repaired_at: Option<Instant>,
     repair_failed: bool,
     repair: Option<(Digest, oneshot::Receiver<RepairOutcome>)>,
 }
 
-impl Healing {
-    /// New processes count their restarts from zero.
-    pub(super) fn forget_restarts(&mut self) {
-        (self.restarts_seen, self.crashes) = (0, 0);
-    }
-
-    pub(super) fn forget_crashes(&mut self) {
-        self.crashes = 0;
-    }
-
-    /// The exits so far, if there were two more than instances without a stable time between them.
-    pub(super) fn crash_loop(&self, instances: u16) -> Option<u32> {
-        Some(self.crashes).filter(|crashes| *crashes >= u32::from(instances) + 2)
-    }
-
-    /// Never returns while no repair is under way. Cancel-safe.
-    pub(super) async fn repaired(&mut self) -> (Digest, RepairOutcome) {
-        let Some((tree, done)) = &mut self.repair else { return std::future::pending().await };
-        let ended = (
-            *tree,
-            done.await.unwrap_or_else(|_| Err(DriverError::Local("the agent is shutting down".to_owned()))),
-        );
-        self.repair = None;
-        ended
-    }
-
-    /// Returns whether it has exited since the last call.
-    fn observe(&mut self, status: &ServiceStatus) -> bool {
-        let has_exited = status.restarts > std::mem::replace(&mut self.restarts_seen, status.restarts);
+/// Deciding.
+impl Healer {
+    /// Returns whether the service has just become stable.
+    fn observe(&mut self, state: ServiceState, has_exited: bool, now: Instant) -> bool {
         self.exits_in_a_row = self.exits_in_a_row.saturating_add(has_exited.into());
-        self.crashes = self.crashes.saturating_add(has_exited.into());
-        if has_exited || status.state != ServiceState::Running {
-            self.down_at = Some(Instant::now());
-        } else if self.down_at.take_if(|at| at.elapsed() >= STABLE_TIME).is_some() {
-            (self.exits_in_a_row, self.crashes, self.repaired_at, self.repair_failed) = (0, 0, None, false);
+        if has_exited || state != ServiceState::Running {
+            self.down_at = Some(now);
         }
-        has_exited
+        let is_stable = self.down_at.take_if(|at| now - *at >= STABLE_TIME).is_some();
+        if is_stable {
+            (self.exits_in_a_row, self.repaired_at, self.repair_failed) = (0, None, false);
+        }
+        is_stable
+    }
+
+    fn has_given_up(&self, symptoms: Symptoms, may_repair: bool) -> bool {
+        let cannot_start = symptoms.lacks_program && (self.repair_failed || !may_repair);
+        symptoms.state == ServiceState::GaveUp || symptoms.state == ServiceState::Stopped && cannot_start
+    }
+
+    /// No restart brings a file back, so the repair does not wait for the last one.
+    fn is_repair_due(&self, symptoms: Symptoms, now: Instant) -> bool {
+        let keeps_exiting = symptoms.has_exited && self.exits_in_a_row > 1;
+        match self.repaired_at {
+            None => symptoms.lacks_program || symptoms.state == ServiceState::GaveUp || keeps_exiting,
+            Some(at) => symptoms.lacks_program && now - at >= REPAIR_PAUSE,
+        }
+    }
+
+    /// Forgets all if the service was switched or restarted on purpose meanwhile. Returns whether it was.
+    fn follow_starts(&mut self, component: &Lifecycle) -> bool {
+        let fresh_starts = component.processes().fresh_starts();
+        let is_fresh = fresh_starts != self.fresh_starts;
+        if is_fresh {
+            *self = Self { fresh_starts, ..Self::default() };
+        }
+        is_fresh
     }
 }
 
-impl Worker {
-    /// Called when the service's status changes, and every few seconds.
-    pub(super) async fn heal(&mut self) {
-        let status = self.supervisor.status().borrow().clone();
-        let has_exited = self.healing.observe(&status);
+/// Acting.
+impl Healer {
+    /// Call when the service's status changes, and every few seconds.
+    pub(crate) async fn heal(&mut self, component: &mut Lifecycle) {
+        self.follow_starts(component);
+        let status = component.processes().supervisor().status().borrow().clone();
+        let (state, has_exited) = (status.state, component.follow_service(&status).await);
+        if self.observe(state, has_exited, Instant::now()) {
+            component.forget_crashes();
+        }
         let exit = status.last_exit.as_deref().unwrap_or("its program is missing");
-        if has_exited {
-            self.withdraw_share().await;
-            self.report_again().await;
-            if status.state != ServiceState::GaveUp {
-                self.note(ServiceStep::HealRestart, format!("it ended ({exit}) and is started again")).await;
-            }
+        if has_exited && state != ServiceState::GaveUp {
+            let what = format!("it ended ({exit}) and is started again");
+            component.installed_mut().note(ServiceStep::HealRestart, what).await;
         }
-        self.follow_liveness(has_exited);
-        let version =
-            self.running.as_ref().filter(|_| self.record.stopped.is_none() && self.healing.repair.is_none());
-        let Some((version, heal)) =
-            version.and_then(|version| Some((version, version.definition.heal.clone()?)))
-        else {
-            return;
-        };
-        let (tree, is_missing) = (version.tree, lacks_program(version));
-        let repairs = heal.then.contains(&HealStep::Repair);
-        let cannot_start =
-            is_missing && status.state == ServiceState::Stopped && (self.healing.repair_failed || !repairs);
-        let gave_up = status.state == ServiceState::GaveUp || cannot_start;
-        // No restart brings a file back, so the repair does not wait for the last one.
-        let is_due = match self.healing.repaired_at {
-            None => is_missing || gave_up || has_exited && self.healing.exits_in_a_row > 1,
-            Some(at) => is_missing && at.elapsed() >= REPAIR_PAUSE,
-        };
-        if repairs && is_due && self.begin_repair(tree).await {
+        let may_act = component.installed().record().stopped.is_none() && self.repair.is_none();
+        let Some(version) = component.processes().running().filter(|_| may_act) else { return };
+        let Some(heal) = version.definition.heal.clone() else { return };
+        let (tree, may_repair) = (version.tree, heal.then.contains(&HealStep::Repair));
+        let symptoms = Symptoms { state, has_exited, lacks_program: version.lacks_program() };
+        let has_given_up = self.has_given_up(symptoms, may_repair);
+        if may_repair
+            && self.is_repair_due(symptoms, Instant::now())
+            && self.begin_repair(component, tree).await
+        {
             return;
         }
-        if gave_up {
-            self.escalate(tree, &heal.then, exit).await;
+        if has_given_up {
+            escalate(component, tree, &heal.then, exit).await;
         }
     }
 
     /// Returns false if no file is altered.
-    async fn begin_repair(&mut self, tree: Digest) -> bool {
-        if self.forget_decrypted(tree) {
-            self.healing.repaired_at = Some(Instant::now());
-            return self.start_again().await.is_ok();
+    async fn begin_repair(&mut self, component: &mut Lifecycle, tree: Digest) -> bool {
+        if decryption::forget(component.installed().slots(), tree) {
+            self.repaired_at = Some(Instant::now());
+            return component.start_again().await.is_ok();
         }
-        let altered = self.on_slots(move |slots| {
+        let installed = component.installed_mut();
+        let altered = installed.on_slots(move |slots| {
             if let Some(slot) = slots.slots().iter().find(|slot| slot.tree == tree) {
                 // The whole folder may be gone. If it cannot be made, the scan finds nothing.
                 let _ = std::fs::create_dir(&slot.path);
             }
-            Ok(slots
-                .scan_for_changes()
-                .into_iter()
-                .find(|(of, changes)| *of == tree && !changes.altered.is_empty()))
+            let mut all = slots.scan_for_changes().into_iter();
+            Ok(all.find(|(of, changes)| *of == tree && !changes.altered.is_empty()))
         });
         let Ok(Some((_, changes))) = altered.await else { return false };
-        if !self.healing.repair_failed {
-            self.note(ServiceStep::HealRepair, format!("repairing its files: {}", changes.describe())).await;
+        if !self.repair_failed {
+            installed
+                .note(ServiceStep::HealRepair, format!("repairing its files: {}", changes.describe()))
+                .await;
         }
         let (done, repaired) = oneshot::channel();
-        self.healing.repair = Some((tree, repaired));
-        self.context.report(Report::Repair { tree, done }).await;
+        self.repair = Some((tree, repaired));
+        installed.outbox().report(Report::Repair { tree, done }).await;
         true
     }
 
-    pub(super) async fn handle_repaired(&mut self, tree: Digest, outcome: RepairOutcome) {
-        (self.healing.repaired_at, self.healing.down_at) = (Some(Instant::now()), Some(Instant::now()));
-        let failed_before = std::mem::replace(&mut self.healing.repair_failed, outcome.is_err());
+    /// Never returns while no repair is under way. Cancel-safe.
+    pub(crate) async fn repaired(&mut self) -> (Digest, RepairOutcome) {
+        let Some((tree, done)) = &mut self.repair else { return std::future::pending().await };
+        let closed = |_| Err(DriverError::Local("the agent is shutting down".to_owned()));
+        let ended = (*tree, done.await.unwrap_or_else(closed));
+        self.repair = None;
+        ended
+    }
+
+    pub(crate) async fn handle_repaired(
+        &mut self,
+        component: &mut Lifecycle,
+        tree: Digest,
+        outcome: RepairOutcome,
+    ) {
+        if self.follow_starts(component) {
+            return;
+        }
+        (self.repaired_at, self.down_at) = (Some(Instant::now()), Some(Instant::now()));
+        let failed_before = std::mem::replace(&mut self.repair_failed, outcome.is_err());
         match outcome {
             // Starting puts the rebuilt files in place.
-            Ok(()) if self.current() == Some(tree) && self.start_again().await.is_ok() => {
-                self.note(ServiceStep::HealRepair, "its files are as released again".to_owned()).await;
+            Ok(())
+                if component.installed().current() == Some(tree) && component.start_again().await.is_ok() =>
+            {
+                let what = "its files are as released again".to_owned();
+                component.installed_mut().note(ServiceStep::HealRepair, what).await;
             }
             Err(error) if !failed_before => {
-                self.note(ServiceStep::Failure, format!("its files were not repaired: {}", error.words()))
-                    .await;
+                let what = format!("its files were not repaired: {}", error.words());
+                component.installed_mut().note(ServiceStep::Failure, what).await;
             }
             _ => {}
         }
-        self.heal().await;
-    }
-
-    async fn escalate(&mut self, tree: Digest, steps: &[HealStep], exit: &str) {
-        let failing = format!("{} keeps failing ({exit})", self.record.version_name(tree));
-        if steps.contains(&HealStep::Previous) && self.run_version_before(tree, &failing, false).await {
-            return;
-        }
-        if steps.contains(&HealStep::Stop) {
-            let why = format!("{failing} and is left stopped");
-            self.note(ServiceStep::HealStop, why.clone()).await;
-            self.record.stopped = Some(StoppedBy::Healing { why });
-        }
-        let _ = self.start_again().await;
-    }
-
-    /// Returns false if there is none to go back to.
-    pub(super) async fn run_version_before(&mut self, tree: Digest, why: &str, has_drifted: bool) -> bool {
-        let Some(instead) = self.version_before(tree).filter(|_| self.record.healed.is_none()) else {
-            return false;
-        };
-        self.note(
-            ServiceStep::HealPrevious,
-            format!("{why}: going back to {}", self.record.version_name(instead)),
-        )
-        .await;
-        self.record.healed = Some(Replacement { failed: tree, instead, has_drifted });
-        // A failure shows in the status, and leads to the next step.
-        let _ = self.go_back(Some(instead)).await;
-        self.start_probes().await;
-        true
-    }
-
-    /// Never a version that the fleet has stopped, or has rolled back from.
-    pub(super) fn version_before(&self, tree: Digest) -> Option<Digest> {
-        let switch = self.record.switch.filter(|switch| {
-            switch.to == tree && !switch.is_revert && switch.direction == Some(Direction::Forward)
-        })?;
-        switch.from.filter(|from| self.slots.has(from))
-    }
-
-    /// The version that runs when the core asks for `tree`.
-    pub(super) fn replacement_for(&self, tree: Digest) -> Digest {
-        self.record.healed.filter(|healed| healed.failed == tree).map_or(tree, |healed| healed.instead)
-    }
-
-    pub(super) fn describe_replacement(&self) -> Option<String> {
-        let Replacement { failed, instead, has_drifted } =
-            self.record.healed.filter(|healed| self.current() == Some(healed.instead))?;
-        let (failed, instead) = (self.record.version_name(failed), self.record.version_name(instead));
-        let what = if has_drifted { "drifted" } else { "kept failing" };
-        Some(format!(
-            "{failed} {what}, so {instead} runs; `swell component restart {}` tries {failed} again",
-            self.name()
-        ))
+        self.heal(component).await;
     }
 }
 
-fn lacks_program(version: &Version) -> bool {
-    version.program_file().is_some_and(|file| file.starts_with(&version.base.slot))
-        && version.check_program().is_err()
+async fn escalate(component: &mut Lifecycle, tree: Digest, steps: &[HealStep], exit: &str) {
+    let installed = component.installed_mut();
+    let failing = format!("{} keeps failing ({exit})", installed.record().version_name(tree));
+    if let Some(instead) = installed.substitute_for(tree).filter(|_| steps.contains(&HealStep::Previous)) {
+        return component
+            .run_instead(Replacement { failed: tree, instead, has_drifted: false }, &failing)
+            .await;
+    }
+    if steps.contains(&HealStep::Stop) {
+        let why = format!("{failing} and is left stopped");
+        installed.note(ServiceStep::HealStop, why.clone()).await;
+        installed.set_stopped(Some(StoppedBy::Healing { why }));
+    }
+    let _ = component.start_again().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXIT: Symptoms = Symptoms { state: ServiceState::Waiting, has_exited: true, lacks_program: false };
+    const MISSING: Symptoms =
+        Symptoms { state: ServiceState::Stopped, has_exited: false, lacks_program: true };
+
+    #[test]
+    fn the_second_exit_calls_for_one_repair_until_the_service_was_stable() {
+        let (mut healer, now) = (Healer::default(), Instant::now());
+        let exits = |healer: &mut Healer, at| {
+            [(); 2].map(|()| !healer.observe(EXIT.state, true, at) && healer.is_repair_due(EXIT, at))
+        };
+        assert_eq!(exits(&mut healer, now), [false, true]);
+        healer.repaired_at = Some(now);
+        assert_eq!(exits(&mut healer, now + REPAIR_PAUSE), [false, false]);
+        assert!(!healer.observe(ServiceState::Running, false, now + STABLE_TIME));
+        assert!(healer.observe(ServiceState::Running, false, now + 2 * STABLE_TIME));
+        assert_eq!(exits(&mut healer, now + 2 * STABLE_TIME), [false, true]);
+    }
+
+    #[test]
+    fn a_missing_program_is_given_up_only_without_a_repair_that_works() {
+        let (mut healer, now) = (Healer::default(), Instant::now());
+        assert!(healer.is_repair_due(MISSING, now));
+        assert!(!healer.has_given_up(MISSING, true) && healer.has_given_up(MISSING, false));
+        (healer.repaired_at, healer.repair_failed) = (Some(now), true);
+        assert!(healer.has_given_up(MISSING, true) && !healer.is_repair_due(MISSING, now));
+        assert!(healer.is_repair_due(MISSING, now + REPAIR_PAUSE));
+    }
 }

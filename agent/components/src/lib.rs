@@ -1,57 +1,59 @@
-//! One component on this machine. The core decides which version runs; a worker task for each component makes it so.
+//! The components on this machine. The core decides which version of each runs; a [`task`] for each makes it so.
 //!
-//! | module | job |
-//! |---|---|
-//! | `admission`, `memory`, `needs` | what this machine refuses before it fetches; what starts first |
-//! | `permission` | what a release may do here, at every start |
-//! | `worker` | the task, its jobs and timers |
-//! | `version` | turns a definition into programs |
-//! | `switching`, `state` | the steps from one version to another: snapshot, hooks, restore |
-//! | `decrypting`, `settings` | makes the files that programs see, of an encrypted release or of settings |
-//! | `running` | starts a version and waits until it is ready |
-//! | `shares` | raises a new version's share of traffic |
-//! | `model`, `boot` | what `[model]` and `[boot]` add to a switch |
-//! | `probing`, `healing`, `packages` | watches the running version, and puts it right |
-//! | `own_health` | what the definition's probes and the exits add to its health |
-//! | `checking`, `backup` | runs a ring's check; saves the state for a maintenance job |
-//! | `measuring`, `scaler`, `scaling` | has it measured, and fits the number of instances to its load |
-//! | `actions`, `status` | an operator's commands and views |
-//! | [`record`], `reporting` | what lasts across restarts; keeps that and the status current |
+//! Each layer uses only those below it:
+//!
+//! | layer | module | job |
+//! |---|---|---|
+//! | the task | [`task`] | hands each job, event and timer to a part |
+//! | when to act | `healing`, `scaling`, `backup`, `reload`, `actions`, `ring_check` | restarts that do not help; load; routine snapshots; new settings; operators; a ring's check |
+//! | commands | `lifecycle` | try a release, go back, start, stop, restart |
+//! | the switch | `preflight`, `switch`, `state` | checks before it; its recorded steps; snapshots and restores |
+//! | what runs | `processes`, `probes`, `measuring` | starts a version and moves traffic; judges its health; has it measured |
+//! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
+//! | what is there | [`installation`], `version`, `permission` | slots and record; a version's programs; what it may do |
+//! | data | [`jobs`], [`status`], [`record`], `offer` | what is asked and answered, shown, remembered, and given to readers of settings |
+//!
+//! [`admission`] refuses a release before it is fetched. [`versions`], [`keep`], [`diff`], [`logs`] and [`flags`] answer
+//! questions without the task.
 
 #![cfg(target_os = "linux")]
 
 mod actions;
 pub mod admission;
-pub mod backup;
-mod boot;
-pub mod checking;
-pub mod decrypting;
+mod backup;
+pub mod decryption;
 pub mod diff;
+mod drivers;
 mod error;
+mod exits;
 pub mod flags;
+mod given;
 mod healing;
+pub mod installation;
+pub mod jobs;
 pub mod keep;
+mod lifecycle;
+mod links;
 pub mod logs;
 mod measuring;
 mod memory;
-mod model;
 mod needs;
-mod own_agent;
+mod offer;
+pub mod outbox;
 mod own_health;
-mod packages;
 mod permission;
-mod probing;
+mod preflight;
+mod probes;
+mod processes;
 pub mod record;
-mod reporting;
-mod running;
+mod reload;
+mod ring_check;
 mod scaler;
 mod scaling;
-mod schedule;
-pub mod settings;
 mod shares;
 mod state;
 pub mod status;
-mod switching;
+mod switch;
+pub mod task;
 mod version;
 pub mod versions;
-pub mod worker;

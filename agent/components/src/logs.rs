@@ -45,8 +45,8 @@ impl LogSources {
             .or(view.runner)
             .or_else(|| choose_runner(config, released.as_ref()).ok());
         let mut matches = systemd::journal_arguments(name, data);
-        if let Some(unit) =
-            config.resolve(released.as_ref()).unit.or(config.agent.then(|| "groundswell.service".to_owned()))
+        let definition = config.resolve(released.as_ref());
+        if let Some(unit) = definition.runs.existing_unit().or(config.agent.then_some("groundswell.service"))
         {
             // What the unit prints, and what systemd says of it.
             for field in ["_SYSTEMD_UNIT", "UNIT"] {

@@ -8,17 +8,17 @@ use groundswell_running::gpu;
 const NO_GPU: &str = "it wants GPU memory, and neither `nvidia-smi` nor AMD's driver shows a GPU here";
 
 /// A line of /proc/meminfo.
-pub(super) fn memory_mib(key: &str) -> Option<u64> {
+pub(crate) fn memory_mib(key: &str) -> Option<u64> {
     field(&read("/proc/meminfo"), key).map(|kib| kib >> 10)
 }
 
-/// A model wants at least its weights.
+/// What loads its release, such as a model, wants at least as much as that has.
 fn wanted_mib(definition: &Definition, release_bytes: u64, instances: u16) -> Option<u64> {
-    let each = definition.resources.memory.or(definition.model.as_ref().map(|_| release_bytes))?;
+    let each = definition.resources.memory.or(definition.runs.loads_release().then_some(release_bytes))?;
     Some(each.saturating_mul(instances.into()) >> 20)
 }
 
-pub(super) fn check_total(definition: &Definition, release_bytes: u64, instances: u16) -> Result<(), String> {
+pub(crate) fn check_total(definition: &Definition, release_bytes: u64, instances: u16) -> Result<(), String> {
     if definition.resources.gpu_memory.is_some() && !gpu::may_exist() {
         return Err(NO_GPU.to_owned());
     }
@@ -37,7 +37,7 @@ pub(super) fn check_total(definition: &Definition, release_bytes: u64, instances
 }
 
 /// `replaces`: a running version ends first and frees its memory, so only the totals can be checked.
-pub(super) async fn check_free(
+pub(crate) async fn check_free(
     definition: &Definition,
     release_bytes: u64,
     instances: u16,
@@ -48,7 +48,7 @@ pub(super) async fn check_free(
             "it wants {wanted} MiB of {what}, and {free} MiB are free: free some, or write switch = \"in_turn\""
         )
     };
-    if definition.model.is_some() && !replaces {
+    if definition.runs.loads_release() && !replaces {
         // Weights that the old version has mapped count as available, but it would have to read them again.
         let mapped = memory_mib("Mapped:").unwrap_or(0).saturating_sub(memory_mib("Shmem:").unwrap_or(0));
         let free = memory_mib("MemAvailable:").map(|free| free.saturating_sub(mapped));

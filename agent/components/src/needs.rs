@@ -11,12 +11,12 @@ use crate::status::Statuses;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-pub(super) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result<(), String> {
+pub(crate) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result<(), String> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for need in needs {
         loop {
             let status = statuses.get(&need.component).map(|status| status.borrow().clone());
-            if status.as_ref().is_some_and(crate::status::WorkerStatus::is_up) {
+            if status.as_ref().is_some_and(crate::status::ComponentStatus::is_up) {
                 break;
             }
             let is_coming = status.is_some_and(|status| {

@@ -8,13 +8,13 @@ const FAILURES_SHOWN: u32 = 3;
 
 /// The latest reports of the definition's probes. One that has made no try yet has none.
 #[derive(Debug, Default)]
-pub(super) struct OwnHealth {
-    pub(super) ready: Option<HealthReport>,
-    pub(super) live: Option<HealthReport>,
+pub(crate) struct OwnHealth {
+    pub(crate) ready: Option<HealthReport>,
+    pub(crate) live: Option<HealthReport>,
 }
 
 /// Returns whether the verdict may have changed.
-pub(super) fn update(latest: &mut Option<HealthReport>, mut report: HealthReport) -> bool {
+pub(crate) fn update(latest: &mut Option<HealthReport>, mut report: HealthReport) -> bool {
     if report.numbers.passed == 0 && report.numbers.failed == 0 {
         return false;
     }
@@ -30,7 +30,7 @@ pub(super) fn update(latest: &mut Option<HealthReport>, mut report: HealthReport
 }
 
 /// Makes the report no better than `health`.
-pub(super) fn worsen(report: &mut HealthReport, health: Health, why: &str) {
+pub(crate) fn worsen(report: &mut HealthReport, health: Health, why: &str) {
     if report.health == Health::Healthy || report.health == Health::Unknown && health == Health::Unhealthy {
         (report.health, report.note) = (health, note(why));
     }
@@ -38,7 +38,7 @@ pub(super) fn worsen(report: &mut HealthReport, health: Health, why: &str) {
 
 impl OwnHealth {
     /// A probe that fails, but not yet often enough, leaves the health open.
-    pub(super) fn judge(&self, report: &mut HealthReport, is_confirmed: bool) {
+    pub(crate) fn judge(&self, report: &mut HealthReport, is_confirmed: bool) {
         let mut passing = Vec::new();
         for (name, own) in [("[ready]", &self.ready), ("[live]", &self.live)] {
             let Some(own) = own else { continue };

@@ -1,21 +1,21 @@
 //! Decides what a release may do on this machine, by `allow` in `agent.toml` and the limits of the fleet's policy.
 //!
-//! It is asked before a release is fetched, before its switch, and whenever a version is loaded to run anything. The
-//! verdict travels in each [`Program`](groundswell_running::service::runner::Program), and no runner starts one that is forbidden.
+//! It is asked before a release is fetched, before its switch, and whenever a version is loaded to run anything. Only
+//! this module can make the two values without which no driver acts: a [`Permitted`] release, and the [`Verdict`] that
+//! a version is loaded from. The verdict travels in each program, and no runner starts one that is forbidden.
+
+use std::ops::Deref;
 
 use groundswell_config::ComponentConfig;
 use groundswell_config::allow::own_user;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-use groundswell_release::definition::{Definition, Hook};
+use groundswell_release::definition::{Definition, Privilege};
 use groundswell_release::limits::{check_kinds, plan_has_commands};
-use groundswell_running::service::ServiceState;
 use nix::unistd::{Group, Uid, User};
 
-use crate::error::WorkError;
-use crate::version::{Version, parse};
-use crate::worker::{Release, Worker};
+use crate::jobs::Release;
+use crate::record::{ComponentRecord, parse_definition};
 
 /// These give no way to act as another user. Any other counts as root.
 const MODEST_CAPABILITIES: [&str; 7] = [
@@ -28,21 +28,75 @@ const MODEST_CAPABILITIES: [&str; 7] = [
     "CAP_BLOCK_SUSPEND",
 ];
 
+/// A release that this machine may install.
+#[derive(Clone, Copy)]
+pub(crate) struct Permitted<'a>(&'a Release);
+
+impl<'a> Permitted<'a> {
+    pub(crate) fn check(
+        release: &'a Release,
+        record: &ComponentRecord,
+        config: &ComponentConfig,
+        limits: &ReleaseLimits,
+    ) -> Result<Self, String> {
+        match &release.manifest {
+            Some(manifest) => check_release(manifest, config, limits)?,
+            None => check_version(record.released(release.tree).as_ref(), false, config, limits)?,
+        }
+        Ok(Self(release))
+    }
+}
+
+impl Deref for Permitted<'_> {
+    type Target = Release;
+
+    fn deref(&self) -> &Release {
+        self.0
+    }
+}
+
+/// A version's definition as this machine applies it, and whether it may run anything. One that may not is still
+/// needed: it may run already, or be only files.
+pub(crate) struct Verdict {
+    released: Option<Definition>,
+    definition: Definition,
+    refusal: Option<String>,
+}
+
+impl Verdict {
+    pub(crate) fn on(released: Option<Definition>, config: &ComponentConfig, limits: &ReleaseLimits) -> Self {
+        let refusal = check_version(released.as_ref(), true, config, limits).err();
+        Self { definition: config.resolve(released.as_ref()), released, refusal }
+    }
+
+    pub(crate) fn released(&self) -> Option<&Definition> {
+        self.released.as_ref()
+    }
+
+    pub(crate) fn definition(&self) -> &Definition {
+        &self.definition
+    }
+
+    pub(crate) fn refusal(&self) -> Option<&str> {
+        self.refusal.as_deref()
+    }
+}
+
 /// Whether a release may be installed.
-pub(super) fn check_release(
+pub(crate) fn check_release(
     manifest: &Manifest,
     config: &ComponentConfig,
     limits: &ReleaseLimits,
 ) -> Result<(), String> {
     let (released, has_commands) =
-        (parse(manifest.definition.as_deref())?, plan_has_commands(&manifest.plan));
+        (parse_definition(manifest.definition.as_deref())?, plan_has_commands(&manifest.plan));
     // `kinds` limits what is released. An installed version does not fall under it.
     check_kinds(limits, released.as_ref(), has_commands || config.agent || config.has_process())?;
     check_version(released.as_ref(), has_commands, config, limits)
 }
 
 /// Whether a version may run what it defines, and with `runs_more` any other command.
-pub(super) fn check_version(
+pub(crate) fn check_version(
     released: Option<&Definition>,
     runs_more: bool,
     config: &ComponentConfig,
@@ -79,15 +133,18 @@ pub(super) fn check_version(
 fn way_to_root(all: &Definition, config: &ComponentConfig) -> Option<&'static str> {
     let mut capabilities =
         all.sandbox.capabilities.iter().flatten().filter(|_| config.capabilities.is_none());
-    [
-        ("packages", !all.packages.is_empty()),
-        ("unit", all.unit.is_some()),
-        ("boot", all.boot.is_some()),
+    let of_kind = all.privileges().find_map(|privilege| match privilege {
+        Privilege::Packages => Some("packages"),
+        Privilege::Unit(_) => Some("unit"),
+        Privilege::Boot => Some("boot"),
+        // A container's program runs as the definition's user.
+        Privilege::Images => None,
+    });
+    let of_user = [
         ("no_new_privileges", all.no_new_privileges == Some(false) && config.no_new_privileges.is_none()),
         ("capabilities", capabilities.any(|name| !MODEST_CAPABILITIES.contains(&name.as_str()))),
-    ]
-    .into_iter()
-    .find_map(|(key, applies)| applies.then_some(key))
+    ];
+    of_kind.or(of_user.into_iter().find_map(|(key, applies)| applies.then_some(key)))
 }
 
 fn find_user(name_or_id: &str) -> Option<User> {
@@ -100,74 +157,6 @@ fn is_primary_group(group: &str, user: &str) -> bool {
     find_user(user).is_some_and(|user| id.or(group.parse().ok()) == Some(user.gid.as_raw()))
 }
 
-impl Worker {
-    pub(super) fn check_permission(&self, release: &Release) -> Result<(), String> {
-        let (config, limits) = (&self.context.config, self.context.limits.borrow().clone());
-        match &release.manifest {
-            Some(manifest) => check_release(manifest, config, &limits),
-            None => check_version(self.released(release.tree).as_ref(), false, config, &limits),
-        }
-    }
-
-    /// For the status: limits were narrowed after the current version was installed.
-    pub(super) fn permission_remark(&self) -> Option<String> {
-        let (released, limits) = (self.released(self.current()?), self.context.limits.borrow().clone());
-        let why = check_version(released.as_ref(), false, &self.context.config, &limits).err()?;
-        Some(format!("this version would be refused now, and none of its programs is started again: {why}"))
-    }
-
-    /// In place of starting a forbidden version. Its processes go on if they run already.
-    pub(super) async fn keep_or_refuse(
-        &mut self,
-        version: &Version,
-        why: &str,
-        anew: bool,
-    ) -> Result<(), WorkError> {
-        let refused = WorkError::Blocked(format!("{} is not started: {why}", version.name));
-        if self.supervisor.current().is_none_or(|current| current.program.slot != version.base.slot) {
-            self.supervisor.stop().await;
-            self.running = None;
-            self.stop_probes();
-            return Err(refused);
-        }
-        self.running = Some(version.clone());
-        let wanted = version.service(self.name(), &self.context.data).await?;
-        let count = self.supervisor.overview().borrow().serving().count();
-        let is_unchanged = self.supervisor.current() == wanted.map(|it| self.keep_label(it)).as_ref()
-            && count == usize::from(self.instance_count(version));
-        if is_unchanged && !anew { Ok(()) } else { Err(refused) }
-    }
-
-    /// Its runner would restart it.
-    pub(super) async fn stop_if_forbidden_and_ended(&mut self) {
-        let is_forbidden = self.running.as_ref().is_some_and(|version| version.base.forbidden.is_some());
-        let has_ended = self.supervisor.overview().borrow().status().state != ServiceState::Running;
-        if is_forbidden && has_ended && self.supervisor.current().is_some() {
-            self.supervisor.stop().await;
-            // The reason shows in the status.
-            let _ = self.start_again().await;
-        }
-    }
-}
-
-impl Version {
-    /// A forbidden service that runs on is still watched by the probes of its definition.
-    pub(super) fn has_only_own_commands(&self, probes: &[Probe]) -> bool {
-        let own = || self.definition.own_probe().into_iter().chain(&self.definition.live);
-        let mut commands = probes.iter().filter(|probe| matches!(probe.action, ProbeAction::Exec { .. }));
-        self.definition.has_process() && commands.all(|probe| own().any(|own| own.action == probe.action))
-    }
-
-    /// A snapshot needs its hook, or stops a service that could not start again.
-    pub(super) fn check_snapshot_permitted(&self) -> Result<(), WorkError> {
-        let runs = self.definition.has_process() || self.has_hook(Hook::Backup);
-        match self.base.forbidden.as_ref().filter(|_| runs) {
-            Some(why) => Err(WorkError::Blocked(format!("{} may start nothing here: {why}", self.name))),
-            None => Ok(()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -176,7 +165,7 @@ mod tests {
         let config = toml::from_str(&format!("name = 'web'\n{machine}")).unwrap();
         let users = users.iter().map(ToString::to_string).collect();
         let limits = ReleaseLimits { users, ..ReleaseLimits::default() };
-        check_version(parse(definition).unwrap().as_ref(), runs_more, &config, &limits)
+        check_version(parse_definition(definition).unwrap().as_ref(), runs_more, &config, &limits)
     }
 
     #[test]

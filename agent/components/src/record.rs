@@ -1,17 +1,24 @@
-//! What this machine remembers of a component, in `services/NAME/component.json`. Only its worker writes it.
+//! What this machine remembers of a component, in `services/NAME/component.json`. Only its task writes it.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::components::HistoryEntry;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::census::Labels;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::Keep;
+use groundswell_release::definition::{Definition, Keep};
 use groundswell_release::disk::write_atomic;
 use groundswell_running::model::distribution::Distribution;
 use serde::{Deserialize, Serialize};
+
+use crate::error::WorkError;
+
+const HISTORY_MAX: usize = 200;
+/// Remembered versions whose slots are gone.
+const GONE_VERSIONS_MAX: usize = 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,10 +39,18 @@ pub struct ComponentRecord {
     /// Set by `[scaling]`. An operator's number goes first.
     pub scaled_to: Option<u16>,
     pub healed: Option<Replacement>,
-    /// An existing unit that ran before the first release. It runs again if that fails.
-    pub unit_taken_over: Option<String>,
     /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
     pub warning: Option<String>,
+    #[serde(flatten)]
+    pub drivers: DriverRecords,
+}
+
+/// The part of the record that drivers write.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DriverRecords {
+    /// An existing unit that ran before the first release. It runs again if that fails.
+    pub unit_taken_over: Option<String>,
     /// A version that is on its way into the boot loader, or out of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub boot: Option<BootRecord>,
@@ -160,9 +175,16 @@ pub struct VersionRecord {
     pub trials: u32,
 }
 
+pub(crate) fn parse_definition(text: Option<&str>) -> Result<Option<Definition>, String> {
+    text.map(Definition::parse).transpose().map_err(|mistakes| {
+        let first = mistakes.first().map(ToString::to_string).unwrap_or_default();
+        format!("this agent cannot read its component.toml, and may be too old: {first}")
+    })
+}
+
 impl VersionRecord {
     /// Becomes the record of this release of its files. Going back may come without the manifest.
-    pub(super) fn adopt(&mut self, name: &str, manifest: Option<&Manifest>) {
+    pub(crate) fn adopt(&mut self, name: &str, manifest: Option<&Manifest>) {
         let before = std::mem::replace(&mut self.version, name.to_owned());
         let definition = match manifest {
             Some(manifest) => Some(manifest.definition.clone()),
@@ -181,7 +203,7 @@ impl ComponentRecord {
         data.join("services").join(component).join("component.json")
     }
 
-    pub(super) fn write(&self, data: &Path, component: &str) -> Result<(), String> {
+    pub(crate) fn write(&self, data: &Path, component: &str) -> Result<(), String> {
         let bytes = serde_json::to_vec(self).map_err(|error| error.to_string())?;
         write_atomic(&Self::path(data, component), &bytes, 0o600)
             .map_err(|problem| format!("{}: {}", problem.what, problem.why))
@@ -191,18 +213,81 @@ impl ComponentRecord {
         self.versions.iter().find(|version| version.tree == tree)
     }
 
-    pub(super) fn version_mut(&mut self, tree: Digest) -> Option<&mut VersionRecord> {
+    pub(crate) fn version_mut(&mut self, tree: Digest) -> Option<&mut VersionRecord> {
         self.versions.iter_mut().find(|version| version.tree == tree)
+    }
+
+    /// Moves the version to the end, or adds it there. Forgets the oldest of those that are not `on_disk`.
+    pub(crate) fn make_latest(
+        &mut self,
+        tree: Digest,
+        now_unix_ms: u64,
+        on_disk: impl Fn(&Digest) -> bool,
+    ) -> &mut VersionRecord {
+        let known = self.versions.extract_if(.., |version| version.tree == tree).next();
+        let gone = self.versions.iter().filter(|version| !on_disk(&version.tree)).count();
+        let surplus = gone.saturating_sub(GONE_VERSIONS_MAX);
+        self.versions.extract_if(.., |version| !on_disk(&version.tree)).take(surplus).for_each(drop);
+        let last = self.versions.len();
+        self.versions.push(known.unwrap_or_else(|| VersionRecord {
+            tree,
+            version: String::new(),
+            bytes: 0,
+            definition: None,
+            confirmed: false,
+            ran_unix_ms: now_unix_ms,
+            snapshot: None,
+            labels: None,
+            baseline: None,
+            displaced: None,
+            trials: 0,
+        }));
+        &mut self.versions[last]
+    }
+
+    pub(crate) fn add_to_history(&mut self, unix_ms: u64, step: ServiceStep, what: String) {
+        self.history.push(HistoryEntry { unix_ms, step, what });
+        if self.history.len() > HISTORY_MAX {
+            // A crash loop or a changing load must not push everything else out.
+            let routine = self.history[..HISTORY_MAX - 20].iter().position(|entry| {
+                matches!(entry.step, ServiceStep::HealRestart | ServiceStep::Scale | ServiceStep::Maintenance)
+            });
+            self.history.remove(routine.unwrap_or(0));
+        }
+    }
+
+    /// The definition that came with a version.
+    pub(crate) fn released(&self, tree: Digest) -> Option<Definition> {
+        parse_definition(self.version(tree)?.definition.as_deref()).ok()?
+    }
+
+    pub(crate) fn trials_of(&self, tree: Digest) -> u32 {
+        self.version(tree).map_or(0, |version| version.trials)
+    }
+
+    /// The version that runs when the core asks for `tree`.
+    pub(crate) fn replacement_for(&self, tree: Digest) -> Digest {
+        self.healed.filter(|healed| healed.failed == tree).map_or(tree, |healed| healed.instead)
+    }
+
+    /// Nothing may use the state while a restore is unfinished.
+    pub(crate) fn check_restored(&self) -> Result<(), WorkError> {
+        self.restoring
+            .map_or(Ok(()), |id| Err(WorkError::Blocked(format!("snapshot {id} is only half restored"))))
     }
 
     /// Versions whose boot hooks are still due, and settings that a reader keeps.
     pub fn still_needed(&self) -> impl Iterator<Item = Digest> {
-        let hooks =
-            self.boot.iter().map(|boot| boot.tree).chain(self.drained.iter().map(|drained| drained.tree));
-        hooks.chain(self.kept.iter().map(|kept| kept.settings))
+        let hooks = self
+            .drivers
+            .boot
+            .iter()
+            .map(|boot| boot.tree)
+            .chain(self.drivers.drained.iter().map(|drained| drained.tree));
+        hooks.chain(self.drivers.kept.iter().map(|kept| kept.settings))
     }
 
-    pub(super) fn bytes_of(&self, tree: Digest) -> u64 {
+    pub(crate) fn bytes_of(&self, tree: Digest) -> u64 {
         self.version(tree).map_or(0, |found| found.bytes)
     }
 
@@ -217,5 +302,25 @@ impl ComponentRecord {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_drivers_records_are_stored_beside_the_other_fields() {
+        let tree = Digest([7; 32]);
+        let stored = serde_json::json!({
+            "unit_taken_over": "nginx.service",
+            "boot": { "tree": tree, "step": { "leaving": { "why": null } }, "boot_id": "a", "services": ["web"] },
+            "drained": { "tree": tree, "services": [] },
+            "kept": [{ "reader": "web", "version": tree, "trials": 1, "settings": tree, "under": tree }],
+        });
+        let record: ComponentRecord = serde_json::from_str(&stored.to_string()).unwrap();
+        let written = serde_json::to_value(&record).unwrap();
+        assert!(stored.as_object().unwrap().iter().all(|(key, value)| written[key] == *value), "{written}");
+        assert_eq!(serde_json::from_str::<ComponentRecord>("{}").unwrap(), ComponentRecord::default());
     }
 }

@@ -13,15 +13,15 @@ const GAP_MAX: Duration = Duration::from_secs(30);
 
 /// A number of instances, and the load that calls for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Advice {
-    pub(super) instances: u32,
+pub(crate) struct Advice {
+    pub(crate) instances: u32,
     kind: LoadKind,
     total: Value,
     target: Value,
 }
 
 impl Advice {
-    pub(super) fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         let [total, target] = [self.total, self.target].map(|value| {
             amount(value, if self.kind == LoadKind::Memory { Unit::Bytes } else { Unit::Plain })
         });
@@ -36,7 +36,7 @@ impl Advice {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Scaler {
+pub(crate) struct Scaler {
     /// When the last load came, and how many instances ran.
     last: Option<(Instant, u16)>,
     /// The run of loads that call for more, back to the last one before `up_after`.
@@ -46,7 +46,7 @@ pub(super) struct Scaler {
 
 impl Scaler {
     /// Advises another number than `running` once loads have called for one long enough. Knows no least or most.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         scaling: &Scaling,
         running: u16,

@@ -2,69 +2,79 @@
 
 use std::time::Duration;
 
-use groundswell_api::components::ActionError;
-use groundswell_measuring::Load;
+use groundswell_measuring::{Demand, Load};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::{Definition, Instances, LoadKind, Scaling};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::lifecycle::Lifecycle;
 use crate::memory::{check_total, memory_mib};
 use crate::scaler::Scaler;
 use crate::version::Version;
-use crate::worker::Worker;
 
 /// After instances failed to start.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Default)]
-pub(super) struct ScalingState {
-    scaler: Scaler,
+pub(crate) struct Autoscaler {
+    loads: watch::Receiver<Option<Load>>,
+    demand: watch::Receiver<Demand>,
+    /// Of the loads that `scaler` has seen.
     generation: u64,
+    scaler: Scaler,
     failed: Option<(Instant, String)>,
 }
 
-impl Worker {
-    pub(super) async fn follow_load(&mut self) {
-        let load = self.measuring.load.borrow_and_update().clone();
-        let recommendation = match load.filter(|load| load.generation == self.measuring.generation) {
-            Some(load) => self.scale_by(&load).await,
-            None => None,
-        };
-        self.recommend(recommendation);
+impl Autoscaler {
+    pub(crate) fn new(loads: watch::Receiver<Option<Load>>, demand: watch::Receiver<Demand>) -> Self {
+        Self { loads, demand, generation: 0, scaler: Scaler::default(), failed: None }
     }
 
-    pub(super) fn recommend(&self, sentence: Option<String>) {
-        self.context.status.send_if_modified(|status| {
-            std::mem::replace(&mut status.recommendation, sentence) != status.recommendation
-        });
+    /// `None` when the load is no longer known. Cancel-safe.
+    pub(crate) async fn next_load(&mut self) -> Option<Load> {
+        if self.loads.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        self.loads.borrow_and_update().clone()
+    }
+
+    pub(crate) async fn follow(&mut self, component: &mut Lifecycle, load: Option<Load>) {
+        let recommendation = match load.filter(|load| load.generation == component.measuring_generation()) {
+            Some(load) => self.scale_by(component, &load).await,
+            None => None,
+        };
+        component.installed().outbox().show(|status| &mut status.recommendation, recommendation);
     }
 
     /// Returns the advice that it could not follow.
-    async fn scale_by(&mut self, load: &Load) -> Option<String> {
-        let version = self.running.clone().filter(|_| self.record.stopped.is_none())?;
-        let (scaling, running) = (version.definition.scaling.as_ref()?, self.instance_count(&version));
+    async fn scale_by(&mut self, component: &mut Lifecycle, load: &Load) -> Option<String> {
+        let (installed, processes) = (component.installed(), component.processes());
+        let version = processes.running().filter(|_| installed.record().stopped.is_none())?.clone();
+        let (scaling, running) = (version.definition.scaling.as_ref()?, installed.instance_count(&version));
         // The load of a service that is down says nothing.
-        if self.scaling.generation != load.generation
-            || !self.is_running()
-            || self.supervisor.has_ended_instance()
+        if self.generation != load.generation
+            || !processes.is_running()
+            || processes.supervisor().has_ended_instance()
         {
-            self.scaling = ScalingState { generation: load.generation, ..ScalingState::default() };
+            (self.generation, self.scaler, self.failed) = (load.generation, Scaler::default(), None);
             return None;
         }
-        let advice = self.scaling.scaler.observe(scaling, running, load.at, &load.totals)?;
+        let advice = self.scaler.observe(scaling, running, load.at, &load.totals)?;
         let Instances { min, max } = version.definition.instances;
         let advised = advice.instances.max(min.into());
         if advised == u32::from(running) {
             return None;
         }
         let next = u16::try_from(advised).unwrap_or(u16::MAX).clamp(running - 1, max);
-        let allowed = match self.obstacle(&version.definition, scaling) {
+        let allowed = match self.obstacle(component, &version.definition, scaling) {
             Some(obstacle) => Err(obstacle),
             None if next == running => Err(format!("`instances` allows at most {max}")),
             None => fit_into_memory(&version.definition, load, running, next),
         };
         let why_not = match allowed {
-            Ok(next) => self.change_instances(&version, running, next, &advice.reason()).await.err()?,
+            Ok(next) => {
+                self.change_instances(component, &version, running, next, &advice.reason()).await.err()?
+            }
             Err(why) => why,
         };
         let plural = if advised == 1 { "" } else { "s" };
@@ -74,15 +84,16 @@ impl Worker {
         ))
     }
 
-    fn obstacle(&self, definition: &Definition, scaling: &Scaling) -> Option<String> {
-        let is_switching = self.context.demand.borrow().is_on_trial || self.supervisor.previous().is_some();
-        Some(match &self.scaling.failed {
+    fn obstacle(&self, component: &Lifecycle, definition: &Definition, scaling: &Scaling) -> Option<String> {
+        let is_switching =
+            self.demand.borrow().is_on_trial || component.processes().supervisor().previous().is_some();
+        Some(match &self.failed {
             _ if definition.is_single() => "several instances need ports that the agent opens".to_owned(),
             _ if !scaling.may_act() => "`scaling` has act = false".to_owned(),
-            _ if self.record.instances.is_some() => {
+            _ if component.installed().record().instances.is_some() => {
                 format!(
                     "an operator has set the number: `swell component scale {} auto` ends that",
-                    self.name()
+                    component.installed().name()
                 )
             }
             _ if is_switching => "a release is on trial".to_owned(),
@@ -93,31 +104,23 @@ impl Worker {
 
     async fn change_instances(
         &mut self,
+        component: &mut Lifecycle,
         version: &Version,
         from: u16,
         to: u16,
         reason: &str,
     ) -> Result<(), String> {
-        let before = self.record.scaled_to.replace(to);
-        if let Err(error) = self.run_version(version, false).await {
+        let before = component.installed().record().scaled_to;
+        component.installed_mut().set_scaled_to(Some(to));
+        let (scaled, installed) = (component.scale(version).await, component.installed_mut());
+        if let Err(error) = scaled {
             let why = format!("scaling to {to} failed: {error}");
-            (self.record.scaled_to, self.scaling.failed) = (before, Some((Instant::now(), why.clone())));
-            self.note(ServiceStep::Failure, why.clone()).await;
+            installed.set_scaled_to(before);
+            self.failed = Some((Instant::now(), why.clone()));
+            installed.note(ServiceStep::Failure, why.clone()).await;
             return Err(why);
         }
-        self.note(ServiceStep::Scale, format!("scaled from {from} to {to}: {reason}")).await;
-        Ok(())
-    }
-
-    /// Scaling goes on from the number that runs.
-    pub(super) fn hand_back_to_scaling(&mut self, version: &Version) -> Result<(), ActionError> {
-        if version.definition.scaling.as_ref().is_none_or(|scaling| scaling.targets().is_empty()) {
-            return Err(ActionError::Refused(format!(
-                "{} has no targets to scale by: add [scaling] to its definition, or `scaling` in agent.toml",
-                self.name()
-            )));
-        }
-        (self.record.scaled_to, self.record.instances) = (Some(self.instance_count(version)), None);
+        installed.note(ServiceStep::Scale, format!("scaled from {from} to {to}: {reason}")).await;
         Ok(())
     }
 }

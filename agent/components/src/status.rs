@@ -1,4 +1,4 @@
-//! What a worker shows of its component, to operators and to the other workers.
+//! What a component shows of itself, to operators and to the other components.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,15 +13,15 @@ use groundswell_release::definition::Need;
 use groundswell_running::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
 use tokio::sync::{mpsc, watch};
 
+use crate::jobs::Job;
+use crate::offer::{KeptOffers, Offer, Reading};
 use crate::record::StoppedBy;
-use crate::settings::{KeptOffers, Offer, Reading};
-use crate::worker::Job;
 
 /// Of all configured components.
-pub type Statuses = BTreeMap<ComponentName, watch::Receiver<WorkerStatus>>;
+pub type Statuses = BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>;
 
 #[derive(Clone, Debug, Default)]
-pub struct WorkerStatus {
+pub struct ComponentStatus {
     /// Why the component cannot run or switch.
     pub blocked_by: Option<String>,
     pub has_process: bool,
@@ -34,39 +34,60 @@ pub struct WorkerStatus {
     pub has_schedule: bool,
     pub snapshot_problem: Option<String>,
     pub(crate) measuring: Vec<String>,
-    pub(super) recommendation: Option<String>,
-    pub(super) model: Vec<String>,
-    pub(super) is_open: bool,
-    pub(super) version: Option<(Digest, String)>,
-    pub(super) needs: Vec<Need>,
-    pub(super) stopped: Option<StoppedBy>,
-    pub(super) remark: Option<String>,
+    pub(crate) recommendation: Option<String>,
+    pub(crate) is_open: bool,
+    pub(crate) version: Option<(Digest, String)>,
+    pub(crate) needs: Vec<Need>,
+    pub(crate) stopped: Option<StoppedBy>,
+    /// What goes on right now, such as a hook.
+    pub(crate) activity: Option<String>,
+    /// Why the installed version does not run, or would be refused now.
+    pub(crate) objection: Option<String>,
+    /// From the record.
+    pub(crate) warning: Option<String>,
+    pub(crate) remarks: Remarks,
     pub overview: Option<watch::Receiver<Overview>>,
     /// For settings that its service must take.
     pub jobs: Option<mpsc::WeakSender<Job>>,
     /// The components whose files it reads.
-    pub(super) reads: Vec<ComponentName>,
+    pub(crate) reads: Vec<ComponentName>,
     /// Its link `current` has been put right since the agent started.
-    pub(super) has_files: bool,
-    pub(super) offer: Option<Arc<Offer>>,
+    pub(crate) has_files: bool,
+    pub(crate) offer: Option<Arc<Offer>>,
     /// What some readers have in place of `offer`.
-    pub(super) kept: KeptOffers,
-    pub(super) reading: Reading,
+    pub(crate) kept: KeptOffers,
+    pub(crate) reading: Reading,
     /// These three let the settings that it reads be judged by it.
-    pub(super) subject: Option<Arc<Subject>>,
-    pub(super) service_status: Option<watch::Receiver<ServiceStatus>>,
-    pub(super) failing: Option<String>,
+    pub(crate) subject: Option<Arc<Subject>>,
+    pub(crate) service_status: Option<watch::Receiver<ServiceStatus>>,
+    pub(crate) failing: Option<String>,
     /// Its probes have passed.
-    pub(super) is_healthy: bool,
+    pub(crate) is_healthy: bool,
 }
 
-impl WorkerStatus {
+/// What the drivers and the runner have to say.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Remarks {
+    /// Shown in place of the record's warning.
+    pub(crate) fault: Option<String>,
+    /// Shown if there is nothing else to say.
+    pub(crate) hint: Option<String>,
+    /// Always shown, a sentence each.
+    pub(crate) details: Vec<String>,
+}
+
+impl ComponentStatus {
+    /// Its task has yet to say which version it has, or why it cannot.
+    pub(crate) fn is_opening(&self) -> bool {
+        !self.is_open && self.blocked_by.is_none()
+    }
+
     pub fn service(&self) -> ServiceStatus {
         self.overview.as_ref().map(|overview| overview.borrow().status()).unwrap_or_default()
     }
 
     /// Whether others can use it.
-    pub(super) fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.version.is_some()
             && if self.has_process { self.service().state == ServiceState::Running } else { self.has_files }
     }
@@ -109,11 +130,12 @@ impl WorkerStatus {
             _ if self.has_process => ComponentState::Waiting,
             _ => ComponentState::Installed,
         };
+        let notes = [&self.activity, &self.objection, &self.remarks.fault, &self.warning, &self.remarks.hint];
         let (tree, version) = self.version.clone().unzip();
         ComponentView {
             component: name.clone(),
             state,
-            note: self.problem(name).or_else(|| self.remark.clone()),
+            note: self.problem(name).or_else(|| notes.into_iter().flatten().next().cloned()),
             version,
             tree,
             runner: overview.runner,
@@ -123,7 +145,7 @@ impl WorkerStatus {
             share: overview.share,
             measuring: self.measuring.clone(),
             recommendation: self.recommendation.clone(),
-            model: self.model.clone(),
+            model: self.remarks.details.clone(),
         }
     }
 }

@@ -8,52 +8,56 @@ use std::time::Duration;
 
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::trust::limits::ReleaseLimits;
-use groundswell_release::definition::{Definition, Hook, Ready, SwitchMode, variable_name};
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_release::definition::{Definition, Hook, Port, Ready, SwitchMode, variable_name};
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::runner::{Program, RunnerKind};
 use groundswell_running::service::{
-    Folders, LISTEN_MAX, RunAs, Service, ServiceError, check_access, expand, image, port_variables, systemd,
+    Folders, LISTEN_MAX, RunAs, Service, ServiceError, check_access, expand, port_variables, systemd,
 };
 use groundswell_storage::access;
 use groundswell_storage::slots::Slot;
 
 use crate::error::{WorkError, blocking};
-use crate::model::behind_proxy;
-use crate::permission::check_version;
-use crate::record::ComponentRecord;
-use crate::settings::Links;
+use crate::links::Links;
+use crate::permission::Verdict;
 
+/// With the time to send it, and a backup every quarter of an hour, at most 30 minutes are lost.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// It can be made only from a [`Verdict`].
 #[derive(Clone, Debug)]
-pub(super) struct Version {
-    pub(super) tree: Digest,
-    pub(super) name: String,
-    pub(super) definition: Definition,
+pub(crate) struct Version {
+    pub(crate) tree: Digest,
+    pub(crate) name: String,
+    pub(crate) definition: Definition,
     /// The definition came with the release, not from `agent.toml` alone.
-    pub(super) is_released: bool,
-    pub(super) runner: RunnerKind,
+    pub(crate) is_released: bool,
+    pub(crate) runner: RunnerKind,
     /// What its service, hooks and probes have in common.
-    pub(super) base: Program,
+    pub(crate) base: Program,
     /// Lead to the settings that it reads.
-    pub(super) links: Links,
+    pub(crate) links: Links,
     /// What `${NAME}` may stand for.
     variables: BTreeMap<String, String>,
     folders: Folders,
 }
 
-pub(super) fn parse(text: Option<&str>) -> Result<Option<Definition>, String> {
-    text.map(Definition::parse).transpose().map_err(|mistakes| {
-        let first = mistakes.first().map(ToString::to_string).unwrap_or_default();
-        format!("this agent cannot read its component.toml, and may be too old: {first}")
-    })
+/// How often its state is saved by itself. `is_copied`: other members can hold copies. A service is stopped for a
+/// snapshot unless it has a backup hook, so then the definition must ask for it.
+pub(crate) fn snapshot_interval(definition: &Definition, is_copied: bool) -> Option<Duration> {
+    let state = definition.state.as_ref()?;
+    let is_harmless = definition.hooks.commands.contains_key(&Hook::Backup) || !definition.has_process();
+    let default = (is_copied && is_harmless && state.copies > 0).then_some(SNAPSHOT_INTERVAL);
+    state.every.or(default).filter(|every| !every.is_zero())
 }
 
 /// Components that `agent.toml` alone defines stay inside the agent's unit, whose limits were written for them.
-pub(super) fn choose_runner(
+pub(crate) fn choose_runner(
     config: &ComponentConfig,
     released: Option<&Definition>,
 ) -> Result<RunnerKind, String> {
-    let steers_a_unit = released.is_some() && config.resolve(released).unit.is_some();
+    let steers_a_unit = released.is_some() && config.resolve(released).runs.existing_unit().is_some();
     if steers_a_unit || config.runner == Some(RunnerKind::Systemd) {
         systemd::is_available().map_err(|why| format!("it needs systemd: {why}"))?;
         // An existing unit has none of our settings.
@@ -77,7 +81,7 @@ fn check_systemd(config: &ComponentConfig, released: Option<&Definition>) -> Res
 }
 
 /// Why a service has no unit, although this machine has systemd.
-pub(super) fn old_systemd_remark(config: &ComponentConfig, version: &Version) -> Option<String> {
+pub(crate) fn old_systemd_remark(config: &ComponentConfig, version: &Version) -> Option<String> {
     let is_default = config.runner.is_none() && version.is_released && version.definition.has_process();
     (is_default && version.runner == RunnerKind::Agent && systemd::is_available().is_ok()).then_some(())?;
     let why = check_systemd(config, Some(&version.definition)).err()?;
@@ -85,17 +89,16 @@ pub(super) fn old_systemd_remark(config: &ComponentConfig, version: &Version) ->
 }
 
 impl Version {
-    pub(super) async fn load(
+    pub(crate) async fn load(
         slot: Slot,
-        record: &ComponentRecord,
+        name: String,
+        verdict: Verdict,
+        links: Links,
         config: &ComponentConfig,
-        limits: &ReleaseLimits,
         data: &Path,
     ) -> Result<Self, WorkError> {
-        let text = record.version(slot.tree).and_then(|version| version.definition.as_deref());
-        let released = parse(text).map_err(WorkError::Failed)?;
-        let definition = config.resolve(released.as_ref());
-        let (name, folders) = (record.version_name(slot.tree), Folders::of(data, config.name.as_str()));
+        let (released, definition) = (verdict.released(), verdict.definition().clone());
+        let folders = Folders::of(data, config.name.as_str());
         let mut base = Program {
             version: name.clone(),
             slot: std::path::absolute(&slot.path).unwrap_or(slot.path),
@@ -103,10 +106,9 @@ impl Version {
             resources: definition.resources,
             secrets: config.secrets.clone(),
             grace: definition.grace(),
-            forbidden: check_version(released.as_ref(), true, config, limits).err(),
+            forbidden: verdict.refusal().map(str::to_owned),
             ..Program::default()
         };
-        let links = Links::of(data, &config.name, record.version(slot.tree), &definition);
         let wanted = definition.all_secrets();
         base.secrets.retain(|name, _| released.is_none() || wanted.contains(name.as_str()));
         for name in wanted.into_iter().filter(|name| !config.secrets.contains_key(*name)) {
@@ -118,7 +120,7 @@ impl Version {
             access::let_others_enter(data, config.name.as_str());
             definition.config.iter().for_each(|other| access::let_others_enter(data, other.as_str()));
         }
-        let runner = choose_runner(config, released.as_ref()).map_err(WorkError::Blocked)?;
+        let runner = choose_runner(config, released).map_err(WorkError::Blocked)?;
         let mut version = Self {
             tree: slot.tree,
             name,
@@ -163,7 +165,7 @@ impl Version {
     }
 
     /// Empty without `[state]`.
-    pub(super) fn state_folders(&self) -> Vec<PathBuf> {
+    pub(crate) fn state_folders(&self) -> Vec<PathBuf> {
         match &self.definition.state {
             None => Vec::new(),
             Some(state) if state.folders.is_empty() => vec![self.folders.state.clone()],
@@ -171,11 +173,21 @@ impl Version {
         }
     }
 
-    pub(super) fn has_hook(&self, hook: Hook) -> bool {
+    /// What an operator's or a job's snapshot covers, even without `[state]`.
+    pub(crate) fn state_folders_or_default(&self) -> Vec<PathBuf> {
+        let named = self.state_folders();
+        if named.is_empty() { vec![self.folders.state.clone()] } else { named }
+    }
+
+    pub(crate) fn variables(&self) -> &BTreeMap<String, String> {
+        &self.variables
+    }
+
+    pub(crate) fn has_hook(&self, hook: Hook) -> bool {
         self.definition.hooks.commands.contains_key(&hook)
     }
 
-    pub(super) fn hook(&self, hook: Hook, from: &str, to: &str) -> Option<Program> {
+    pub(crate) fn hook(&self, hook: Hook, from: &str, to: &str) -> Option<Program> {
         let versions = [("SWELL_FROM_VERSION", from), ("SWELL_TO_VERSION", to)]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let variables = self.variables.clone().into_iter().chain(versions.clone()).collect();
@@ -185,27 +197,34 @@ impl Version {
         Some(program)
     }
 
-    /// For the commands of `reload` and `[boot]`.
-    pub(super) fn program(&self, words: &[String]) -> Program {
+    /// Runs a command of its definition.
+    pub(crate) fn program(&self, words: &[String]) -> Program {
         Program { command: self.command(words, &self.variables), ..self.base.clone() }
     }
 
-    pub(super) fn packages(&self) -> Vec<PathBuf> {
-        self.definition.packages.iter().map(|file| self.base.slot.join(file)).collect()
+    /// Folder, user and environment of exec probes and of the commands of metrics. `ports` reach only this version.
+    pub(crate) fn probe_program(&self, ports: &[Port]) -> Program {
+        let Program { slot, account, secrets, secret_variables, mut environment, forbidden, .. } =
+            self.base.clone();
+        if self.is_released {
+            environment.extend(ports.iter().flat_map(|port| port_variables(&port.name, port.address)));
+        } else {
+            environment.retain(|name, _| {
+                !self.definition.environment.contains_key(name) || name.ends_with("_DIRECTORY")
+            });
+        }
+        Program { slot, account, secrets, secret_variables, environment, forbidden, ..Program::default() }
     }
 
     /// The service's program, unless it is looked up in `PATH` or in an image.
-    pub(super) fn program_file(&self) -> Option<PathBuf> {
-        let program = self.command(&self.definition.run, &self.variables).into_iter().next()?;
-        (self.definition.image.is_none() && program.contains('/')).then(|| program.into())
+    fn program_file(&self) -> Option<PathBuf> {
+        let program = self.command(self.definition.runs.command()?, &self.variables).into_iter().next()?;
+        program.contains('/').then(|| program.into())
     }
 
-    /// `None` for a component without a process. Loads its image, if it has one.
-    pub(super) async fn service(&self, component: &str, data: &Path) -> Result<Option<Service>, WorkError> {
+    /// Its service's program without a command, which is up to its driver.
+    pub(crate) fn service_program(&self) -> Result<Program, WorkError> {
         let definition = &self.definition;
-        if !definition.has_process() {
-            return Ok(None);
-        }
         self.check()?;
         if let Some(name) =
             definition.all_secrets().into_iter().find(|name| !self.base.secrets.contains_key(*name))
@@ -214,10 +233,7 @@ impl Version {
                 "it uses the secret {name}, which none of the settings in its `config` has for this machine"
             )));
         }
-        let switch_mode = definition.switch_mode();
-        let mut program = Program {
-            command: self.command(&definition.run, &self.variables),
-            unit: definition.unit.clone(),
+        Ok(Program {
             notify_within: if let Ready::Notify { within } = definition.ready { Some(within) } else { None },
             watchdog: definition.watchdog,
             restarts_max: definition
@@ -225,29 +241,22 @@ impl Version {
                 .as_ref()
                 .filter(|heal| !heal.then.is_empty())
                 .map(|heal| heal.restarts),
-            nonblocking: switch_mode == SwitchMode::Overlap,
-            // It is compared with the one that runs. `run_version` starts none of a forbidden version.
+            nonblocking: definition.switch_mode() == SwitchMode::Overlap,
+            // It is compared with the one that runs. `Processes::start` starts none of a forbidden version.
             forbidden: None,
             ..self.base.clone()
-        };
-        if let Some(archive) = &definition.image {
-            let image =
-                image::load(&program.slot.join(archive), component, data).await.map_err(WorkError::Failed)?;
-            program.command = definition.run.iter().map(|word| expand(word, &self.variables)).collect();
-            program = image.wrap(program);
-        }
-        let mut without_ports = self.variables.clone();
-        without_ports
-            .retain(|name, _| !name.starts_with("SWELL_PORT_") && !name.starts_with("SWELL_ADDRESS_"));
-        let program = behind_proxy(program, self, &without_ports, data).await?;
-        let settle = if let Ready::Settle(time) = definition.ready { time } else { Duration::ZERO };
-        Ok(Some(Service {
+        })
+    }
+
+    pub(crate) fn service(&self, program: Program) -> Service {
+        let definition = &self.definition;
+        Service {
             program,
             runner: self.runner,
             ports: definition.ports.clone(),
-            switch_mode,
-            settle,
-        }))
+            switch_mode: definition.switch_mode(),
+            settle: if let Ready::Settle(time) = definition.ready { time } else { Duration::ZERO },
+        }
     }
 
     fn check(&self) -> Result<(), ServiceError> {
@@ -258,9 +267,10 @@ impl Version {
     }
 
     /// Gives a clearer message than a failed start would.
-    pub(super) fn check_program(&self) -> Result<(), ServiceError> {
-        // A package may be what brings it.
-        let Some(program) = self.program_file().filter(|_| self.definition.packages.is_empty()) else {
+    pub(crate) fn check_program(&self) -> Result<(), ServiceError> {
+        // The installation may be what brings it.
+        let Some(program) = self.program_file().filter(|_| !self.definition.installs.is_machine_wide())
+        else {
             return Ok(());
         };
         let runs = std::fs::metadata(&program).and_then(|found| {
@@ -270,8 +280,30 @@ impl Version {
         runs.map_err(|source| ServiceError::Program { program, source })
     }
 
+    /// Whether its own files should have its program, and do not.
+    pub(crate) fn lacks_program(&self) -> bool {
+        self.program_file().is_some_and(|file| file.starts_with(&self.base.slot))
+            && self.check_program().is_err()
+    }
+
+    /// A forbidden service that runs on is still watched by the probes of its definition.
+    pub(crate) fn has_only_own_commands(&self, probes: &[Probe]) -> bool {
+        let own = || self.definition.own_probe().into_iter().chain(&self.definition.live);
+        let mut commands = probes.iter().filter(|probe| matches!(probe.action, ProbeAction::Exec { .. }));
+        self.definition.has_process() && commands.all(|probe| own().any(|own| own.action == probe.action))
+    }
+
+    /// A snapshot needs its hook, or stops a service that could not start again.
+    pub(crate) fn check_snapshot_permitted(&self) -> Result<(), WorkError> {
+        let runs = self.definition.has_process() || self.has_hook(Hook::Backup);
+        match self.base.forbidden.as_ref().filter(|_| runs) {
+            Some(why) => Err(WorkError::Blocked(format!("{} may start nothing here: {why}", self.name))),
+            None => Ok(()),
+        }
+    }
+
     /// Hands the folders to this version's user.
-    pub(super) async fn prepare_folders(&self) -> Result<(), WorkError> {
+    pub(crate) async fn prepare_folders(&self) -> Result<(), WorkError> {
         let (folders, base, mut new_state) = (self.folders.clone(), self.base.clone(), self.state_folders());
         new_state.retain(|folder| !folder.starts_with(&folders.state) && !folder.exists());
         let prepared = blocking(move || {
@@ -283,7 +315,7 @@ impl Version {
         Ok(prepared.await??)
     }
 
-    pub(super) fn command(&self, words: &[String], variables: &BTreeMap<String, String>) -> Vec<String> {
+    pub(crate) fn command(&self, words: &[String], variables: &BTreeMap<String, String>) -> Vec<String> {
         let mut command: Vec<String> = words.iter().map(|word| expand(word, variables)).collect();
         if let Some(program) = command.first_mut().filter(|program| program.contains('/')) {
             *program = self.base.slot.join(&program).components().collect::<PathBuf>().display().to_string();

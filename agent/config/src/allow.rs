@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use groundswell_release::definition::Definition;
 use groundswell_release::definition::values::{Capability, unit_name};
+use groundswell_release::definition::{Definition, Privilege};
 use groundswell_release::limits::runs_programs;
 use serde::Deserialize;
 
@@ -22,6 +22,17 @@ pub(super) struct Allow {
     packages: bool,
     images: bool,
     boot: bool,
+}
+
+impl Allow {
+    fn grants(&self, privilege: Privilege<'_>) -> bool {
+        match privilege {
+            Privilege::Unit(unit) => self.units.iter().any(|allowed| unit_name(allowed) == unit),
+            Privilege::Packages => self.packages,
+            Privilege::Images => self.images,
+            Privilege::Boot => self.boot,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -55,7 +66,7 @@ impl ComponentConfig {
 
     /// Whether the user of `all`, a resolved definition, gets to run or own anything.
     pub fn uses_account(&self, all: &Definition, runs_more: bool) -> bool {
-        runs_more || self.agent || runs_programs(all) || all.user.is_some() || all.group.is_some()
+        runs_more || runs_programs(all) || all.user.is_some() || all.group.is_some()
     }
 
     /// Whether the definition is permitted here, and fits this machine's settings.
@@ -109,20 +120,21 @@ impl ComponentConfig {
             all.sandbox.capabilities.iter().flatten().filter(|_| self.capabilities.is_none());
         let capability =
             capabilities.find(|name| allow.capabilities.iter().all(|allowed| allowed.0 != **name));
-        let unit =
-            all.unit.as_ref().filter(|unit| allow.units.iter().all(|allowed| unit_name(allowed) != **unit));
+        let privilege = all.privileges().filter(|privilege| !allow.grants(*privilege)).min();
         [
             (port.map(|port| format!("port {port}")), "ports"),
             (self.forbidden_account(all).filter(|_| self.uses_account(all, runs_more)), "users"),
             (path.map(|path| path.display().to_string()), "paths"),
             (capability.cloned(), "capabilities"),
-            (unit.cloned(), "units"),
-            ((!all.packages.is_empty() && !allow.packages).then(|| "a package".to_owned()), "packages"),
-            ((all.image.is_some() && !allow.images).then(|| "a container".to_owned()), "images"),
-            ((all.boot.is_some() && !allow.boot).then(|| "a change of what boots".to_owned()), "boot"),
         ]
         .into_iter()
         .find_map(|(what, key)| Some((what?, key)))
+        .or(privilege.map(|privilege| match privilege {
+            Privilege::Unit(unit) => (unit.to_owned(), "units"),
+            Privilege::Packages => ("a package".to_owned(), "packages"),
+            Privilege::Images => ("a container".to_owned(), "images"),
+            Privilege::Boot => ("a change of what boots".to_owned(), "boot"),
+        }))
     }
 
     fn forbidden_account(&self, all: &Definition) -> Option<String> {

@@ -11,7 +11,7 @@ use groundswell_release::definition::values::{
     Address, Capability, Count, ResourcesFile, Size, Time, command_line, name_or_number,
 };
 use groundswell_release::definition::{
-    Definition, Keep, MetricsEndpoint, OpenedBy, Port, Ready, Scaling, SwitchMode,
+    Definition, Installs, Keep, MetricsEndpoint, OpenedBy, Port, Ready, Scaling, SwitchMode,
 };
 use serde::{Deserialize, Deserializer};
 
@@ -117,9 +117,12 @@ impl ComponentConfig {
 
     /// The definition that applies on this machine.
     pub fn resolve(&self, released: Option<&Definition>) -> Definition {
-        let mut all = released.filter(|_| !self.agent).cloned().unwrap_or_default();
+        let mut all = match self.agent {
+            true => Definition { installs: Installs::Agent, ..Definition::default() },
+            false => released.cloned().unwrap_or_default(),
+        };
         if self.has_process() {
-            (all.run, all.unit) = (self.run.clone(), None);
+            all.override_command(self.run.clone());
         }
         all.environment.extend(self.environment.clone());
         self.override_ports(&mut all);

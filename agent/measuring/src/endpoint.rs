@@ -197,6 +197,8 @@ mod tests {
             version: String::new(),
             is_released: true,
             is_agent: false,
+            has_proxy: false,
+            uses_gpus: false,
             program: Program::default(),
             container: None,
             ports: definition.ports.clone(),

@@ -1,4 +1,4 @@
-//! Samples each component's running version. The core judges the samples; the component's worker scales by them.
+//! Samples each component's running version. The core judges the samples; the component's task scales by them.
 //!
 //! | module | job |
 //! |---|---|
@@ -70,6 +70,9 @@ pub struct Subject {
     pub definition: Definition,
     pub is_released: bool,
     pub is_agent: bool,
+    /// A proxy counts its requests.
+    pub has_proxy: bool,
+    pub uses_gpus: bool,
     /// Folder, user and environment of commands.
     pub program: Program,
     /// The program that stands for its container, if it has one.

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use groundswell_protocol::measure::{Metric, Missing, Sample, Value};
-use groundswell_release::definition::Definition;
 use groundswell_running::gpu::{self, Gpu};
 use groundswell_running::model::control::Served;
 
@@ -21,27 +20,18 @@ fn named(name: &str) -> Metric {
     Metric::Exposed { selector: name.to_owned(), quantile: None }
 }
 
-pub(super) fn uses_gpus(definition: &Definition) -> bool {
-    definition.model.is_some() || definition.resources.gpu_memory.is_some()
-}
-
-/// Settings that a model reads are measured by its endpoint alone.
-pub(super) fn has_proxy(subject: &Subject) -> bool {
-    subject.reader.is_none() && subject.definition.proxied_model().is_some()
-}
-
 /// Whether the metric comes from here, and not from the endpoint.
 pub(super) fn supplies(subject: &Subject, metric: &Metric) -> bool {
     match metric {
         Metric::Exposed { selector, .. } if selector == GPU_MEMORY || selector == GPU_TEMPERATURE => {
-            uses_gpus(&subject.definition)
+            subject.uses_gpus
         }
-        Metric::Exposed { selector, .. } => selector == DRIFT && has_proxy(subject),
-        _ => metric.is_from_endpoint() && has_proxy(subject),
+        Metric::Exposed { selector, .. } => selector == DRIFT && subject.has_proxy,
+        _ => metric.is_from_endpoint() && subject.has_proxy,
     }
 }
 
-/// From the worker, which talks to the proxies. Clones share it.
+/// From the model's driver, which talks to the proxies. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct ModelLog(Arc<Mutex<Log>>);
 

@@ -234,14 +234,10 @@ impl Session {
         }));
         let gpus = async {
             let read = |()| async { ((), model::read_gpus().await) };
-            if model::uses_gpus(&subject.definition) {
-                self.gpus.sample(patience, read).await
-            } else {
-                Findings::default()
-            }
+            if subject.uses_gpus { self.gpus.sample(patience, read).await } else { Findings::default() }
         };
         let (mut all, disk, endpoint, custom, gpus) = tokio::join!(usage, disk, endpoint, custom, gpus);
-        let of_model = model::has_proxy(subject).then(|| channels.model.take(&needs.metrics));
+        let of_model = subject.has_proxy.then(|| channels.model.take(&needs.metrics));
         let more = [disk, endpoint, gpus].into_iter().chain(custom).chain(of_model);
         all.samples.extend(more.flat_map(|findings| findings.samples));
         let restarts = match subject.definition.has_process() {

@@ -31,15 +31,12 @@ fn describe_root(definition: Option<&Definition>, plan: &Plan) -> Option<String>
     };
     let has_commands =
         !definition.commands().is_empty() || !crate::contents::programs::of_plan(plan).is_empty();
+    if let Some(what) = definition.installs.as_root() {
+        return Some(format!("{what}, which no user can narrow"));
+    }
     Some(match definition.user.as_deref() {
-        _ if definition.boot.is_some() => {
-            "it replaces the kernel or system, which no user can narrow".to_owned()
-        }
-        _ if !definition.packages.is_empty() => {
-            "its packages are installed as root, which no user can narrow".to_owned()
-        }
         Some(user) if !is_root(user) => return None,
-        _ if definition.unit.is_some() && !has_commands => {
+        _ if definition.runs.existing_unit().is_some() && !has_commands => {
             "it runs as its unit says, by default as root; `User=www-data` in the unit narrows it".to_owned()
         }
         _ if definition.has_process() || has_commands => format!("it runs {WHERE}; {LINE}"),
@@ -60,7 +57,7 @@ fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<Strin
     let (is_settings, mut lines) = (definition.is_some_and(Definition::is_settings), Vec::new());
     if definition.is_some_and(|one| !one.has_process() && !is_settings) {
         let is_blind =
-            !is_probed && plan.rules.is_empty() && definition.is_some_and(|one| one.boot.is_none());
+            !is_probed && plan.rules.is_empty() && definition.is_some_and(|one| !one.installs.needs_reboot());
         let line = "whether its files work, since it runs no program: add a probe to the plan";
         return is_blind.then(|| line.to_owned()).into_iter().collect();
     }
@@ -76,7 +73,7 @@ fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<Strin
     }
     let has_http = plan.probes.iter().any(|probe| matches!(probe.action, ProbeAction::Http { .. }));
     let why = match definition.filter(|_| !is_settings) {
-        Some(one) if one.proxied_model().is_some() => return lines,
+        Some(one) if one.runs.has_proxy() => return lines,
         Some(one) if one.ports.is_empty() && !has_http => {
             "the definition has no port: add [ports] and [metrics]"
         }

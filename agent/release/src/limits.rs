@@ -181,10 +181,8 @@ pub fn plan_has_commands(plan: &Plan) -> bool {
 /// Whether a machine runs anything for this definition.
 pub fn runs_programs(definition: &Definition) -> bool {
     definition.has_process()
-        || !definition.packages.is_empty()
+        || definition.installs.runs_programs()
         || !definition.hooks.commands.is_empty()
-        || definition.boot.is_some()
-        || definition.model.is_some()
         || definition.live.as_ref().is_some_and(is_command)
         || matches!(&definition.ready, Ready::Probe { probe, .. } if is_command(probe))
 }
@@ -196,29 +194,17 @@ pub fn check_kinds(
     definition: Option<&Definition>,
     runs_more: bool,
 ) -> Result<(), String> {
-    use ComponentKind::{AiModel, Application, Config, Kernel, SecurityPatch, Service};
-    let does = |holds: fn(&Definition) -> bool| definition.is_some_and(holds);
-    let needs: [(bool, &str, &[ComponentKind]); 6] = [
-        (does(|it| it.boot.is_some()), "changes what boots, as a kernel does", &[Kernel]),
-        (does(|it| it.model.is_some()), "serves a model, as an ai-model does", &[AiModel]),
-        (does(|it| it.has_process() && it.model.is_none()), "runs a service", &[Service, SecurityPatch]),
-        (
-            does(|it| !it.packages.is_empty() && it.boot.is_none()),
-            "installs packages, as a service or an application does",
-            &[Service, Application, SecurityPatch],
-        ),
-        (does(Definition::is_settings), "brings settings, as a config does", &[Config]),
-        (
-            runs_more || does(runs_programs),
-            "runs programs, as a service or an application does",
-            &[Service, Application, AiModel, Kernel, SecurityPatch],
-        ),
-    ];
+    use ComponentKind::{AiModel, Application, Kernel, SecurityPatch, Service};
+    let programs = (runs_more || definition.is_some_and(runs_programs)).then_some((
+        "runs programs, as a service or an application does",
+        &[Service, Application, AiModel, Kernel, SecurityPatch][..],
+    ));
+    let mut effects = definition.into_iter().flat_map(Definition::effects).chain(programs);
     let is_allowed = |kinds: &[ComponentKind]| {
         limits.kinds.is_empty() || kinds.iter().any(|kind| limits.kinds.contains(kind))
     };
-    match needs.iter().find(|(applies, _, kinds)| *applies && !is_allowed(kinds)) {
-        Some((_, what, _)) => Err(format!("it {what}, and the policy allows no releases of that kind")),
+    match effects.find(|(_, kinds)| !is_allowed(kinds)) {
+        Some((what, _)) => Err(format!("it {what}, and the policy allows no releases of that kind")),
         None => Ok(()),
     }
 }

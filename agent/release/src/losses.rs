@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::definition::Definition;
+use crate::definition::{Definition, Installs};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_atomic};
 use crate::problem::Problem;
@@ -26,10 +26,7 @@ impl Loss {
     pub fn between(before: Option<&str>, after: Option<&str>) -> Option<Self> {
         let before = Definition::parse(before?).ok()?;
         let after = after.map(Definition::parse).transpose().ok()?;
-        let does_more = before.is_settings()
-            || before.boot.is_some()
-            || !before.packages.is_empty()
-            || !before.hooks.commands.is_empty();
+        let does_more = before.installs != Installs::Files || !before.hooks.commands.is_empty();
         match after {
             _ if before.has_process() && !after.as_ref().is_some_and(Definition::has_process) => {
                 Some(Self::Service)

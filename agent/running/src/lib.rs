@@ -4,14 +4,12 @@
 //! |---|---|
 //! | [`service`] | a component's processes and sockets, under systemd or under keepers |
 //! | [`health`] | probes |
-//! | [`model`], [`gpu`] | the proxy before a model's server, validation and drift; GPUs |
-//! | [`boot`] | entries for systemd-boot |
+//! | [`model`], [`gpu`] | the proxy before a model's server, and its validation; GPUs |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`notify`], [`own_usage`] | the agent's own process: its service manager, its memory and CPU |
 
 #![cfg(target_os = "linux")]
 
-pub mod boot;
 pub mod gpu;
 pub mod health;
 pub mod model;

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use groundswell_config::Config;
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Definition, Runs};
 
 /// `path` is that of `config`. `user` is the agent's, in words.
 pub(super) fn notes(config: &Config, path: &Path, user: &str) -> Vec<String> {
     let (path, mut notes) = (path.display(), Vec::new());
-    let careless = Definition { run: vec!["./server".to_owned()], ..Definition::default() };
+    let careless = Definition { runs: Runs::Program(vec!["./server".to_owned()]), ..Definition::default() };
     let open = config
         .components
         .iter()

@@ -136,17 +136,16 @@ fn refusal(one: &Checked, config: &Config) -> Option<String> {
 }
 
 fn describe(definition: &Definition) -> String {
+    if let Some(trial) = definition.installs.describe_trial() {
+        return trial.to_owned();
+    }
     let switch = match definition.switch_mode() {
-        _ if definition.boot.as_ref().is_some_and(|boot| boot.entry.is_some()) => {
-            "systemd-boot tries it at a reboot"
-        }
-        _ if definition.boot.is_some() => "its hooks install it, and a reboot tries it",
         _ if !definition.has_process() => "it has no process",
         SwitchMode::Overlap => "versions overlap",
         SwitchMode::InTurn => "the old version stops before the new one starts",
     };
     match definition.ports.iter().find(|port| port.opened_by == OpenedBy::Agent) {
-        Some(_) if definition.proxied_model().is_some() => format!("{switch}; a proxy takes the port"),
+        Some(_) if definition.runs.has_proxy() => format!("{switch}; a proxy takes the port"),
         Some(port) => format!("{switch}; the program must take its port `{}` from LISTEN_FDS", port.name),
         None => switch.to_owned(),
     }

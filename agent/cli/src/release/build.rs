@@ -242,7 +242,7 @@ fn choose_plan(
     let is_measured = definition.is_some() || args.lane.is_some_and(|lane| !lane.is_normal());
     let default = || match definition {
         Some(definition) if definition.is_settings() => plan_file::default_settings_plan(&members),
-        Some(definition) if definition.boot.is_some() => plan_file::default_boot_plan(&members),
+        Some(definition) if definition.installs.needs_reboot() => plan_file::default_boot_plan(&members),
         _ => plan_file::default_plan(&members, is_measured),
     };
     let mut plan = written.as_ref().map_or_else(default, |file| file.plan.clone());
@@ -254,7 +254,7 @@ fn choose_plan(
         limits::check_lane(policy, lane, "cannot build the release")?;
         lanes::move_to(&mut plan, lane, policy, count);
     }
-    if definition.is_some_and(|definition| definition.boot.is_some()) {
+    if definition.is_some_and(|definition| definition.installs.needs_reboot()) {
         // No emergency makes a machine boot faster.
         (plan.trial_s, plan.revert_spread_s) = (plan.trial_s.max(trial_s), revert_spread_s);
         plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
@@ -314,7 +314,9 @@ fn read_definition(
     if source.definition.all_needs().iter().any(|need| need.component == args.component) {
         return refuse("its definition needs the component itself", "take that need out");
     }
-    if source.definition.boot.is_some() && args.kind.is_some_and(|kind| kind != ComponentKind::Kernel) {
+    if source.definition.installs.needs_reboot()
+        && args.kind.is_some_and(|kind| kind != ComponentKind::Kernel)
+    {
         return refuse(
             "with [boot], its kind is kernel or system",
             "leave --kind out; --lane critical makes it urgent",

@@ -18,7 +18,7 @@ impl Agent {
         };
         let retry = format!("{component} {version} is tried again now: `swell status` shows how it goes");
         let (own, answered) = oneshot::channel();
-        // The worker has this before the trial.
+        // The component's task has this before the trial.
         self.components.act(&component, action, own);
         self.feed(Input::Retry(component));
         tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! Spawns a worker task for each configured component, and queues the event loop's jobs for it.
+//! Spawns a task for each configured component, and queues the event loop's jobs for it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView};
 use groundswell_api::messages::ServiceView;
 use groundswell_components::admission::admit;
-use groundswell_components::backup::{BackupOutcome, BackupRequest};
-use groundswell_components::checking::CheckRequest;
 use groundswell_components::flags::Flags;
-use groundswell_components::status::{Statuses, WorkerStatus};
-use groundswell_components::worker::{self, Context, Job, Release, Report};
+use groundswell_components::installation::Host;
+use groundswell_components::jobs::{BackupOutcome, BackupRequest, CheckRequest, Job, Release, Report};
+use groundswell_components::outbox::Outbox;
+use groundswell_components::status::{ComponentStatus, Statuses};
+use groundswell_components::task::{self, Setup};
 use groundswell_config::ComponentConfig;
 use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
@@ -30,11 +31,11 @@ use groundswell_storage::slots::Slots;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Capacity of a worker's queue. The core has only a few jobs in flight.
+/// Capacity of a task's queue. The core has only a few jobs in flight.
 const JOBS_MAX: usize = 32;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-struct WorkerHandle {
+struct TaskHandle {
     jobs: mpsc::Sender<Job>,
     config: ComponentConfig,
     shutdown: CancellationToken,
@@ -65,7 +66,7 @@ async fn stop_unconfigured(configured: Arc<Statuses>, data: PathBuf) {
     }
 }
 
-/// What all workers use.
+/// What all tasks use.
 pub(super) struct Shared {
     pub(super) has_recovery_key: bool,
     pub(super) machine: Arc<Machine>,
@@ -76,7 +77,7 @@ pub(super) struct Shared {
 
 /// All configured components.
 pub(super) struct Components {
-    handles: BTreeMap<ComponentName, WorkerHandle>,
+    handles: BTreeMap<ComponentName, TaskHandle>,
     statuses: Arc<Statuses>,
     data: PathBuf,
     pub(super) shared: Shared,
@@ -85,7 +86,7 @@ pub(super) struct Components {
 }
 
 impl Components {
-    /// Spawns the workers. Each opens its slots and sockets, adopts running processes, and retries on its own if that
+    /// Spawns the tasks. Each opens its slots and sockets, adopts running processes, and retries on its own if that
     /// fails.
     pub(super) fn open(
         configured: &[ComponentConfig],
@@ -95,35 +96,37 @@ impl Components {
         launched: Option<&Arc<Launched>>,
         shared: Shared,
     ) -> Self {
-        let senders: Vec<watch::Sender<WorkerStatus>> =
+        let senders: Vec<watch::Sender<ComponentStatus>> =
             configured.iter().map(|_| watch::Sender::default()).collect();
         let statuses =
             configured.iter().zip(&senders).map(|(config, status)| (config.name.clone(), status.subscribe()));
         let statuses: Arc<Statuses> = Arc::new(statuses.collect());
+        let host = Host {
+            data: data.to_owned(),
+            slots: Arc::clone(slots),
+            statuses: Arc::clone(&statuses),
+            keyring: Arc::clone(&shared.keyring),
+            limits: shared.limits.subscribe(),
+        };
         let mut handles = BTreeMap::new();
         for (config, status) in configured.iter().zip(senders) {
             let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
             let demand = watch::Sender::default();
             status.send_modify(|status| status.jobs = Some(jobs.downgrade()));
-            let context = Context {
+            let setup = Setup {
                 config: config.clone(),
-                data: data.to_owned(),
-                all_slots: Arc::clone(slots),
-                statuses: Arc::clone(&statuses),
-                status,
-                reports: reports.clone(),
+                host: host.clone(),
+                outbox: Outbox::new(config.name.clone(), status, reports.clone()),
                 shutdown: shutdown.clone(),
+                demand: demand.subscribe(),
                 launched: launched.filter(|_| config.agent).cloned(),
                 has_recovery_key: shared.has_recovery_key,
                 machine: Arc::clone(&shared.machine),
-                keyring: Arc::clone(&shared.keyring),
                 flags: Arc::clone(&shared.flags),
-                demand: demand.subscribe(),
-                limits: shared.limits.subscribe(),
             };
-            tokio::spawn(worker::run(context, queue));
+            tokio::spawn(task::run(setup, queue));
             handles
-                .insert(config.name.clone(), WorkerHandle { jobs, config: config.clone(), shutdown, demand });
+                .insert(config.name.clone(), TaskHandle { jobs, config: config.clone(), shutdown, demand });
         }
         tokio::spawn(stop_unconfigured(Arc::clone(&statuses), data.to_owned()));
         Self { handles, statuses, data: data.to_owned(), shared, trials: BTreeMap::new() }
@@ -229,8 +232,8 @@ impl Components {
         let all: Vec<_> = self.statuses.values().cloned().collect();
         let delivered = async move {
             for mut status in all {
-                // Its worker may have ended.
-                let _ = status.wait_for(WorkerStatus::has_settled).await;
+                // Its task may have ended.
+                let _ = status.wait_for(ComponentStatus::has_settled).await;
             }
         };
         async { drop(tokio::time::timeout(DELIVERY_TIMEOUT, delivered).await) }
@@ -290,7 +293,7 @@ impl Components {
         self.statuses.iter().filter_map(|(name, status)| view(name, &status.borrow())).collect()
     }
 
-    /// Stops all workers. With `keep_running` their processes are left for the next agent.
+    /// Stops all tasks. With `keep_running` their processes are left for the next agent.
     pub(super) async fn shut_down(self, keep_running: bool) {
         let mut ends = Vec::new();
         for handle in self.handles.into_values() {
@@ -329,13 +332,13 @@ fn release(node: &Node, component: &ComponentName, tree: Digest, may_be_trial: b
     }
 }
 
-fn view(name: &ComponentName, worker: &WorkerStatus) -> Option<ServiceView> {
-    let status = worker.service();
-    (worker.has_process || worker.blocked_by.is_some()).then(|| ServiceView {
+fn view(name: &ComponentName, own: &ComponentStatus) -> Option<ServiceView> {
+    let status = own.service();
+    (own.has_process || own.blocked_by.is_some()).then(|| ServiceView {
         component: name.clone(),
         pid: status.pid,
         running: status.state == ServiceState::Running,
         restarts: status.restarts,
-        waits: worker.problem(name),
+        waits: own.problem(name),
     })
 }

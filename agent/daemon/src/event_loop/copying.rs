@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::CopyView;
-use groundswell_components::status::WorkerStatus;
+use groundswell_components::status::ComponentStatus;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_storage::copies::sending::{Outgoing, Owner};
 use groundswell_storage::copies::{blocking, holders_for};
@@ -29,26 +29,26 @@ pub(super) async fn keep_copied(
     backend: AgentBackend,
     data: PathBuf,
     component: ComponentName,
-    mut status: watch::Receiver<WorkerStatus>,
+    mut status: watch::Receiver<ComponentStatus>,
 ) {
     let (membership, snapshots) = (&backend.membership, Snapshots::new(&data, component.as_str()));
     let mut view =
         CopyView { component: component.clone(), unix_ms: None, holders: Vec::new(), problem: None };
     let (mut sent, mut due, mut pause) = (None, Instant::now(), RETRY_FIRST);
     loop {
-        let worker = status.borrow_and_update().clone();
-        if worker.copies == 0 || !membership.hearing.is_enrolled() {
+        let shown = status.borrow_and_update().clone();
+        if shown.copies == 0 || !membership.hearing.is_enrolled() {
             membership.copies.send_modify(|all| drop(all.remove(&component)));
-            if worker.copies == 0 && status.changed().await.is_err() {
+            if shown.copies == 0 && status.changed().await.is_err() {
                 return;
             }
         } else {
             let standing = if membership.recovery_key.is_none() {
                 Some(NO_KEY)
             } else {
-                (!worker.has_schedule).then_some(NO_SCHEDULE)
+                (!shown.has_schedule).then_some(NO_SCHEDULE)
             };
-            let problem = worker.snapshot_problem.or(view.problem.clone()).or(standing.map(str::to_owned));
+            let problem = shown.snapshot_problem.or(view.problem.clone()).or(standing.map(str::to_owned));
             membership
                 .copies
                 .send_modify(|all| drop(all.insert(component.clone(), CopyView { problem, ..view.clone() })));
@@ -59,7 +59,7 @@ pub(super) async fn keep_copied(
             };
             if let Some(snapshot) = newest(snapshots.clone()).await.filter(is_due) {
                 sent = Some(snapshot.id);
-                send(&backend, &snapshots, snapshot, worker.copies, &mut view).await;
+                send(&backend, &snapshots, snapshot, shown.copies, &mut view).await;
                 due = Instant::now() + if view.problem.is_some() { pause } else { OFFER_EVERY };
                 pause = if view.problem.is_some() { OFFER_EVERY.min(pause * 2) } else { RETRY_FIRST };
                 continue;

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use groundswell_api::client::switch_mark;
-use groundswell_components::worker::Report;
+use groundswell_components::jobs::Report;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{DriverError, Event, Input};

@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use groundswell_api::messages::{AgentStatus, BackgroundLimitView, Counters, SiteView, SwarmView};
 use groundswell_api::network::{Caps, Offence};
-use groundswell_components::worker::Report;
+use groundswell_components::jobs::Report;
 use groundswell_config::{Config, TransferConfig};
 use groundswell_network::courtesy::BackgroundLimit;
 use groundswell_network::link::{self, Link, LinkEvent};

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use groundswell_components::checking::CheckRequest;
+use groundswell_components::jobs::CheckRequest;
 use groundswell_delta::OpenFile;
 use groundswell_network::link;
 use groundswell_protocol::bounds::HOLDERS_MAX;

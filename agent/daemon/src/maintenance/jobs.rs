@@ -7,7 +7,7 @@ use std::sync::Arc;
 use groundswell_api::components::ActionError;
 use groundswell_api::maintenance::{DiskView, JobView, MaintenanceView, Run, RunAnswer, RunRequest};
 use groundswell_api::versions::{CleanReport, CleanRequest};
-use groundswell_components::backup::{BackupOutcome, BackupRequest};
+use groundswell_components::jobs::{BackupOutcome, BackupRequest};
 use groundswell_components::status::Statuses;
 use groundswell_config::timetable::Place;
 use groundswell_config::{JobConfig, JobKind};

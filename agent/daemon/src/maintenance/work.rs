@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use groundswell_api::maintenance::{DiskView, Outcome};
 use groundswell_api::versions::CleanRequest;
-use groundswell_components::backup::{BackupOutcome, BackupRequest};
+use groundswell_components::jobs::{BackupOutcome, BackupRequest};
 use groundswell_config::{FreeSpace, JobCommand, JobConfig, JobKind};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::service::OWN_BINARY;

@@ -152,7 +152,7 @@ pub fn check(
     let checker = Checker { tree: &tree, earlier };
     let (mut programs, mut findings) = (BTreeMap::new(), Vec::new());
     // Files alone, a container and a system are not started as they are.
-    if definition.is_none_or(|one| !one.run.is_empty() && one.image.is_none()) {
+    if definition.is_none_or(|one| one.runs.command().is_some()) {
         programs.extend(executables_at_top(&tree).into_iter().map(|path| (path, false)));
     }
     let defined = definition.into_iter().flat_map(Definition::commands).map(|(_, words)| words);

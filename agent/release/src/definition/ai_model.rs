@@ -1,16 +1,21 @@
 //! `[model]` in `component.toml`: how a model's answers are read and judged. Shares and scores are in millionths.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_protocol::measure::{ONE, Unit, read_amount};
+use groundswell_protocol::trust::probe::ProbeAction;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use super::mistakes::{Mistake, bad_times, broken, is_outside, missing_file};
+use super::types::{Definition, OpenedBy, Ready, SwitchMode};
 use super::values::{Texts, Time, command_line, text_of};
+use crate::validation::read_cases;
 
 const PER_CENT: i64 = ONE / 100;
+pub(super) const NEEDS_SERVER: &str = "[model] needs a server in `run`, and its port in [ports]";
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "ModelFile")]
@@ -21,6 +26,83 @@ pub struct Model {
     pub ab: Option<Ab>,
     pub drift: Option<DriftRule>,
     pub proxy: bool,
+}
+
+impl Model {
+    fn validation_file(&self) -> Option<&Path> {
+        if let ValidationBy::File(file) = &self.validation.as_ref()?.by { Some(file) } else { None }
+    }
+
+    pub(super) fn commands(&self) -> Vec<(String, &[String])> {
+        match self.validation.as_ref().map(|validation| &validation.by) {
+            Some(ValidationBy::Command(command)) => vec![("model.validation".to_owned(), command)],
+            _ => Vec::new(),
+        }
+    }
+
+    pub(super) fn contradictions(&self, all: &Definition) -> Vec<Mistake> {
+        let is_ready_by_command = matches!(&all.ready, Ready::Probe { probe, .. } if matches!(probe.action, ProbeAction::Exec { .. }));
+        broken(&[
+            (all.ports.is_empty(), "model", NEEDS_SERVER),
+            (
+                all.ready_path().is_none() && !is_ready_by_command,
+                "model",
+                "[model] needs [ready] with an `http` path on the first port, or with `exec`, which passes once the weights are loaded",
+            ),
+            (
+                self.proxy && all.ports.iter().any(|port| port.opened_by == OpenedBy::Program),
+                "ports",
+                "a model's proxy opens its ports: take `opened_by` out, and let the server listen on ${SWELL_PORT_…}",
+            ),
+            (
+                all.switch_mode() != SwitchMode::Overlap && (self.shadow.is_some() || self.ab.is_some()),
+                "model",
+                "`shadow` and `ab` need two versions side by side: write switch = \"overlap\"",
+            ),
+        ])
+    }
+
+    pub(super) fn bad_values(&self) -> Vec<Mistake> {
+        let is_elsewhere = self.validation_file().is_some_and(is_outside);
+        let times = [
+            ("model.validation", self.validation.as_ref().map(|validation| validation.timeout)),
+            ("model.drift", self.drift.map(|drift| drift.lasts)),
+        ];
+        [broken(&[(is_elsewhere, "model.validation", "the file must be inside the tree")]), bad_times(&times)]
+            .concat()
+    }
+
+    pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
+        const KEY: &str = "model.validation";
+        let Some(file) = self.validation_file() else { return Vec::new() };
+        if let Some(missing) = missing_file(KEY, tree, file) {
+            return vec![missing];
+        }
+        let has_limit = self.validation.as_ref().is_some_and(|one| one.at_least.is_some());
+        let faults = match read_cases(&tree.join(file), &self.answers) {
+            Ok(cases) if has_limit && cases.iter().all(|case| case.expect.is_none()) => {
+                vec!["no line has `expect`, so there is no score for `at_least`".to_owned()]
+            }
+            read => read.err().unwrap_or_default(),
+        };
+        faults.into_iter().map(|why| (KEY.to_owned(), format!("{}: {why}", file.display()))).collect()
+    }
+
+    pub(super) fn warnings(&self, server: &[String], all: &Definition) -> Vec<&'static str> {
+        let names_port = |word: &String| word.contains("SWELL_PORT_") || word.contains("SWELL_ADDRESS_");
+        let warnings = [
+            (
+                self.proxy && !server.iter().chain(all.environment.values()).any(names_port),
+                "`run` does not name $SWELL_PORT_HTTP (for a port `http`), so the server must read it itself",
+            ),
+            (
+                self.validation.as_ref().is_some_and(|one| one.at_least.is_none())
+                    && !all.can_split_traffic(),
+                "no old version runs beside it to compare with, so any score passes: set `at_least` in [model.validation]",
+            ),
+        ];
+        warnings.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+    }
 }
 
 /// Which requests the model answers, and where its answers say what.

@@ -4,9 +4,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use groundswell_protocol::trust::manifest::ComponentKind;
 use serde::Deserialize;
 
+use super::mistakes::{Mistake, bad_times, broken, is_outside, missing_file};
+use super::types::Definition;
 use super::values::{Texts, Time, command_line};
+
+pub(super) const STANDS_ALONE: &str =
+    "[boot] has its own hooks, and no `run`, `unit`, `image`, `packages` or `user`";
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "BootFile")]
@@ -16,6 +22,42 @@ pub struct Boot {
     pub hooks: BTreeMap<BootHook, Vec<String>>,
     /// For each hook.
     pub timeout: Duration,
+}
+
+impl Boot {
+    pub(super) fn commands(&self) -> Vec<(String, &[String])> {
+        self.hooks.iter().map(|(hook, words)| (format!("boot.{}", hook.name()), &words[..])).collect()
+    }
+
+    pub(super) fn bad_values(&self) -> Vec<Mistake> {
+        let mut paths = self.entry.iter().flat_map(|entry| entry.files().chain(entry.modules.as_deref()));
+        let rule = (paths.any(is_outside), "boot", "kernel, initrd and modules must be inside the tree");
+        [broken(&[rule]), bad_times(&[("boot.timeout", Some(self.timeout))])].concat()
+    }
+
+    pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
+        let Some(entry) = &self.entry else { return Vec::new() };
+        let mut found: Vec<_> = entry.files().filter_map(|file| missing_file("boot", tree, file)).collect();
+        if let Some(modules) = &entry.modules
+            && !tree.join(modules).join("modules.dep").is_file()
+        {
+            let why = "has no modules.dep: name the folder of one kernel, like \"modules/6.12.0\", and run depmod on it";
+            found.push(("boot.modules".to_owned(), format!("{} {why}", modules.display())));
+        }
+        found
+    }
+}
+
+/// Of a definition that has `[boot]`.
+pub(super) fn contradictions(all: &Definition) -> Vec<Mistake> {
+    broken(&[
+        (
+            all.kind != Some(ComponentKind::Kernel),
+            "kind",
+            "with [boot], the kind is \"kernel\" or \"system\"",
+        ),
+        (all.has_process() || all.user.is_some() || !all.hooks.commands.is_empty(), "boot", STANDS_ALONE),
+    ])
 }
 
 /// Paths are inside the tree.

@@ -13,11 +13,12 @@ use toml::{Spanned, Value};
 
 use super::ai_model::Model;
 use super::boot::Boot;
+use super::kinds::{KindKeys, Settings, default_opener};
 use super::measuring::{MetricsEndpoint, Scaling};
-use super::model::*;
+use super::mistakes::Mistake;
 use super::needs::{HOW_TO_WRITE, least_version};
 use super::reload::Reload;
-use super::rules::Mistake;
+use super::types::*;
 use super::values::{
     Capability, Count, ResourcesFile, Time, address, command_line, name_or_number, unit_name,
 };
@@ -213,14 +214,18 @@ struct HealFile {
 
 impl DefinitionFile {
     pub(super) fn into_definition(self, mistakes: &mut Vec<Mistake>) -> Definition {
-        let opener = if self.unit.is_some()
-            || self.image.is_some()
-            || self.run.is_empty() && !self.packages.is_empty()
-        {
-            OpenedBy::Program
-        } else {
-            OpenedBy::Agent
+        let keys = KindKeys {
+            kind: self.kind,
+            run: self.run,
+            unit: self.unit.as_deref().map(unit_name),
+            image: self.image,
+            model: self.model,
+            packages: self.packages,
+            settings: Settings { flags: self.flags, judged_by: self.judged_by },
+            boot: self.boot,
         };
+        let (kind, installs, runs) = keys.choose(mistakes);
+        let opener = default_opener(&installs, &runs);
         let mut ports: Vec<_> = self.ports.into_iter().collect();
         ports.sort_by_key(|(_, port)| port.span().start);
         let ports: Vec<Port> = ports
@@ -242,16 +247,10 @@ impl DefinitionFile {
         // Going back by itself, weeks later, must not surprise anybody whose data has moved on.
         let may_go_back = self.state.is_none() && hooks.commands.is_empty();
         let steps = [Some(HealStep::Repair), may_go_back.then_some(HealStep::Previous), Some(HealStep::Stop)];
-        let implied = self.boot.as_ref().map(|_| ComponentKind::Kernel);
-        let implied = implied.or(self.model.as_ref().map(|_| ComponentKind::AiModel));
         Definition {
-            kind: self.kind.or(implied),
-            model: self.model,
-            boot: self.boot,
-            run: self.run,
-            unit: self.unit.as_deref().map(unit_name),
-            packages: self.packages,
-            image: self.image,
+            kind,
+            installs,
+            runs,
             environment: self.environment,
             instances: self.instances.map(|count| count.0).unwrap_or_default(),
             resources: self.resources.over(Resources::default()),
@@ -291,8 +290,6 @@ impl DefinitionFile {
             config: self.config,
             secrets: self.secrets,
             reload: self.reload,
-            flags: self.flags,
-            judged_by: self.judged_by,
             state: self.state.map(|StateFile { folders, restore_on_rollback, snapshots, every, copies }| {
                 State {
                     folders,

@@ -156,23 +156,8 @@ impl Scaling {
 impl Definition {
     /// What is valid, and probably not meant. A machine's settings may still make up for it.
     pub fn warnings(&self) -> Vec<&'static str> {
-        let names_port = |word: &String| word.contains("SWELL_PORT_") || word.contains("SWELL_ADDRESS_");
-        let is_untold = self.proxied_model().is_some()
-            && !self.run.iter().chain(self.environment.values()).any(names_port);
-        let validation = self.model.as_ref().and_then(|model| model.validation.as_ref());
-        let has_no_limit = validation.is_some_and(|one| one.at_least.is_none()) && !self.can_split_traffic();
-        let of_model = [
-            (
-                is_untold,
-                "`run` does not name $SWELL_PORT_HTTP (for a port `http`), so the server must read it itself",
-            ),
-            (
-                has_no_limit,
-                "no old version runs beside it to compare with, so any score passes: set `at_least` in [model.validation]",
-            ),
-        ];
-        let of_model = of_model.into_iter().filter_map(|(applies, text)| applies.then_some(text));
-        let Some(scaling) = &self.scaling else { return of_model.collect() };
+        let of_kind = self.runs.warnings(self);
+        let Some(scaling) = &self.scaling else { return of_kind };
         let reads_endpoint =
             scaling.requests.is_some() || scaling.queue().is_some_and(Metric::is_from_endpoint);
         let all = [
@@ -189,7 +174,7 @@ impl Definition {
                 "[scaling] needs the metrics endpoint, and there is no port: add one to [ports]",
             ),
         ];
-        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).chain(of_model).collect()
+        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).chain(of_kind).collect()
     }
 }
 

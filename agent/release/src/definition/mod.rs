@@ -1,16 +1,21 @@
 //! `component.toml`: how a component runs. It is signed with each release.
+//!
+//! `file` reads the syntax, `kinds` decides what is installed and what is run, `types` holds the rest, and `rules`
+//! checks that it all fits together.
 
 mod ai_model;
 mod boot;
 mod file;
+mod kinds;
 mod measuring;
-mod model;
+mod mistakes;
 mod needs;
 mod reload;
 mod rules;
 pub mod template;
 #[cfg(test)]
 mod tests;
+mod types;
 pub mod values;
 
 use std::path::{Path, PathBuf};
@@ -19,11 +24,13 @@ pub(crate) use self::rules::check_ring_programs;
 pub(crate) use ai_model::is_path;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use boot::{Boot, BootEntry, BootHook};
+pub use kinds::{Installs, Privilege, Runs, Settings};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
-pub use model::*;
+pub use mistakes::Mistake;
 pub use needs::{find_cycle, needs_of};
 pub use reload::{Reload, ReloadBy};
-pub use rules::{Mistake, is_secret_name, variable_name};
+pub use rules::{is_secret_name, variable_name};
+pub use types::*;
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
 use crate::disk::read_bounded;

@@ -1,27 +1,20 @@
 //! Checks that the parts of a definition fit together, and fit its tree.
 
-use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Component, Path};
-use std::time::Duration;
+use std::path::Path;
 
 use groundswell_protocol::measure::Metric;
-use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::probe::ProbeAction;
 
 use super::measuring::Scaling;
-use super::model::*;
-use super::{BootEntry, Reload, ReloadBy, ValidationBy};
-use crate::contents::ignoring::{IGNORE_FILE, Ignoring};
+use super::mistakes::{Mistake, bad_times, broken, check_program, goes_up, is_name};
+use super::types::*;
+use super::{Reload, ReloadBy};
 use crate::nearest::nearest;
 use crate::placeholders::secret_names;
 use crate::problem::Problem;
-use crate::tree_files::is_executable;
-use crate::validation::read_cases;
 
 const PORTS_MAX: usize = 16;
-const TIME_MAX: Duration = Duration::from_secs(86_400);
 const FOLDER_VARIABLES: [&str; 3] = ["STATE_DIRECTORY", "CACHE_DIRECTORY", "LOGS_DIRECTORY"];
 const RUNNER_VARIABLES: [&str; 7] = [
     "LISTEN_FDS",
@@ -33,9 +26,6 @@ const RUNNER_VARIABLES: [&str; 7] = [
     "CREDENTIALS_DIRECTORY",
 ];
 
-/// A dotted key, and what is wrong with it.
-pub type Mistake = (String, String);
-
 /// Such as `SWELL_PORT_HTTP`.
 pub fn variable_name(prefix: &str, name: &str) -> String {
     format!(
@@ -44,59 +34,27 @@ pub fn variable_name(prefix: &str, name: &str) -> String {
     )
 }
 
-fn is_name(name: &str, more: &str) -> bool {
-    (1..=128).contains(&name.len())
-        && !name.starts_with(['.', '-'])
-        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || more.contains(letter))
-}
-
 pub fn is_secret_name(name: &str) -> bool {
     is_name(name, "_-.") && !name.ends_with(".previous")
-}
-
-fn goes_up(path: &Path) -> bool {
-    path.components().any(|part| part == Component::ParentDir)
-}
-
-fn broken(rules: &[(bool, &str, &str)]) -> Vec<Mistake> {
-    rules
-        .iter()
-        .filter(|(is_broken, ..)| *is_broken)
-        .map(|(_, key, why)| ((*key).to_owned(), (*why).to_owned()))
-        .collect()
 }
 
 impl Definition {
     /// Checked again after a machine's overrides.
     pub fn contradictions(&self) -> Vec<Mistake> {
-        let opens = |who| self.ports.iter().any(|port| port.opened_by == who);
-        let (overlaps, has_unit) = (self.switch_mode() == SwitchMode::Overlap, self.unit.is_some());
-        let is_single = self.is_single();
-        let is_confined = self.resources != Resources::default()
-            || self.sandbox != Sandbox::default()
-            || self.watchdog.is_some();
+        let agent_opens = self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent);
+        let (overlaps, is_single) = (self.switch_mode() == SwitchMode::Overlap, self.is_single());
         let Resources { cpu, cpu_max, memory, memory_max, gpu_memory } = self.resources;
         let clashes = |(index, port): (usize, &Port)| {
             self.ports[..index].iter().any(|other| other.address == port.address && port.address.port() > 0)
         };
-        broken(&[
+        let mut found = broken(&[
             (
-                has_unit && (!self.run.is_empty() || self.image.is_some()),
-                "unit",
-                "`unit` takes the place of `run` and `image`",
-            ),
-            (
-                has_unit && is_confined,
-                "unit",
-                "limits, sandbox and watchdog of an existing unit belong in that unit",
-            ),
-            (
-                (has_unit || self.image.is_some()) && opens(OpenedBy::Agent),
+                self.runs.opens_own_ports() && agent_opens,
                 "ports",
                 "a unit or a container opens its ports itself",
             ),
             (
-                !self.has_process() && (opens(OpenedBy::Agent) || self.live.is_some()),
+                !self.has_process() && (agent_opens || self.live.is_some()),
                 "run",
                 "ports and probes need `run`, `unit` or `image`",
             ),
@@ -132,56 +90,12 @@ impl Definition {
                 "reload",
                 "`reload` belongs to the service that reads the settings, beside config = [\"NAME\"]",
             ),
-            (
-                self.image.is_some() && self.reload.by != ReloadBy::Restart,
-                "reload",
-                "a container sees new settings only after a restart",
-            ),
-            (self.flags.is_some() && !self.is_settings(), "flags", "`flags` needs kind = \"config\""),
-            (
-                self.judged_by.is_some() && !self.is_settings(),
-                "judged_by",
-                "`judged_by` needs kind = \"config\"",
-            ),
-            (
-                self.model.is_some()
-                    && (self.run.is_empty() || self.image.is_some() || self.ports.is_empty()),
-                "model",
-                "[model] needs a server in `run`, and its port in [ports]",
-            ),
-            (
-                self.model.is_some() && self.ready_path().is_none() && !self.is_ready_by_command(),
-                "model",
-                "[model] needs [ready] with an `http` path on the first port, or with `exec`, which passes once the weights are loaded",
-            ),
-            (
-                self.proxied_model().is_some() && opens(OpenedBy::Program),
-                "ports",
-                "a model's proxy opens its ports: take `opened_by` out, and let the server listen on ${SWELL_PORT_…}",
-            ),
-            (
-                !overlaps
-                    && self.model.as_ref().is_some_and(|model| model.shadow.is_some() || model.ab.is_some()),
-                "model",
-                "`shadow` and `ab` need two versions side by side: write switch = \"overlap\"",
-            ),
-            (
-                self.boot.is_some() && self.kind != Some(ComponentKind::Kernel),
-                "kind",
-                "with [boot], the kind is \"kernel\" or \"system\"",
-            ),
-            (
-                self.boot.is_some()
-                    && (self.has_process()
-                        || self.user.is_some()
-                        || !self.packages.is_empty()
-                        || !self.hooks.commands.is_empty()),
-                "boot",
-                "[boot] has its own hooks, and no `run`, `unit`, `image`, `packages` or `user`",
-            ),
             (self.ports.len() > PORTS_MAX, "ports", "there are more than 16 ports"),
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
-        ])
+        ]);
+        found.extend(self.runs.contradictions(self));
+        found.extend(self.installs.contradictions(self));
+        found
     }
 
     /// The path of the readiness probe, if that goes to the first port.
@@ -191,33 +105,11 @@ impl Definition {
         (self.ports.first()?.address.port() == *port).then_some(path)
     }
 
-    fn is_ready_by_command(&self) -> bool {
-        matches!(&self.ready, Ready::Probe { probe, .. } if matches!(probe.action, ProbeAction::Exec { .. }))
-    }
-
-    fn validation_by(&self) -> Option<&ValidationBy> {
-        Some(&self.model.as_ref()?.validation.as_ref()?.by)
-    }
-
-    fn validation_file(&self) -> Option<&Path> {
-        if let ValidationBy::File(file) = self.validation_by()? { Some(file) } else { None }
-    }
-
-    fn boot_entry(&self) -> Option<&BootEntry> {
-        self.boot.as_ref()?.entry.as_ref()
-    }
-
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         let (Ready::Settle(ready) | Ready::Notify { within: ready } | Ready::Probe { within: ready, .. }) =
             self.ready;
-        let is_outside = |file: &Path| file.is_absolute() || goes_up(file);
         let mut folders = self.state.iter().flat_map(|state| &state.folders);
         let mut found = broken(&[
-            (
-                self.unit.as_ref().is_some_and(|unit| !is_name(unit, "_-.@:\\")),
-                "unit",
-                "this is not a unit's name, like \"nginx.service\"",
-            ),
             (
                 !self.ports.iter().all(|port| is_name(&port.name, "_-")),
                 "ports",
@@ -227,24 +119,6 @@ impl Definition {
                 !self.all_secrets().into_iter().all(is_secret_name),
                 "secrets",
                 "write names like \"db-password\", and no paths or values",
-            ),
-            (self.flags.as_deref().is_some_and(is_outside), "flags", "the file must be inside the tree"),
-            (
-                self.packages.iter().any(|file| is_outside(file)),
-                "packages",
-                "a package must be inside the tree",
-            ),
-            (self.image.as_deref().is_some_and(is_outside), "image", "an image must be inside the tree"),
-            (
-                self.validation_file().is_some_and(is_outside),
-                "model.validation",
-                "the file must be inside the tree",
-            ),
-            (
-                self.boot_entry()
-                    .is_some_and(|entry| entry.files().chain(entry.modules.as_deref()).any(is_outside)),
-                "boot",
-                "kernel, initrd and modules must be inside the tree",
             ),
             (
                 self.sandbox.writable.iter().any(|path| path.is_relative() || goes_up(path)),
@@ -262,23 +136,14 @@ impl Definition {
                 "the order is repair, previous, stop, each at most once",
             ),
         ]);
-        let times = [
+        found.extend(self.installs.bad_values());
+        found.extend(self.runs.bad_values());
+        found.extend(bad_times(&[
             ("grace", self.grace),
             ("watchdog", self.watchdog),
             ("ready", Some(ready)),
             ("hooks.timeout", Some(self.hooks.timeout)),
-            ("boot.timeout", self.boot.as_ref().map(|boot| boot.timeout)),
-            (
-                "model.validation",
-                self.model.as_ref().and_then(|model| Some(model.validation.as_ref()?.timeout)),
-            ),
-            ("model.drift", self.model.as_ref().and_then(|model| Some(model.drift?.lasts))),
-        ];
-        for (key, _) in
-            times.iter().filter(|(_, time)| time.is_some_and(|time| time.is_zero() || time > TIME_MAX))
-        {
-            found.push(((*key).to_owned(), "the time must be from 1 ms to a day".to_owned()));
-        }
+        ]));
         for (name, value) in &self.environment {
             let is_reserved = name.starts_with("SWELL_")
                 || FOLDER_VARIABLES.iter().chain(&RUNNER_VARIABLES).any(|own| own == name);
@@ -347,7 +212,7 @@ impl Definition {
             .iter()
             .map(|(hook, words)| (format!("hooks.{}", hook.name()), &words[..]))
             .collect();
-        all.extend((!self.run.is_empty() && self.image.is_none()).then(|| ("run".to_owned(), &self.run[..])));
+        all.extend(self.runs.command().map(|words| ("run".to_owned(), words)));
         all.extend(self.reload.check.iter().map(|words| ("reload.check".to_owned(), &words[..])));
         if let ReloadBy::Command(words) = &self.reload.by {
             all.push(("reload.command".to_owned(), words));
@@ -361,51 +226,16 @@ impl Definition {
         if let Some(Metric::Command { command, .. }) = self.scaling.as_ref().and_then(Scaling::queue) {
             all.push(("scaling.queue".to_owned(), command));
         }
-        if let Some(ValidationBy::Command(command)) = self.validation_by() {
-            all.push(("model.validation".to_owned(), command));
-        }
-        let of_boot = self.boot.iter().flat_map(|boot| &boot.hooks);
-        all.extend(of_boot.map(|(hook, words)| (format!("boot.{}", hook.name()), &words[..])));
+        all.extend(self.runs.commands());
+        all.extend(self.installs.commands());
         all
     }
 
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
-        let archives = self
-            .packages
-            .iter()
-            .map(|file| ("packages", file.as_path()))
-            .chain(self.image.as_deref().map(|file| ("image", file)))
-            .chain(self.boot_entry().into_iter().flat_map(BootEntry::files).map(|file| ("boot", file)));
-        let mut found: Vec<Mistake> = archives
-            .filter_map(|(key, file)| Some((key.to_owned(), check_file(tree, file).err()?)))
-            .collect();
-        found.extend(
-            self.commands()
-                .into_iter()
-                .filter_map(|(key, words)| Some((key, check_program(tree, words.first()?).err()?))),
-        );
-        if let (Some(model), Some(file)) = (&self.model, self.validation_file()) {
-            let read = check_file(tree, file).map_err(|why| vec![why]).and_then(|()| {
-                let named = |why| format!("{}: {why}", file.display());
-                let cases = read_cases(&tree.join(file), &model.answers)
-                    .map_err(|all| all.into_iter().map(named).collect::<Vec<_>>())?;
-                let has_limit = model.validation.as_ref().is_some_and(|one| one.at_least.is_some());
-                match has_limit && cases.iter().all(|case| case.expect.is_none()) {
-                    true => Err(vec![named(
-                        "no line has `expect`, so there is no score for `at_least`".to_owned(),
-                    )]),
-                    false => Ok(()),
-                }
-            });
-            found.extend(read.err().into_iter().flatten().map(|why| ("model.validation".to_owned(), why)));
-        }
-        if let Some(modules) = self.boot_entry().and_then(|entry| entry.modules.as_ref())
-            && !tree.join(modules).join("modules.dep").is_file()
-        {
-            let why = "has no modules.dep: name the folder of one kernel, like \"modules/6.12.0\", and run depmod on it";
-            found.push(("boot.modules".to_owned(), format!("{} {why}", modules.display())));
-        }
-        found
+        let commands = self.commands().into_iter();
+        let programs =
+            commands.filter_map(|(key, words)| Some((key, check_program(tree, words.first()?).err()?)));
+        [self.installs.missing_files(tree), programs.collect(), self.runs.missing_files(tree)].concat()
     }
 }
 
@@ -439,64 +269,4 @@ pub(crate) fn check_ring_programs(plan: &Plan, tree: &Path) -> Result<(), Proble
         })?;
     }
     Ok(())
-}
-
-fn check_program(tree: &Path, program: &str) -> Result<(), String> {
-    let (name, file) = (program.trim_start_matches("${SWELL_SLOT}/"), |name| tree.join(name));
-    if !program.contains('/') && file(name).is_file() {
-        return Err(format!("{name} would be looked up in PATH: write ./{name} for the file in the tree"));
-    }
-    if !program.contains('/') || name.starts_with(['/', '$']) {
-        return Ok(());
-    }
-    check_file(tree, Path::new(name))?;
-    if !file(name).metadata().is_ok_and(|found| is_executable(found.permissions().mode())) {
-        return Err(format!("{name} is not executable: run `chmod +x` on it"));
-    }
-    let mut head = Vec::new();
-    std::fs::File::open(file(name))
-        .and_then(|file| file.take(256).read_to_end(&mut head))
-        .map_err(|error| format!("{name}: {error}"))?;
-    match head.split(|byte| *byte == b'\n').next() {
-        Some([b'#', b'!', .., b'\r']) => {
-            Err(format!("{name} has Windows line ends, so its interpreter would not be found"))
-        }
-        _ => Ok(()),
-    }
-}
-
-fn check_file(tree: &Path, file: &Path) -> Result<(), String> {
-    let (shown, path) = (file.display(), tree.join(file));
-    match (path.canonicalize(), tree.canonicalize()) {
-        (Ok(real), Ok(root))
-            if !real.starts_with(&root) || path.read_link().is_ok_and(|target| target.is_absolute()) =>
-        {
-            Err(format!(
-                "{shown} leads out of the tree, to {}: put the file there, or name it by its whole path",
-                real.display()
-            ))
-        }
-        (Ok(real), Ok(root))
-            if [file, real.strip_prefix(&root).unwrap_or(file)]
-                .iter()
-                .any(|one| Ignoring::new(tree).hides(one)) =>
-        {
-            Err(format!("{shown} would be left out of the release: take it out of {IGNORE_FILE}"))
-        }
-        (Ok(real), _) if real.is_file() => Ok(()),
-        _ => {
-            let beside =
-                path.parent().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
-            let names: Vec<String> = beside
-                .filter(|entry| entry.path().is_file())
-                .filter_map(|entry| entry.file_name().into_string().ok())
-                .collect();
-            let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let near = nearest(&file.file_name().unwrap_or_default().to_string_lossy(), &names);
-            Err(format!(
-                "the tree has no file {shown}{}",
-                near.map(|near| format!(": did you mean {near}?")).unwrap_or_default()
-            ))
-        }
-    }
 }

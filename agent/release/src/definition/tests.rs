@@ -22,11 +22,13 @@ fn the_examples_of_models_and_boots_are_valid() {
         |page: &'static str| page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
     let definition =
         Definition::parse(blocks(include_str!("../../../../docs/models.md")).next().unwrap()).unwrap();
-    let model = definition.model.as_ref().unwrap();
+    let Runs::Model { model, .. } = &definition.runs else { panic!("{definition:?}") };
     assert_eq!((model.shadow.unwrap().share, model.drift.unwrap().above), (50_000, 100_000));
     assert!(definition.can_split_traffic() && definition.warnings().is_empty());
     let boots = blocks(include_str!("../../../../docs/boot.md")).filter(|block| block.contains("[boot]"));
-    let has_entry = |block| Definition::parse(block).unwrap().boot.unwrap().entry.is_some();
+    let has_entry = |block| {
+        matches!(Definition::parse(block).unwrap().installs, Installs::Boot(Boot { entry: Some(_), .. }))
+    };
     assert_eq!(boots.map(has_entry).collect::<Vec<_>>(), [true, false]);
 }
 
@@ -181,7 +183,7 @@ fn a_new_definition_fits_its_tree_and_wrong_files_are_named() {
     ] {
         std::fs::write(tree.join(file), text).unwrap();
         std::fs::set_permissions(tree.join(file), std::fs::Permissions::from_mode(mode)).unwrap();
-        assert_eq!(new().run[0], run);
+        assert_eq!(new().runs.command().unwrap()[0], run);
     }
     symlink("/bin/sh", tree.join("link")).unwrap();
     for (program, why) in [
@@ -210,4 +212,31 @@ fn defaults_protect_data() {
             && with("[state]").grace() < Definition::parse("unit = 'a'").unwrap().grace()
     );
     assert!(!with("[state]").heal.unwrap().then.contains(&HealStep::Previous));
+}
+
+#[test]
+fn keys_choose_what_is_installed_and_what_is_run() {
+    let kinds = |text| Definition::parse(text).map(|all| (all.installs, all.runs)).expect(text);
+    let (words, packages) = (|| vec!["s".to_owned()], || Installs::Packages(vec!["a.deb".into()]));
+    assert_eq!(kinds(""), (Installs::Files, Runs::Nothing));
+    assert_eq!(kinds("kind = 'config'"), (Installs::Settings(Settings::default()), Runs::Nothing));
+    assert_eq!(kinds("kind = 'config'\nrun = 's'"), (Installs::Files, Runs::Program(words())));
+    assert_eq!(kinds("packages = ['a.deb']\nunit = 'a'"), (packages(), Runs::Unit("a.service".into())));
+    assert_eq!(
+        kinds("packages = ['a.deb']\nimage = 'a.tar'\nrun = 's'"),
+        (packages(), Runs::Container { image: "a.tar".into(), arguments: words() })
+    );
+}
+
+#[test]
+fn keys_that_exclude_each_other_are_one_mistake() {
+    for (text, expected) in [
+        ("unit = 'a'\nrun = 's'", "takes the place of"),
+        ("flags = 'f.json'", "needs kind"),
+        ("image = 'a.tar'\nmodel.path = '/p'", "needs a server"),
+        ("packages = ['a.deb']\nrun = 's'\nboot.kernel = 'k'", "has its own hooks"),
+    ] {
+        let found = Definition::parse(text).unwrap_err();
+        assert!(matches!(&found[..], [one] if one.what.contains(expected)), "{text}: {found:?}");
+    }
 }

@@ -64,7 +64,7 @@ impl Distribution {
     }
 
     /// The share of answers that differ beyond chance. `None` if one has only labels and the other only scores.
-    pub(crate) fn distance(&self, other: &Self) -> Option<f64> {
+    pub fn distance(&self, other: &Self) -> Option<f64> {
         let of_labels = shares(&self.labels, &other.labels).map(|(bins, inverse)| {
             let beyond_chance = |[one, other]: [f64; 2]| {
                 let share = one.midpoint(other);

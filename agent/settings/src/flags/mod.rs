@@ -10,7 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use groundswell_protocol::trust::kill::Kill;
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Definition, Installs};
 use serde_json::{Map, Value, json};
 
 pub use check::{FlagFindings, check};
@@ -25,7 +25,8 @@ pub const USUAL_FILES: [&str; 3] = ["flags.flagd.json", "flags.flagd.yaml", "fla
 /// The file of flags among those that `exist`.
 pub fn file_name(definition: &Definition, exists: impl Fn(&str) -> bool) -> Option<String> {
     let named =
-        definition.flags.as_ref().map(|path| path.to_string_lossy().trim_start_matches("./").to_owned());
+        if let Installs::Settings(settings) = &definition.installs { settings.flags.as_ref() } else { None };
+    let named = named.map(|path| path.to_string_lossy().trim_start_matches("./").to_owned());
     named.or_else(|| USUAL_FILES.into_iter().find(|name| exists(name)).map(str::to_owned))
 }
 

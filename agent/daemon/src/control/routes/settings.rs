@@ -6,7 +6,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use data_encoding::BASE64;
 use groundswell_api::settings::{FlagList, SettingsFile, SettingsView};
-use groundswell_components::decrypting::plain_files;
+use groundswell_components::decryption::plain_files;
 use groundswell_components::record::ComponentRecord;
 use groundswell_settings::folder::Folder;
 

@@ -1,0 +1,222 @@
+//! The agent itself. It hands over to the wanted program through its launcher. Once that runs, it is switched like any
+//! other set of files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use groundswell_config::ReadyConfig;
+use groundswell_measuring::Subject;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::health::{Health, HealthReport};
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::definition::{Definition, Installs};
+use groundswell_running::health::ProbeTarget;
+use groundswell_running::self_update::channel::Launched;
+use groundswell_running::self_update::preflight;
+use groundswell_running::self_update::record::{AgentRecord, Failure, Program, Trial};
+use groundswell_running::service::ServiceError;
+use tokio_util::sync::CancellationToken;
+
+use super::{Driver, Flow, Judgement, Observer, Site};
+use crate::error::{WorkError, blocking};
+use crate::installation::Installation;
+use crate::jobs::{Release, Report};
+use crate::permission::Permitted;
+use crate::version::Version;
+
+/// Less than the silence after which jurors give a machine up, so that they learn the reason.
+const TIMEOUT_MS: u64 = 45_000;
+const CONNECTION_POLL: Duration = Duration::from_millis(100);
+
+pub(super) struct Agent {
+    /// Set only if this component is the agent, and a launcher has started it.
+    launched: Option<Arc<Launched>>,
+    shutdown: CancellationToken,
+}
+
+enum Step {
+    /// The wanted program runs.
+    Continue,
+    /// The next agent answers the core.
+    HandOver,
+    /// That version has failed here, and its health says so.
+    Stay,
+}
+
+impl Agent {
+    pub(super) fn new(launched: Option<Arc<Launched>>, shutdown: CancellationToken) -> Self {
+        Self { launched, shutdown }
+    }
+}
+
+#[async_trait]
+impl Driver for Agent {
+    fn handles(&self, definition: &Definition) -> bool {
+        definition.installs == Installs::Agent && self.launched.is_some()
+    }
+
+    async fn prepare(
+        &mut self,
+        site: &mut Site<'_>,
+        version: &Version,
+        release: Permitted<'_>,
+    ) -> Result<Flow, WorkError> {
+        let Some(launched) = &self.launched else { return Ok(Flow::Continue) };
+        if launched.tree() != Some(release.tree) {
+            let step = begin_trial(launched, site.installed(), version).await.map(|()| Step::HandOver);
+            return Ok(conclude(site, Some(&release), step).await);
+        }
+        // The trial begins with the first contact, however short the plan makes it. The launcher limits the wait.
+        while !(launched.was_connected() || release.stopped.is_cancelled() || self.shutdown.is_cancelled()) {
+            tokio::time::sleep(CONNECTION_POLL).await;
+        }
+        Ok(Flow::Continue)
+    }
+
+    async fn resume(&mut self, site: &mut Site<'_>, release: &Release) -> Flow {
+        let Some(launched) = &self.launched else { return Flow::Continue };
+        let step = run_proven(launched, site.installed(), Some(release.tree), None).await;
+        conclude(site, Some(release), step).await
+    }
+
+    async fn go_back(&mut self, site: &mut Site<'_>, to: Option<&Release>, why: Option<&str>) -> Flow {
+        let Some(launched) = &self.launched else { return Flow::Continue };
+        let why = Some(why.unwrap_or("the new agent was reverted"));
+        let step = run_proven(launched, site.installed(), to.map(|release| release.tree), why).await;
+        conclude(site, to, step).await
+    }
+
+    /// If another program runs, its slot must stay.
+    async fn confirm(&mut self, site: &mut Site<'_>, tree: Digest) -> Flow {
+        let Some(launched) = &self.launched else { return Flow::Continue };
+        let record = AgentRecord { trial: None, ..launched.state().record.clone() };
+        if launched.tree() != Some(tree) || record.current != launched.program {
+            return Flow::Done(Ok(()));
+        }
+        if let Err(error) = write_record(launched, site.installed(), record).await {
+            site.warn(format!("the agent stays on trial until it starts again: {error}")).await;
+        }
+        Flow::Continue
+    }
+}
+
+#[async_trait]
+impl Observer for Agent {
+    fn known_failure(&self, tree: Digest) -> Option<String> {
+        self.launched.as_ref()?.failure_of(tree)
+    }
+
+    /// The launcher watches the agent's process.
+    fn aim(&self, _: &Site<'_>, _: &Version, probes: &mut Vec<Probe>, _: &mut ProbeTarget) {
+        probes.retain(|probe| probe.action != ProbeAction::Process);
+    }
+
+    fn measure(&self, _: &Site<'_>, _: &Version, subject: Subject) -> Option<Subject> {
+        Some(Subject { is_agent: true, ..subject })
+    }
+
+    /// Whatever its probes say, an agent is not healthy before it has talked to the fleet.
+    async fn judge(&mut self, _: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
+        if report.health == Health::Healthy && self.launched.as_ref().is_some_and(|own| !own.was_connected())
+        {
+            (report.health, report.note) =
+                (Health::Unknown, "the agent has not reached the fleet yet".to_owned());
+        }
+        Judgement::Stands
+    }
+}
+
+/// `release` is `None` for the installed program.
+async fn conclude(site: &mut Site<'_>, release: Option<&Release>, step: Result<Step, WorkError>) -> Flow {
+    let name = release.map(|release| release.version.as_str());
+    match step {
+        Ok(Step::Continue) => Flow::Continue,
+        Ok(Step::Stay) => Flow::Done(Ok(())),
+        Ok(Step::HandOver) => {
+            let what = format!("the agent hands over to {}", name.unwrap_or("the installed program"));
+            site.note(ServiceStep::Switch, what).await;
+            site.installed().outbox().report(Report::SwitchAgent).await;
+            Flow::Done(Err(ServiceError::Closed.into()))
+        }
+        Err(error) => {
+            site.warn(format!("{} does not run: {error}", name.unwrap_or("the installed agent"))).await;
+            Flow::Done(Err(error))
+        }
+    }
+}
+
+/// Names the version's program as the next one to start.
+async fn begin_trial(
+    launched: &Launched,
+    installed: &Installation,
+    version: &Version,
+) -> Result<(), WorkError> {
+    if let Some(why) = launched.failure_of(version.tree) {
+        return Err(WorkError::Failed(why));
+    }
+    let program = program_of(installed, version)?;
+    let fallback_version = launched.fallback_version().unwrap_or(AgentVersion::OWN).min(AgentVersion::OWN);
+    preflight::check(&installed.data().join(&program.path), &launched.config, fallback_version)
+        .await
+        .map_err(WorkError::Failed)?;
+    let timeout_ms = match installed.config().ready {
+        Some(ReadyConfig::NotifyWithinMs(within)) => within,
+        _ => TIMEOUT_MS,
+    };
+    let record = AgentRecord {
+        current: Some(program),
+        previous: launched.program.clone(),
+        trial: Some(Trial { timeout_ms, fallback_version }),
+        failed: None,
+    };
+    write_record(launched, installed, record).await
+}
+
+/// Runs a version that has passed its trial, or with `None` the installed program. `reverted` says why the one that
+/// runs was taken back.
+async fn run_proven(
+    launched: &Launched,
+    installed: &Installation,
+    tree: Option<Digest>,
+    reverted: Option<&str>,
+) -> Result<Step, WorkError> {
+    if launched.tree() == tree {
+        if reverted.is_some() || launched.state().record.current != launched.program {
+            // The core knows of the failure now, and may want another trial.
+            let record = AgentRecord { current: launched.program.clone(), ..AgentRecord::default() };
+            write_record(launched, installed, record).await?;
+            launched.state().failed.clear();
+        }
+        return Ok(Step::Continue);
+    }
+    let current = match tree {
+        Some(tree) if launched.failure_of(tree).is_some() => return Ok(Step::Stay),
+        Some(tree) => Some(program_of(installed, &installed.load(tree).await?)?),
+        None => None,
+    };
+    let failed = launched.tree().zip(reverted).map(|(tree, why)| Failure { tree, why: why.to_owned() });
+    write_record(launched, installed, AgentRecord { current, failed, ..AgentRecord::default() }).await?;
+    Ok(Step::HandOver)
+}
+
+fn program_of(installed: &Installation, version: &Version) -> Result<Program, WorkError> {
+    let path = preflight::find_program(&version.base.slot).map_err(WorkError::Failed)?;
+    Ok(Program { tree: version.tree, path: path.strip_prefix(installed.data()).unwrap_or(&path).to_owned() })
+}
+
+async fn write_record(
+    launched: &Launched,
+    installed: &Installation,
+    record: AgentRecord,
+) -> Result<(), WorkError> {
+    if launched.state().record != record {
+        let data = installed.data().to_owned();
+        let written = blocking(move || record.write(&data).map(|()| record)).await?;
+        launched.state().record =
+            written.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
+    }
+    Ok(())
+}

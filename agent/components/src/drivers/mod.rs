@@ -1,0 +1,146 @@
+//! A driver for each kind of component, each in its own folder, and the list from which they are picked.
+//!
+//! A version has one driver for what it installs, and one for what it runs, if it runs anything. A driver sees its
+//! component through a [`Site`], and can neither start nor stop its processes.
+
+mod agent;
+mod boot;
+mod container;
+mod exports;
+mod files;
+mod interface;
+mod model;
+mod packages;
+mod program;
+mod settings;
+mod site;
+mod unit;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use groundswell_config::ComponentConfig;
+use groundswell_measuring::{Demand, Machine, ModelLog};
+use groundswell_protocol::facts::health::HealthReport;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::{Definition, Installs};
+use groundswell_running::self_update::channel::Launched;
+use groundswell_running::service::Service;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use self::exports::Exports;
+pub(crate) use self::interface::{Driver, Flow, Judgement, Observer, Request, TrialSteps};
+pub(crate) use self::site::Site;
+use crate::error::WorkError;
+use crate::flags::Flags;
+use crate::status::Remarks;
+use crate::version::Version;
+
+/// What drivers are built from. Each keeps only what it needs.
+pub(crate) struct Supplies<'a> {
+    pub(crate) name: &'a ComponentName,
+    pub(crate) data: &'a Path,
+    pub(crate) shutdown: &'a CancellationToken,
+    pub(crate) demand: &'a watch::Receiver<Demand>,
+    pub(crate) launched: Option<&'a Arc<Launched>>,
+    pub(crate) machine: &'a Arc<Machine>,
+    pub(crate) flags: &'a Arc<Flags>,
+    pub(crate) model_log: &'a ModelLog,
+}
+
+/// A component has all of them for as long as the agent runs, since its next version may be of another kind.
+pub(crate) struct Drivers(Vec<Box<dyn Driver>>);
+
+impl Drivers {
+    pub(crate) fn new(from: &Supplies<'_>) -> Self {
+        let exports = || Exports::new(Arc::clone(from.flags));
+        Self(vec![
+            // What is installed.
+            Box::new(files::Files::new(exports())),
+            Box::new(packages::Packages::new(from.demand.clone())),
+            Box::new(settings::Settings::new(exports(), from.demand.clone(), from.shutdown.clone())),
+            Box::new(boot::Boot::new(Arc::clone(from.machine), from.shutdown.clone())),
+            Box::new(agent::Agent::new(from.launched.cloned(), from.shutdown.clone())),
+            // What is run.
+            Box::new(program::PlainProgram),
+            Box::new(unit::Unit),
+            Box::new(container::Container::new(from.name.clone(), from.data.to_owned())),
+            Box::new(model::ModelServer::new(
+                from.data.to_owned(),
+                from.model_log.clone(),
+                from.shutdown.clone(),
+            )),
+        ])
+    }
+
+    #[cfg(test)]
+    pub(crate) fn only(driver: Box<dyn Driver>) -> Self {
+        Self(vec![driver])
+    }
+
+    /// The drivers of a version.
+    pub(crate) fn of(&mut self, definition: &Definition) -> Vec<&mut Box<dyn Driver>> {
+        self.0.iter_mut().filter(|driver| driver.handles(definition)).collect()
+    }
+
+    pub(crate) fn all(&mut self) -> std::slice::IterMut<'_, Box<dyn Driver>> {
+        self.0.iter_mut()
+    }
+
+    pub(crate) fn iter(&self) -> std::slice::Iter<'_, Box<dyn Driver>> {
+        self.0.iter()
+    }
+
+    /// What the supervisor is to run. `None` for a version without a process.
+    pub(crate) async fn service(&self, version: &Version) -> Result<Option<Service>, WorkError> {
+        if !version.definition.has_process() {
+            return Ok(None);
+        }
+        let mut program = version.service_program()?;
+        for driver in &self.0 {
+            if driver.handles(&version.definition) {
+                program = driver.program(version, program).await?;
+            }
+        }
+        Ok(Some(version.service(program)))
+    }
+
+    pub(crate) async fn judge(&mut self, site: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
+        for driver in &mut self.0 {
+            if driver.judge(site, report).await == Judgement::Outdated {
+                return Judgement::Outdated;
+            }
+        }
+        Judgement::Stands
+    }
+
+    pub(crate) fn steps(&self, site: &Site<'_>) -> Option<TrialSteps> {
+        self.iter().find_map(|driver| driver.steps(site))
+    }
+
+    /// Whether the new version's shares of traffic must wait for a step of its trial.
+    pub(crate) fn hold_traffic(&self, site: &Site<'_>) -> bool {
+        self.steps(site).is_some_and(|steps| steps.under_way.is_some())
+    }
+
+    pub(crate) fn remarks(&self, site: &Site<'_>) -> Remarks {
+        let mut remarks = Remarks::default();
+        self.iter().for_each(|driver| driver.remark(site, &mut remarks));
+        remarks
+    }
+}
+
+/// What a kind refuses before the release's files are fetched.
+pub(crate) fn admit(
+    definition: &Definition,
+    manifest: &Manifest,
+    config: &ComponentConfig,
+) -> Result<(), String> {
+    match &definition.installs {
+        Installs::Packages(_) => packages::admit(),
+        Installs::Boot(wanted) => boot::admit(wanted, manifest, config),
+        _ => Ok(()),
+    }
+}

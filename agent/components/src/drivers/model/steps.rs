@@ -1,0 +1,233 @@
+//! The steps of a model's trial that come before its shares of connections: shadow, then A/B. No IO.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use groundswell_protocol::measure::{ONE, Unit, Value, words};
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_release::definition::{Ab, Model, Shadow};
+use groundswell_running::model::control::{Copies, Route, Served};
+use tokio::time::Instant;
+
+use crate::shares::Shares;
+
+const COPIES_TO_COMPARE: u64 = 20;
+/// With this many failures a step does not wait for its end.
+const FAILED_AT_ONCE: u64 = 3;
+
+enum Step {
+    Shadow(Shadow),
+    Ab(Ab),
+}
+
+#[derive(Default)]
+pub(super) struct Steps {
+    /// The current one first.
+    left: VecDeque<Step>,
+    each: Duration,
+    /// `None` until the current one has begun.
+    ends_at: Option<Instant>,
+    /// Its clients stay with the new version while the shares rise.
+    passed_ab: Option<Ab>,
+    copies: Copies,
+    /// The shadow's time is up, and too few answers could be compared.
+    is_overdue: bool,
+    /// By the new version and the old one, since the switch.
+    served: [Served; 2],
+    failure: Option<String>,
+}
+
+/// News of a step. Only a failure is a whole sentence; the others follow the version's name.
+pub(super) enum Progress {
+    Passed(String),
+    Overdue(String),
+    Failed(String),
+}
+
+impl Steps {
+    /// The steps and the shares divide the trial among them.
+    pub(super) fn new(model: &Model, plan: &Plan) -> Self {
+        let left: VecDeque<_> =
+            model.shadow.map(Step::Shadow).into_iter().chain(model.ab.clone().map(Step::Ab)).collect();
+        Self { each: Shares::after_steps(plan, left.len()).step(), left, ..Self::default() }
+    }
+
+    pub(super) fn left(&self) -> usize {
+        self.left.len()
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        self.failure.clone()
+    }
+
+    /// The current step, if one is left.
+    pub(super) fn describe(&self) -> Option<String> {
+        Some(match self.left.front()? {
+            Step::Shadow(shadow) => {
+                format!("in the shadow of {} of requests: {}", per_cent(shadow.share), describe(self.copies))
+            }
+            Step::Ab(ab) => format!("answers {} of clients", per_cent(ab.share)),
+        })
+    }
+
+    /// What the old version's proxies are to pass on to the new version.
+    pub(super) fn route(&self, can_take_steps: bool) -> Route {
+        match self.left.front().filter(|_| can_take_steps) {
+            _ if self.failure.is_some() => Route::default(),
+            Some(Step::Shadow(shadow)) => Route { shadow: shadow.share, ..Route::default() },
+            Some(Step::Ab(ab)) => Route { ab: Some(ab.clone()), ..Route::default() },
+            None => Route { ab: self.passed_ab.clone(), ..Route::default() },
+        }
+    }
+
+    /// Takes in a round. `served` is of the new version and the old one. Without `copies`, the step stands still.
+    pub(super) fn follow(
+        &mut self,
+        served: [&Served; 2],
+        copies: Option<Copies>,
+        now: Instant,
+    ) -> Option<Progress> {
+        if self.failure.is_some() {
+            return None;
+        }
+        self.served.iter_mut().zip(served).for_each(|(all, more)| all.merge(more));
+        let is_shadow = matches!(self.left.front(), Some(Step::Shadow(_)));
+        let progress = match judge_errors(&self.served).filter(|_| !is_shadow) {
+            Some(why) => Progress::Failed(why),
+            None => self.advance(copies?, now)?,
+        };
+        if let Progress::Failed(why) = &progress {
+            self.failure = Some(why.clone());
+        }
+        Some(progress)
+    }
+
+    fn advance(&mut self, copies: Copies, now: Instant) -> Option<Progress> {
+        let step = self.left.front()?;
+        self.copies.merge(copies);
+        let is_time_up = now >= *self.ends_at.get_or_insert(now + self.each);
+        let outcome = match step {
+            Step::Shadow(shadow) => judge_shadow(*shadow, self.copies, is_time_up),
+            Step::Ab(_) => is_time_up.then_some(Ok(())),
+        };
+        match outcome {
+            None if is_time_up && !self.is_overdue => {
+                self.is_overdue = true;
+                let copies = describe(self.copies);
+                Some(Progress::Overdue(format!(
+                    "stays in the shadow until {COPIES_TO_COMPARE} answers could be compared: {copies}"
+                )))
+            }
+            None => None,
+            Some(Err(why)) => Some(Progress::Failed(why)),
+            Some(Ok(())) => {
+                self.ends_at = None;
+                Some(Progress::Passed(match self.left.pop_front()? {
+                    Step::Ab(ab) => {
+                        format!("has answered {} of clients", per_cent(self.passed_ab.insert(ab).share))
+                    }
+                    Step::Shadow(_) => format!("has passed the shadow: {}", describe(self.copies)),
+                }))
+            }
+        }
+    }
+}
+
+fn per_cent(share: Value) -> String {
+    words::amount(share, Unit::Share)
+}
+
+fn share_of(part: u64, whole: u64) -> Value {
+    Value::try_from(u128::from(part.min(whole)) * ONE as u128 / u128::from(whole.max(1))).unwrap_or(ONE)
+}
+
+fn describe(copies: Copies) -> String {
+    let Copies { sent, failed, compared, agreed } = copies;
+    let agreeing = match compared {
+        0 if sent > failed => ", and no answer has a `label` or `score` to compare".to_owned(),
+        0 => String::new(),
+        _ => format!(", {} agree", per_cent(share_of(agreed, compared))),
+    };
+    format!("{sent} copied, {failed} with an error or NaN{agreeing}")
+}
+
+/// A plan's rules take minutes, and the next step would give the version more clients meanwhile.
+fn judge_errors([new, old]: &[Served; 2]) -> Option<String> {
+    let (of_new, of_old) = (share_of(new.errors, new.requests), share_of(old.errors, old.requests));
+    (new.errors >= FAILED_AT_ONCE && of_new > 2 * of_old + ONE / 100).then(|| {
+        format!(
+            "{} of its answers are errors or NaN, and {} of the old version's",
+            per_cent(of_new),
+            per_cent(of_old)
+        )
+    })
+}
+
+/// `None` while the step goes on.
+fn judge_shadow(shadow: Shadow, copies: Copies, is_time_up: bool) -> Option<Result<(), String>> {
+    if copies.failed.saturating_mul(100) > copies.sent && (is_time_up || copies.failed >= FAILED_AT_ONCE) {
+        return Some(Err(format!("it failed in the shadow: {}", describe(copies))));
+    }
+    match shadow.agreement {
+        _ if !is_time_up => None,
+        Some(_) if copies.compared < COPIES_TO_COMPARE => None,
+        Some(least) if share_of(copies.agreed, copies.compared) < least => {
+            Some(Err(format!("it failed in the shadow: {}, and {} must", describe(copies), per_cent(least))))
+        }
+        _ => Some(Ok(())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shadow_fails_on_errors_at_once_and_on_disagreement_at_its_end() {
+        let judge = |agreement, [sent, failed, compared, agreed]: [u64; 4], is_time_up| {
+            let copies = Copies { sent, failed, compared, agreed };
+            judge_shadow(Shadow { share: ONE, agreement }, copies, is_time_up).map(|outcome| outcome.is_ok())
+        };
+        assert_eq!(judge(None, [0, 0, 0, 0], true), Some(true));
+        assert_eq!(judge(None, [10, 1, 9, 9], false), None);
+        assert_eq!(judge(None, [10, 1, 9, 9], true), Some(false));
+        assert_eq!(judge(None, [10, 3, 7, 7], false), Some(false));
+        assert_eq!(judge(None, [1_000, 3, 997, 0], true), Some(true));
+        let least = Some(9 * ONE / 10);
+        assert_eq!(judge(least, [19, 0, 19, 19], true), None);
+        assert_eq!(judge(least, [20, 0, 20, 18], true), Some(true));
+        assert_eq!(judge(least, [20, 0, 20, 17], true), Some(false));
+    }
+
+    const EACH: Duration = Duration::from_secs(10);
+
+    fn shadow_then_ab() -> Steps {
+        let (shadow, ab) = (Shadow { share: ONE / 10, agreement: None }, Ab { share: ONE / 5, by: None });
+        Steps { left: [Step::Shadow(shadow), Step::Ab(ab)].into(), each: EACH, ..Steps::default() }
+    }
+
+    #[test]
+    fn each_step_takes_its_time_and_the_clients_of_ab_stay() {
+        let (mut steps, none, start) = (shadow_then_ab(), Served::default(), Instant::now());
+        let mut after = |times: u32, may_go_on: bool| {
+            let progress =
+                steps.follow([&none, &none], may_go_on.then(Copies::default), start + EACH * times);
+            let route = steps.route(true);
+            (matches!(progress, Some(Progress::Passed(_))), route.shadow > 0, route.ab.is_some())
+        };
+        assert_eq!([after(0, false), after(1, true)], [(false, true, false); 2], "it begins once it may");
+        assert_eq!([after(2, true), after(2, true)], [(true, false, true), (false, false, true)]);
+        assert_eq!([after(3, true), after(9, true)], [(true, false, true), (false, false, true)]);
+    }
+
+    #[test]
+    fn errors_that_clients_see_end_the_trial_at_once() {
+        let mut steps = shadow_then_ab();
+        let (mut bad, good) = (Served::default(), Served::default());
+        (bad.requests, bad.errors) = (10, 5);
+        assert!(steps.follow([&bad, &good], None, Instant::now()).is_none(), "no client sees the shadow");
+        steps.left.pop_front();
+        assert!(matches!(steps.follow([&bad, &good], None, Instant::now()), Some(Progress::Failed(_))));
+        assert!(steps.failure().is_some() && steps.route(true).ab.is_none());
+    }
+}

@@ -1,0 +1,130 @@
+//! Scores the new and the old version before any client reaches the new one.
+
+use groundswell_measuring::read_number;
+use groundswell_protocol::measure::{Unit, Value, words};
+use groundswell_release::definition::{Answers, Port, Validation, ValidationBy};
+use groundswell_release::validation::{Case, read_cases};
+use groundswell_running::health::{ProbeTarget, note, read_output};
+use groundswell_running::model::validating::{Score, score};
+use groundswell_running::service::{OWN_BINARY, Supervisor, connect_address, port_variables};
+use tokio_util::sync::CancellationToken;
+
+use crate::drivers::Site;
+use crate::error::{WorkError, blocking};
+use crate::installation::Installation;
+use crate::version::Version;
+
+/// Enough for the end of a stack trace, whose last line may be only a bracket.
+const LINES_TO_LOG: usize = 8;
+
+/// Returns the scores in words. Dropping the future ends its commands.
+pub(super) async fn validate(
+    site: &Site<'_>,
+    version: &Version,
+    validation: &Validation,
+    answers: &Answers,
+) -> Result<String, WorkError> {
+    let cases = match &validation.by {
+        ValidationBy::Command(_) => Vec::new(),
+        ValidationBy::File(file) => {
+            let (path, answers) = (version.base.slot.join(file), answers.clone());
+            let unreadable =
+                |all: Vec<String>| WorkError::Failed(format!("{}: {}", file.display(), all.join("; ")));
+            blocking(move || read_cases(&path, &answers)).await?.map_err(unreadable)?
+        }
+    };
+    let (installed, supervisor, stop) = (site.installed(), site.supervisor(), CancellationToken::new());
+    installed.outbox().show_activity(format!("{} is being validated", version.name));
+    let _ends_commands = stop.clone().drop_guard();
+    let scoring = Scoring { installed, supervisor, version, validation, answers, cases, stop };
+    scoring.compare_versions().await.map_err(WorkError::Failed)
+}
+
+struct Scoring<'a> {
+    installed: &'a Installation,
+    supervisor: &'a Supervisor,
+    version: &'a Version,
+    validation: &'a Validation,
+    answers: &'a Answers,
+    cases: Vec<Case>,
+    stop: CancellationToken,
+}
+
+impl Scoring<'_> {
+    /// Returns the scores in words.
+    async fn compare_versions(&self) -> Result<String, String> {
+        let own_ports = self.supervisor.own_ports();
+        let (Score { value, fault }, name) = (self.score_at(&own_ports).await, &self.version.name);
+        if let Some(fault) = fault {
+            return Err(format!("validation failed: {fault}"));
+        }
+        let Some(new) = value else {
+            return Ok(format!(
+                "{name} has answered {} requests, and has no score, since no line has `expect`",
+                self.cases.len()
+            ));
+        };
+        let Validation { by, worse_by, at_least, .. } = self.validation;
+        let unit = if matches!(by, ValidationBy::File(_)) { Unit::Share } else { Unit::Plain };
+        let amount = |value: Value| words::amount(value, unit);
+        let scores = format!("{name} scores {} in validation", amount(new));
+        if let Some(least) = at_least.filter(|least| new < *least) {
+            return Err(format!("{scores}, and must reach {}", amount(least)));
+        }
+        let Some(previous) = self.supervisor.previous() else { return Ok(scores) };
+        // The new version has no share yet, so the ports reach the old one.
+        let ports =
+            if self.supervisor.share().is_some() { self.supervisor.ports() } else { previous.ports.clone() };
+        let old_name = &previous.program.version;
+        match self.score_at(&ports).await.value {
+            Some(old) if new < old.saturating_sub(*worse_by) => Err(format!(
+                "{scores}, and {old_name} scores {}; it may be worse by {}",
+                amount(old),
+                amount(*worse_by)
+            )),
+            Some(old) => Ok(format!("{scores}, and {old_name} scores {}", amount(old))),
+            // A broken version must not keep its successor out.
+            None => Ok(format!("{scores}, and {old_name} could not be scored")),
+        }
+    }
+
+    async fn score_at(&self, ports: &[Port]) -> Score {
+        let failed = |why: String| Score { value: None, fault: Some(why) };
+        let Some(address) = ports.first().map(|port| connect_address(port.address)) else {
+            return failed("it has no port".to_owned());
+        };
+        let Validation { by, timeout, .. } = self.validation;
+        let ValidationBy::Command(command) = by else {
+            let scored = score(address, &self.cases, self.answers, self.supervisor.previous().is_some());
+            let late = |_| failed(format!("it did not answer all lines within its `timeout` of {timeout:?}"));
+            return tokio::time::timeout(*timeout, scored).await.unwrap_or_else(late);
+        };
+        let mut program = self.version.probe_program(&self.supervisor.own_ports());
+        program.environment.extend(ports.iter().flat_map(|port| port_variables(&port.name, port.address)));
+        program.environment.insert("SWELL_MODEL_URL".to_owned(), format!("http://{address}"));
+        let command = self.version.command(command, &program.environment);
+        let directory = self.installed.service_folder();
+        let target = ProbeTarget {
+            program,
+            directory,
+            addresses: vec![address],
+            service: None,
+            shim: OWN_BINARY.into(),
+        };
+        // What a program prints stays on this machine.
+        let why = match read_output(&command, &target, *timeout, &self.stop)
+            .await
+            .map(|output| read_number(last_line(&output)))
+        {
+            Ok(Ok(value)) => return Score { value: Some(value), fault: None },
+            Ok(Err(failure)) => note(&failure.why),
+            Err(failure) => failure.describe(LINES_TO_LOG),
+        };
+        tracing::warn!(component = self.installed.name(), "The validation's command gave no score: {why}.");
+        failed("its command gave no score: the agent's log says why".to_owned())
+    }
+}
+
+fn last_line(output: &[u8]) -> &[u8] {
+    output.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default()
+}

@@ -1,0 +1,131 @@
+//! Debian packages: installs them through [`package`], and notices when something else, such as apt, replaces one.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use groundswell_measuring::Demand;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::health::{Health, HealthReport};
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_release::definition::{Definition, Installs};
+use groundswell_running::health::note;
+use groundswell_running::service::package;
+use groundswell_running::service::runner::Program;
+use tokio::sync::watch;
+
+use super::{Driver, Judgement, Observer, Request, Site};
+use crate::error::WorkError;
+use crate::permission::Permitted;
+use crate::record::SwitchRecord;
+use crate::status::Remarks;
+use crate::version::Version;
+
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+pub(super) struct Packages {
+    demand: watch::Receiver<Demand>,
+    /// The version, and the time of dpkg's database, that were compared last.
+    compared: Option<(Digest, Option<SystemTime>)>,
+    replaced: Option<String>,
+}
+
+pub(super) fn admit() -> Result<(), String> {
+    if package::is_busy() { Err("another package manager is at work".to_owned()) } else { Ok(()) }
+}
+
+/// Empty for a version of another kind.
+fn files_of(version: &Version) -> Vec<PathBuf> {
+    let Installs::Packages(files) = &version.definition.installs else { return Vec::new() };
+    files.iter().map(|file| version.base.slot.join(file)).collect()
+}
+
+/// Empty if the version cannot be loaded.
+async fn files_of_leaving(site: &Site<'_>, tree: Option<Digest>) -> Vec<PathBuf> {
+    let Some(tree) = tree else { return Vec::new() };
+    site.installed().load(tree).await.map(|version| files_of(&version)).unwrap_or_default()
+}
+
+impl Packages {
+    pub(super) fn new(demand: watch::Receiver<Demand>) -> Self {
+        Self { demand, compared: None, replaced: None }
+    }
+
+    fn replaced(&self, site: &Site<'_>) -> Option<&String> {
+        let (tree, _) = self.compared?;
+        self.replaced.as_ref().filter(|_| site.installed().current() == Some(tree))
+    }
+}
+
+#[async_trait]
+impl Driver for Packages {
+    fn handles(&self, definition: &Definition) -> bool {
+        matches!(definition.installs, Installs::Packages(_))
+    }
+
+    async fn check(
+        &mut self,
+        site: &mut Site<'_>,
+        version: &Version,
+        _: Permitted<'_>,
+    ) -> Result<(), WorkError> {
+        admit().map_err(WorkError::Blocked)?;
+        let leaving = files_of_leaving(site, site.installed().current()).await;
+        package::check(&files_of(version), &leaving).await.map_err(WorkError::Failed)
+    }
+
+    async fn install(
+        &mut self,
+        site: &mut Site<'_>,
+        version: &Version,
+        switch: SwitchRecord,
+    ) -> Result<(), WorkError> {
+        let command =
+            package::install_command(&files_of(version), &files_of_leaving(site, switch.from).await);
+        // As root, and without the service's variables and limits.
+        let Program { version: name, slot, grace, forbidden, .. } = version.base.clone();
+        let program = Program { command, version: name, slot, grace, forbidden, ..Program::default() };
+        site.run_command(version, "install", program, INSTALL_TIMEOUT).await
+    }
+}
+
+#[async_trait]
+impl Observer for Packages {
+    /// The probes no longer speak of the release. That is no evidence against one on trial.
+    async fn judge(&mut self, site: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
+        if let Some(what) = self.replaced(site) {
+            let is_on_trial = self.demand.borrow().is_being_judged();
+            (report.health, report.note) =
+                (if is_on_trial { Health::Unknown } else { Health::Unhealthy }, note(what));
+        }
+        Judgement::Stands
+    }
+
+    /// Asks dpkg only after its database has changed, and not while a package manager is at work.
+    async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
+        let Some(version) = site.running().filter(|version| self.handles(&version.definition)) else {
+            return Vec::new();
+        };
+        let now = Some((version.tree, package::database_changed_at()));
+        if self.compared == now || package::is_busy() {
+            return Vec::new();
+        }
+        let replaced = package::find_replaced(&files_of(version)).await;
+        let replaced = replaced.unwrap_or_else(|why| Some(format!("its packages cannot be compared: {why}")));
+        let is_news = self.replaced(site) != replaced.as_ref();
+        (self.compared, self.replaced) = (now, replaced.clone());
+        if !is_news {
+            return Vec::new();
+        }
+        if let Some(what) = replaced {
+            site.note(ServiceStep::Failure, what).await;
+        }
+        vec![Request::RestartProbes]
+    }
+
+    fn remark(&self, site: &Site<'_>, remarks: &mut Remarks) {
+        let Some((what, version)) = self.replaced(site).zip(site.running()) else { return };
+        let files: Vec<String> = files_of(version).iter().map(|file| file.display().to_string()).collect();
+        remarks.fault = Some(format!("{what}: `dpkg --install {}` brings it back", files.join(" ")));
+    }
+}

@@ -1,0 +1,133 @@
+//! A driver's view of its component.
+//!
+//! It may read everything. It may write the history, the warning and its own records, and run commands to their end.
+
+use std::time::{Duration, Instant};
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_release::definition::Hook;
+use groundswell_running::model::distribution::Distribution;
+use groundswell_running::service::Supervisor;
+use groundswell_running::service::runner::Program;
+
+use crate::error::WorkError;
+use crate::installation::Installation;
+use crate::record::DriverRecords;
+use crate::version::Version;
+
+pub(crate) struct Site<'a> {
+    installed: &'a mut Installation,
+    supervisor: &'a Supervisor,
+    running: Option<&'a Version>,
+}
+
+impl<'a> Site<'a> {
+    pub(crate) fn new(
+        installed: &'a mut Installation,
+        supervisor: &'a Supervisor,
+        running: Option<&'a Version>,
+    ) -> Self {
+        Self { installed, supervisor, running }
+    }
+
+    pub(crate) fn installed(&self) -> &Installation {
+        self.installed
+    }
+
+    pub(crate) fn supervisor(&self) -> &'a Supervisor {
+        self.supervisor
+    }
+
+    /// The version that was last started, or found running.
+    pub(crate) fn running(&self) -> Option<&'a Version> {
+        self.running
+    }
+
+    /// [`Self::running`], unless a switch away from it has begun.
+    pub(crate) fn running_current(&self) -> Option<&'a Version> {
+        self.running.filter(|version| self.installed.current() == Some(version.tree))
+    }
+
+    pub(crate) fn records(&self) -> &DriverRecords {
+        &self.installed.record().drivers
+    }
+
+    /// They are written after the current job or event, or by [`Self::save`].
+    pub(crate) fn records_mut(&mut self) -> &mut DriverRecords {
+        self.installed.driver_records()
+    }
+
+    pub(crate) fn set_baseline(&mut self, tree: Digest, baseline: Distribution) {
+        self.installed.set_baseline(tree, baseline);
+    }
+
+    pub(crate) async fn save(&mut self) -> Result<(), WorkError> {
+        self.installed.save().await
+    }
+
+    pub(crate) async fn save_or_warn(&mut self) {
+        self.installed.save_or_warn().await;
+    }
+
+    pub(crate) async fn note(&mut self, step: ServiceStep, what: String) {
+        self.installed.note(step, what).await;
+    }
+
+    pub(crate) async fn warn(&mut self, what: String) {
+        self.installed.warn(what).await;
+    }
+
+    pub(crate) fn is_warning_of(&self, beginning: &str) -> bool {
+        self.installed.record().warning.as_ref().is_some_and(|warning| warning.starts_with(beginning))
+    }
+
+    /// Adds nothing to the history.
+    pub(crate) fn set_warning(&mut self, warning: Option<String>) {
+        self.installed.set_warning(warning);
+    }
+
+    /// See [`Installation::tolerate`].
+    pub(crate) async fn tolerate(
+        &mut self,
+        is_revert: bool,
+        outcome: Result<(), WorkError>,
+    ) -> Result<(), WorkError> {
+        self.installed.tolerate(is_revert, outcome).await
+    }
+
+    /// A hook that is not there succeeds.
+    pub(crate) async fn run_hook(
+        &mut self,
+        version: &Version,
+        hook: Hook,
+        from: Option<Digest>,
+        to: Digest,
+    ) -> Result<(), WorkError> {
+        let record = self.installed.record();
+        let from = from.map(|tree| record.version_name(tree)).unwrap_or_default();
+        let Some(program) = version.hook(hook, &from, &record.version_name(to)) else { return Ok(()) };
+        if hook != Hook::AfterRollback {
+            version.prepare_folders().await?;
+        }
+        self.run_command(version, hook.name(), program, version.definition.hooks.timeout).await
+    }
+
+    /// The record is written first. The command shows in the status, and afterwards in the history.
+    pub(crate) async fn run_command(
+        &mut self,
+        version: &Version,
+        step: &'static str,
+        program: Program,
+        limit: Duration,
+    ) -> Result<(), WorkError> {
+        self.save_or_warn().await;
+        let (name, began) = (format!("`{step}` of {}", version.name), Instant::now());
+        self.installed.outbox().show_activity(format!("{name} runs, for at most {limit:?}"));
+        if let Err(failure) = self.supervisor.runner(version.runner).run_once(step, program, limit).await {
+            return Err(failure.of_command(name).into());
+        }
+        self.note(ServiceStep::Hook, format!("{name} took {:.1} s", began.elapsed().as_secs_f64())).await;
+        Ok(())
+    }
+}

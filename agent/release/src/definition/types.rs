@@ -1,0 +1,279 @@
+//! A checked definition. The serde forms here are for the agent's records, not for `component.toml`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use groundswell_protocol::trust::manifest::ComponentKind;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::probe::Probe;
+use serde::{Deserialize, Serialize};
+
+use super::{Installs, MetricsEndpoint, Reload, Runs, Scaling};
+use crate::placeholders::secret_names;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Definition {
+    /// The label that is signed with a release. Machines go by `installs` and `runs`.
+    pub kind: Option<ComponentKind>,
+    pub installs: Installs,
+    pub runs: Runs,
+    pub environment: BTreeMap<String, String>,
+    /// In the order of the file, which is the order of the inherited descriptors.
+    pub ports: Vec<Port>,
+    pub instances: Instances,
+    pub resources: Resources,
+    pub user: Option<String>,
+    pub group: Option<String>,
+    /// Default: true if `user` is set.
+    pub no_new_privileges: Option<bool>,
+    pub sandbox: Sandbox,
+    pub ready: Ready,
+    /// The service is restarted when this fails.
+    pub live: Option<Probe>,
+    /// The service is restarted unless it sends `WATCHDOG=1` this often.
+    pub watchdog: Option<Duration>,
+    /// See [`Definition::grace`].
+    pub grace: Option<Duration>,
+    /// See [`Definition::switch_mode`].
+    pub switch: Option<SwitchMode>,
+    pub needs: Vec<Need>,
+    /// Components whose files it reads. Each is a required need too.
+    pub config: Vec<ComponentName>,
+    /// Names of secrets, which the machine or one of `config` supplies.
+    pub secrets: Vec<String>,
+    /// How it takes a change of what `config` brings.
+    pub reload: Reload,
+    /// Without it no snapshot is made at a switch.
+    pub state: Option<State>,
+    pub hooks: Hooks,
+    /// `None`: restart without limit.
+    pub heal: Option<Heal>,
+    /// `None`: the agent looks for one on the ports that speak HTTP.
+    pub metrics: Option<MetricsEndpoint>,
+    pub scaling: Option<Scaling>,
+}
+
+impl Definition {
+    /// Tells whether it serves: that of `[ready]`, else that of `[live]`.
+    pub fn own_probe(&self) -> Option<&Probe> {
+        if let Ready::Probe { probe, .. } = &self.ready { Some(probe) } else { self.live.as_ref() }
+    }
+
+    /// Includes those that its variables name.
+    pub fn all_secrets(&self) -> BTreeSet<&str> {
+        let in_variables = self.environment.values().flat_map(|value| secret_names(value));
+        self.secrets.iter().map(String::as_str).chain(in_variables).collect()
+    }
+
+    /// Time between SIGTERM and SIGKILL.
+    pub fn grace(&self) -> Duration {
+        self.grace.unwrap_or(self.runs.default_grace(self.state.is_some()))
+    }
+
+    /// Includes the components whose files it reads.
+    pub fn all_needs(&self) -> Vec<Need> {
+        let config = self.config.iter().map(|name| Need {
+            component: name.clone(),
+            min_version: None,
+            optional: false,
+        });
+        self.needs.iter().cloned().chain(config).collect()
+    }
+
+    /// Several could not share a unit, or a port that the program opens.
+    pub fn is_single(&self) -> bool {
+        self.runs.existing_unit().is_some()
+            || self.ports.iter().any(|port| port.opened_by == OpenedBy::Program)
+    }
+
+    pub fn restores_state(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.restore_on_rollback)
+    }
+
+    pub fn can_split_traffic(&self) -> bool {
+        self.switch_mode() == SwitchMode::Overlap
+            && self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent)
+    }
+
+    /// By default versions overlap if the agent opens all ports, and the state can be saved while one runs. A restore
+    /// would drop what the old version wrote after the snapshot.
+    pub fn switch_mode(&self) -> SwitchMode {
+        let can_overlap = !self.ports.is_empty()
+            && self.ports.iter().all(|port| port.opened_by == OpenedBy::Agent)
+            && (self.state.is_none() || self.hooks.commands.contains_key(&Hook::Backup))
+            && !self.restores_state()
+            && !self.installs.is_machine_wide();
+        self.switch.unwrap_or(if can_overlap { SwitchMode::Overlap } else { SwitchMode::InTurn })
+    }
+}
+
+/// A TCP port.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Port {
+    /// As in `LISTEN_FDNAMES`.
+    pub name: String,
+    pub address: SocketAddr,
+    pub opened_by: OpenedBy,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OpenedBy {
+    /// The program inherits the socket, as in sd_listen_fds(3).
+    Agent,
+    Program,
+}
+
+/// `min` instances run, until an operator or `[scaling]` asks for more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instances {
+    pub min: u16,
+    pub max: u16,
+}
+
+impl Default for Instances {
+    fn default() -> Self {
+        Self { min: 1, max: 1 }
+    }
+}
+
+/// For each instance. CPU in thousandths of a core, memory in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resources {
+    pub cpu: Option<u32>,
+    pub cpu_max: Option<u32>,
+    pub memory: Option<u64>,
+    pub memory_max: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_memory: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sandbox {
+    /// Exactly these, spelled like `CAP_NET_RAW`. `None`: those of the user.
+    pub capabilities: Option<Vec<String>>,
+    pub read_only_root: bool,
+    /// Absolute paths that stay writable.
+    pub writable: Vec<PathBuf>,
+}
+
+/// When a new process may take over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Ready {
+    /// It is still alive after this time.
+    Settle(Duration),
+    /// It sends `READY=1`, as in sd_notify(3).
+    Notify {
+        within: Duration,
+    },
+    Probe {
+        probe: Probe,
+        within: Duration,
+    },
+}
+
+impl Default for Ready {
+    fn default() -> Self {
+        Self::Settle(Duration::from_millis(200))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SwitchMode {
+    /// The new version is ready before the old one is asked to end.
+    Overlap,
+    /// The old version is gone before the new one starts. Connections to inherited sockets queue meanwhile.
+    InTurn,
+}
+
+/// Another component on the same machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Need {
+    pub component: ComponentName,
+    pub min_version: Option<String>,
+    /// It may be absent. If it is there, `min_version` applies and it starts first.
+    pub optional: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct State {
+    /// Absolute, or relative to `$STATE_DIRECTORY`. Empty: all of that.
+    pub folders: Vec<PathBuf>,
+    /// Going back from this version also brings back the state of before.
+    pub restore_on_rollback: bool,
+    /// How many automatic snapshots are kept.
+    pub snapshots: u16,
+    /// The time between scheduled snapshots, if not the default. Zero: none.
+    pub every: Option<Duration>,
+    /// How many other members keep an encrypted copy of the newest snapshot.
+    pub copies: u8,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hooks {
+    pub commands: BTreeMap<Hook, Vec<String>>,
+    /// For each command.
+    pub timeout: Duration,
+}
+
+impl Default for Hooks {
+    fn default() -> Self {
+        Self { commands: BTreeMap::new(), timeout: Duration::from_secs(60) }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Hook {
+    /// Of the running version, before a snapshot.
+    Backup,
+    /// Of the arriving version, before it starts.
+    BeforeSwitch,
+    /// Of the arriving version, once it is ready.
+    AfterSwitch,
+    /// Of the leaving version, before the earlier one starts.
+    BeforeRollback,
+    /// Of the leaving version, once the earlier one is ready.
+    AfterRollback,
+}
+
+impl Hook {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::BeforeSwitch => "before_switch",
+            Self::AfterSwitch => "after_switch",
+            Self::BeforeRollback => "before_rollback",
+            Self::AfterRollback => "after_rollback",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Heal {
+    /// Restarts in a row before the next step.
+    pub restarts: u32,
+    /// In this order. Without `Stop`, restarts go on after the last.
+    pub then: Vec<HealStep>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HealStep {
+    /// Put altered or missing files right.
+    Repair,
+    /// Run the version before.
+    Previous,
+    Stop,
+}
+
+/// Limits on the old versions that a machine keeps, besides the running one and the one to go back to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Keep {
+    pub versions: u16,
+    /// Since a version last ran.
+    pub age: Option<Duration>,
+    pub bytes: Option<u64>,
+}
