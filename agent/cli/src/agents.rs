@@ -33,11 +33,7 @@ impl OutdatedAgents {
 
 /// `3 members (web-1, 1a2b3c4d, …)`.
 pub(crate) fn describe_members(nodes: &[NodeId], names: &Admitted) -> String {
-    let shown: Vec<String> = nodes
-        .iter()
-        .take(NAMED_MAX)
-        .map(|node| names.name(node).map_or_else(|| node.short(), str::to_owned))
-        .collect();
+    let shown: Vec<String> = nodes.iter().take(NAMED_MAX).map(|node| names.name_or_id(node)).collect();
     let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };
     format!("{} ({}{more})", count(nodes.len() as u64, "member"), shown.join(", "))
 }

@@ -16,6 +16,9 @@ use crate::failure::CliError;
 use crate::own_bundle::{LocalBundle, LocalBundleArgs};
 use crate::prompt;
 
+/// A pin or kill with the highest counter could not be replaced, so an agent must not be able to suggest it.
+pub(crate) const COUNTER_MAX: u32 = 1_000_000;
+
 /// The operator's keys, and the bundle to verify the agent's claims against. Without one the agent is trusted.
 pub(crate) fn keys_and_bundle(
     own: &LocalBundleArgs,

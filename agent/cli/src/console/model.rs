@@ -8,7 +8,6 @@ use groundswell_api::messages::{AgentStatus, EventLine, StreamLine};
 use groundswell_explain::Wording;
 use groundswell_explain::describe::needs_operator;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{Event, Status};
 use groundswell_release::joining::admitted::Admitted;
@@ -200,11 +199,6 @@ impl Model {
             let slot = known.into_iter().flatten().find(|slot| slot.rollout == id)?;
             Some(format!("{} {}", component.component, slot.version))
         })
-    }
-
-    /// Its name, or else the start of its id: there is no room for both.
-    pub fn machine(&self, node: &NodeId) -> String {
-        self.names.name(node).map_or_else(|| node.short(), str::to_owned)
     }
 
     pub fn explanation(&self) -> String {

@@ -131,7 +131,7 @@ pub(crate) fn run(args: &IncidentArgs, context: &Context) -> Result<CommandOutpu
         }
         archive.add_json("versions.json", &versions)?;
         logs::add(&mut archive, args, &daemon, &machines, (status.node, &record.component), context)?;
-        let summary = summary(&archive, &record, &snapshot, &explanation);
+        let summary = summary(&archive, &record, &snapshot, &explanation, &wording);
         archive.add("README.txt", summary.as_bytes())
     };
     let failed = |error| Problem::writing(&path, &error);
@@ -183,7 +183,13 @@ fn before<'a>(snapshot: &'a Snapshot, record: &RolloutRecord) -> Option<&'a Roll
     snapshot.records.iter().filter(is_earlier).max_by_key(|one| one.order)
 }
 
-fn summary(archive: &Archive, record: &RolloutRecord, snapshot: &Snapshot, explanation: &str) -> String {
+fn summary(
+    archive: &Archive,
+    record: &RolloutRecord,
+    snapshot: &Snapshot,
+    explanation: &str,
+    wording: &Wording,
+) -> String {
     let (agent, before) = (&snapshot.agent, before(snapshot, record).map_or("not known", |one| &one.version));
     let mut text = format!(
         "{} {} in the fleet {}\n\nrollout  {}\nsigned   {}\nnote     {}\nbefore   {before}\nmade     {} from the view of {}\n\n{explanation}\n\n\
@@ -200,7 +206,7 @@ fn summary(archive: &Archive, record: &RolloutRecord, snapshot: &Snapshot, expla
         describe_signers(&record.signed_by),
         record.note,
         utc(agent.now_unix_ms / 1000),
-        agent.node.node.short(),
+        wording.machine(&agent.node.node),
     );
     text.extend(archive.missing.iter().map(|what| format!("\nmissing: {what}")));
     text + "\n"

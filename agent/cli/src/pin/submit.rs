@@ -16,15 +16,13 @@ use groundswell_release::signers::choose_signers;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::CliError;
-use crate::operator::keys_and_documents;
+use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::own_bundle::LocalBundleArgs;
 
 /// Time for a pin that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(2);
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 const TRIES_MAX: u32 = 4;
-/// A pin signed with the highest counter could not be lifted, so an agent must not be able to suggest it.
-const COUNTER_MAX: u32 = 1_000_000;
 
 pub(super) struct PinSigner {
     keys: Vec<AnySigner>,

@@ -30,11 +30,13 @@ fn selected<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Enrolment> {
 }
 
 pub(crate) fn warnings(node: &Status, manifest: &Manifest, names: &Admitted) -> Vec<String> {
-    let all = [describe_pins, describe_error_budget, describe_pause];
-    all.into_iter()
-        .filter_map(|describe| describe(node, manifest))
-        .chain(describe_older_agents(node, manifest, names))
-        .collect()
+    let all = [
+        describe_pins(node, manifest),
+        describe_error_budget(node, manifest, names),
+        describe_pause(node, manifest),
+        describe_older_agents(node, manifest, names),
+    ];
+    all.into_iter().flatten().collect()
 }
 
 fn describe_pause(node: &Status, manifest: &Manifest) -> Option<String> {
@@ -73,7 +75,7 @@ fn describe_pins(node: &Status, manifest: &Manifest) -> Option<String> {
 }
 
 /// An agent knows only its own machine's share before the rollout begins.
-fn describe_error_budget(node: &Status, manifest: &Manifest) -> Option<String> {
+fn describe_error_budget(node: &Status, manifest: &Manifest, names: &Admitted) -> Option<String> {
     let component = node.components.iter().find(|one| one.component == manifest.component)?;
     let budget = component.condition.as_ref()?.budget.filter(Budget::is_used_up)?;
     let effect = match manifest.plan.objective {
@@ -85,7 +87,7 @@ fn describe_error_budget(node: &Status, manifest: &Manifest) -> Option<String> {
     Some(format!(
         "the error budget of {} is used up on machine {}, where {} of {} requests failed: {effect}",
         manifest.component,
-        node.node.short(),
+        names.describe(&node.node),
         budget.bad,
         budget.total
     ))

@@ -156,7 +156,7 @@ pub(crate) fn check_release(
     if let Statement::Census(census) = &release.pinned_census()?.statement {
         limits::check(fleet.newest_policy(), manifest, census, UNPUBLISHED)?;
     }
-    super::sealed::check_recipients(release, fleet, UNPUBLISHED)?;
+    super::sealed::check_recipients(release, fleet, UNPUBLISHED, names)?;
     let unknown = check_component(&status.node, &manifest.component, UNPUBLISHED, force)?;
     let warnings = unknown.into_iter().chain(check_written(status, &manifest.component));
     Ok(warnings.chain(obstacles::warnings(&status.node, manifest, names)).collect())

@@ -14,6 +14,7 @@ use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Audience, Envelope, Header};
 use groundswell_release::encryption::release::{Encryption, KEYS_FILE, encrypt};
 use groundswell_release::encryption::source::KeySource;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
 use groundswell_settings::check::{Findings, check};
@@ -184,6 +185,7 @@ pub(super) fn check_recipients(
     release: &ReleaseDirectory,
     fleet: &FleetBundle,
     what: &str,
+    names: &Admitted,
 ) -> Result<(), CliError> {
     // A rollback carries only what the fleet had already.
     let Some(census) = fleet.census().filter(|_| !release.manifest().rolls_back) else { return Ok(()) };
@@ -195,7 +197,10 @@ pub(super) fn check_recipients(
         if let Some(gone) =
             envelope.recipients().find(|node| !envelope.binding.header.audience.includes(census, node))
         {
-            let why = format!("it is sealed for {}, which has left the fleet or its audience", gone.short());
+            let why = format!(
+                "it is sealed for {}, which has left the fleet or its audience",
+                names.describe(&gone)
+            );
             return Err(CliError::new(Code::Refused, what, why, "build it again"));
         }
     }

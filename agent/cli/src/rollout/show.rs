@@ -13,6 +13,7 @@ use groundswell_explain::past::stoppers;
 use groundswell_explain::{Wording, describe_error, lacks_comparison};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_units::formatting::{bytes, seconds};
 
@@ -74,9 +75,9 @@ pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, C
                 let _ = write!(text, "\n{}", past::approvals(&record));
             }
             if prints_picture {
-                text = draw(rollout)?;
+                text = draw(rollout, &context.names())?;
             } else if let Some(path) = &args.svg {
-                save(&draw(rollout)?, path, args.force)?;
+                save(&draw(rollout, &context.names())?, path, args.force)?;
                 let _ = writeln!(text, "\n{}", screen.faint(&format!("drawn in {}", path.display())));
             }
             CommandOutput::new(text, rollout).with_success(rollout.ending != stopped)
@@ -93,7 +94,7 @@ pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, C
     })
 }
 
-fn draw(rollout: &RolloutStatus) -> Result<String, Problem> {
+fn draw(rollout: &RolloutStatus, names: &Admitted) -> Result<String, Problem> {
     let summary = rollout.measured.as_ref().ok_or_else(|| {
         let why = "it is judged by probes alone, so nothing is measured";
         Problem::not_found(
@@ -102,7 +103,7 @@ fn draw(rollout: &RolloutStatus) -> Result<String, Problem> {
             "write judge = 2 in the next release's plan; see `swell release plan`",
         )
     })?;
-    Ok(picture::draw(rollout, summary))
+    Ok(picture::draw(rollout, summary, names))
 }
 
 fn save(picture: &str, path: &Path, replaces: bool) -> Result<(), Problem> {

@@ -15,7 +15,7 @@ use groundswell_release::signers::choose_signers;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::operator::keys_and_documents;
+use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::options::parse_note;
 use crate::own_bundle::LocalBundleArgs;
 use crate::screen::{CommandOutput, literal};
@@ -24,8 +24,6 @@ use crate::screen::{CommandOutput, literal};
 const WATCH: Duration = Duration::from_secs(1);
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 const TRIES_MAX: u32 = 4;
-/// An order with the highest counter could not be replaced, so an agent must not be able to suggest it.
-const COUNTER_MAX: u32 = 1_000_000;
 
 /// Turns a flag off on every machine at once, until the kill is lifted
 #[derive(Args, Debug)]

@@ -42,6 +42,11 @@ impl Admitted {
         self.name(node).map_or_else(|| node.short(), |name| format!("{name} ({})", node.short()))
     }
 
+    /// Only one of the two, where there is little room.
+    pub fn name_or_id(&self, node: &NodeId) -> String {
+        self.name(node).map_or_else(|| node.short(), str::to_owned)
+    }
+
     /// Whether the token is still good for this machine, which is not a member.
     pub fn check(&self, Request { machine, invitation, .. }: &Request) -> Result<(), BadToken> {
         let uses_it = |entry: &&Entry| entry.token == invitation.key;

@@ -124,8 +124,12 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette
     if let Some(status) = &model.status {
         let node = &status.node;
         left.push(Span::styled(node.fleet_name.clone(), palette.accent()));
-        let about =
-            format!("  node {}  policy {}  census {}", model.machine(&node.node), node.policy, node.census);
+        let about = format!(
+            "  node {}  policy {}  census {}",
+            model.names.name_or_id(&node.node),
+            node.policy,
+            node.census
+        );
         let available = usize::from(left_area.width).saturating_sub(Line::from(left.clone()).width() + 1);
         left.push(Span::styled(cut(&about, available), palette.dim()));
     }

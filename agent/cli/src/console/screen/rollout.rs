@@ -138,7 +138,7 @@ fn leader_line(rollout: &RolloutStatus, model: &Model, palette: Palette) -> Line
     };
     let mut spans = vec![
         Span::styled("leader ", palette.dim()),
-        Span::styled(model.machine(&rollout.leader), palette.accent()),
+        Span::styled(model.names.name_or_id(&rollout.leader), palette.accent()),
         Span::styled(format!(" in term {}", rollout.term), palette.dim()),
     ];
     if let Some(proposed) = rollout.proposed.filter(|_| rollout.ending.is_none()) {

@@ -33,7 +33,7 @@ pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palet
         if let Event::Vote { node, state, numbers, note, .. } = &line.event {
             blocks.push(vote_lines(
                 &clock(line.unix_ms),
-                &model.machine(node),
+                &model.names.name_or_id(node),
                 *state,
                 numbers,
                 note,
@@ -49,7 +49,7 @@ pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palet
             let rank = format!("rank {:<3}", vote.rank);
             blocks.push(vote_lines(
                 &rank,
-                &model.machine(&vote.node),
+                &model.names.name_or_id(&vote.node),
                 state,
                 &vote.numbers,
                 &vote.note,
@@ -188,7 +188,9 @@ fn summarise_event(event: &Event, model: &Model) -> String {
             format!("release {component} {version} for {members} nodes")
         }
         Event::Opened { from, to, .. } => format!("{name}: {from} → {to} nodes open"),
-        Event::Term { term, leader, .. } => format!("{name}: {} leads term {term}", model.machine(leader)),
+        Event::Term { term, leader, .. } => {
+            format!("{name}: {} leads term {term}", model.names.name_or_id(leader))
+        }
         Event::Proposed { open, .. } => format!("{name}: this node proposes {open}"),
         Event::Done { .. } => format!("{name} is complete"),
         Event::Stopped { why, .. } => format!("{name} stopped: {why}"),
@@ -201,7 +203,9 @@ fn summarise_event(event: &Event, model: &Model) -> String {
         }
         Event::Holding { hold, .. } => format!("{name}: {}", describe_hold(*hold)),
         Event::Compared { what, .. } => format!("{name}: {what}"),
-        Event::Synced { with, learned } => format!("synced with {}, {learned} new", model.machine(with)),
+        Event::Synced { with, learned } => {
+            format!("synced with {}, {learned} new", model.names.name_or_id(with))
+        }
         Event::Vote { .. } => String::new(),
         _ => {
             let sentence = describe_event(event);

@@ -6,6 +6,7 @@ use groundswell_protocol::measure::panel::{Group, Point, RuleSummary};
 use groundswell_protocol::measure::words::amount;
 use groundswell_protocol::measure::{ONE, Test, Unit, Value};
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_release::joining::admitted::Admitted;
 
 use super::axis::{ValueAxis, time_marks};
 use crate::picture::canvas::{Canvas, ratio};
@@ -55,7 +56,13 @@ struct Chart<'a> {
     to_ms: u64,
 }
 
-pub(super) fn draw(canvas: &mut Canvas, one: &RuleSummary, rollout: &RolloutStatus, now_ms: u64) {
+pub(super) fn draw(
+    canvas: &mut Canvas,
+    one: &RuleSummary,
+    rollout: &RolloutStatus,
+    now_ms: u64,
+    names: &Admitted,
+) {
     let reach = medians(one).map(Value::saturating_abs).max().unwrap_or(0).saturating_mul(FAR);
     let (test, unit) = (one.rule.test, one.rule.metric.unit());
     // Without a median to go by, or with medians of zero, the limit gives the scale.
@@ -73,8 +80,8 @@ pub(super) fn draw(canvas: &mut Canvas, one: &RuleSummary, rollout: &RolloutStat
     chart.limit();
     chart.series("control", |point| point.controls);
     chart.series("canary", |point| point.canaries);
-    chart.machines(RIGHT - 1.5 * COLUMN, ["control", "controls"], &one.controls, rollout);
-    chart.machines(RIGHT - 0.5 * COLUMN, ["canary", "canaries"], &one.canaries, rollout);
+    chart.machines(RIGHT - 1.5 * COLUMN, ["control", "controls"], &one.controls, rollout, names);
+    chart.machines(RIGHT - 0.5 * COLUMN, ["canary", "canaries"], &one.canaries, rollout, names);
     canvas.down(HEIGHT + 22);
 }
 
@@ -163,7 +170,14 @@ impl Chart<'_> {
         }
     }
 
-    fn machines(&mut self, middle: f64, [class, many]: [&str; 2], group: &Group, rollout: &RolloutStatus) {
+    fn machines(
+        &mut self,
+        middle: f64,
+        [class, many]: [&str; 2],
+        group: &Group,
+        rollout: &RolloutStatus,
+        names: &Admitted,
+    ) {
         let mut rows: BTreeMap<Value, Vec<(u32, Value)>> = BTreeMap::new();
         for (rank, value) in &group.machines {
             let row = (0..DOT_ROWS).find(|row| self.axis.share(*value) * DOT_ROWS as f64 <= (row + 1) as f64);
@@ -178,7 +192,7 @@ impl Chart<'_> {
             for (index, (rank, value)) in row.iter().enumerate() {
                 let x = middle + gap * (index as f64 - (row.len() - 1) as f64 / 2.0);
                 let vote = rollout.votes.iter().find(|vote| vote.rank == *rank);
-                let name = vote.map(|vote| format!("{}, ", vote.node.short())).unwrap_or_default();
+                let name = vote.map(|vote| format!("{}, ", names.describe(&vote.node))).unwrap_or_default();
                 let title = format!("{name}rank {rank}: {}", amount(*value, self.unit));
                 self.canvas.dot(class, (x, self.y(*value)), radius, &title);
             }

@@ -10,6 +10,7 @@ use groundswell_explain::rules::state;
 use groundswell_protocol::measure::Action;
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 
 use super::rules::NOT_COUNTED_HERE;
@@ -41,7 +42,7 @@ const TITLE: Face = Face { size: 25, lines_max: 2 };
 const HEADING: Face = Face { size: 17, lines_max: 2 };
 const PROSE: Face = Face { size: 13, lines_max: 4 };
 
-pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary) -> String {
+pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary, names: &Admitted) -> String {
     let name = literal(&format!("{} {}", rollout.component, rollout.version));
     let mut canvas = Canvas::new(&format!("Machines with and without {name}"));
     heading(&mut canvas, &name, rollout, summary);
@@ -59,7 +60,7 @@ pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary) -> String {
         let class = if rule_concern(one) >= CONCERN_SERIOUS { "section alarm" } else { "section" };
         paragraph(&mut canvas, class, HEADING, &title(one));
         paragraph(&mut canvas, "", PROSE, &format!("{one}."));
-        chart::draw(&mut canvas, one, rollout, summary.now_ms);
+        chart::draw(&mut canvas, one, rollout, summary.now_ms, names);
     }
     if !bare.is_empty() {
         canvas.divide();

@@ -12,7 +12,7 @@ use crate::picture::WIDTH;
 fn drawn(name: &str, summary: &Summary) -> String {
     let mut rollout = sample::opened(sample::rollout("web", 2), 3, &[]);
     rollout.hold = Hold::Comparison;
-    let picture = draw(&rollout, summary);
+    let picture = draw(&rollout, summary, &Admitted::default());
     if let Some(folder) = std::env::var_os("SWELL_TEST_PICTURES") {
         std::fs::write(std::path::Path::new(&folder).join(format!("{name}.svg")), &picture).unwrap();
     }
