@@ -19,6 +19,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::NamedBlob;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::Recipient;
+use groundswell_units::clock::unix_seconds;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
@@ -75,8 +76,7 @@ impl Daemon {
             let status = self.status()?;
             let members = &status.node.members;
             let jury = Quorum::of(u32::try_from(members.len().min(JURY_MAX)).unwrap_or(u32::MAX));
-            let is_young =
-                crate::clock::now().abs_diff(status.started_unix_ms / 1000) < LINKING_TIME.as_secs();
+            let is_young = unix_seconds().abs_diff(status.started_unix_ms / 1000) < LINKING_TIME.as_secs();
             let known = members.iter().filter(|member| member.agent.is_some()).count();
             if !is_young
                 || known >= members.len().min(jury.quorum as usize)

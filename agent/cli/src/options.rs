@@ -1,9 +1,11 @@
 //! Options and values that several commands take. Those of every command are in [`crate::context`].
 
+use std::time::Duration;
+
 use clap::Args;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::is_note;
-use groundswell_release::definition::values::Time;
+use groundswell_units::parse;
 
 const DAY_S: u64 = 86_400;
 
@@ -35,10 +37,18 @@ pub(crate) fn parse_note(text: &str) -> Result<String, String> {
     is_note(text).then(|| text.to_owned()).ok_or_else(|| "a note is at most 256 bytes on one line".to_owned())
 }
 
+pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
+    parse::duration(text).ok_or_else(|| "write a time with its unit, like 90s, 1h30m or 30d".to_owned())
+}
+
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    parse::size(text).ok_or_else(|| "write a size like 256MiB or 1.5GB".to_owned())
+}
+
 /// The value of `--expires` for a document that lasts whole days, at most `MOST`. A number alone counts days.
 pub(crate) fn parse_days<const MOST: u32>(text: &str) -> Result<u32, String> {
     let of_time = || {
-        let seconds = Time::try_from(toml::Value::from(text)).ok()?.0.as_secs();
+        let seconds = parse::duration(text)?.as_secs();
         u32::try_from(seconds / DAY_S).ok().filter(|_| seconds % DAY_S == 0)
     };
     let days = text.parse().ok().or_else(of_time).filter(|days| (1..=MOST).contains(days));

@@ -25,7 +25,7 @@ pub struct Wording {
 impl Wording {
     /// Goes by the fleet's time while the agent compares clocks.
     pub fn of(status: &Status) -> Self {
-        let now = status.clock.now.unwrap_or_else(|| unix_seconds());
+        let now = status.clock.now.unwrap_or_else(unix_seconds);
         Self { now, zone: TimeZone::system(), names: Admitted::default() }
     }
 

@@ -15,7 +15,6 @@ use std::process::{Command, ExitCode};
 use clap::Args;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
-use groundswell_cli::clock;
 use groundswell_cli::daemon::Daemon;
 use groundswell_cli::failure::{CliError, Code};
 use groundswell_cli::fleet::arguments::{LabelChanges, parse_label};
@@ -34,6 +33,7 @@ use groundswell_release::problem::Problem;
 use groundswell_release::{keys, text};
 use groundswell_running::service::OWN_BINARY;
 use groundswell_storage::join_record::JoinRecord;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
 
@@ -212,9 +212,9 @@ impl JoinArgs {
         })?;
         let is_member = running.is_some_and(|status| status.membership.join.is_none());
         if (self.new_key || !is_member && before.as_ref().is_none_or(|before| before.token != token))
-            && token.invitation.expires <= clock::now()
+            && token.invitation.expires <= unix_seconds()
         {
-            let why = format!("the token expired {}", when(token.invitation.expires, clock::now()));
+            let why = format!("the token expired {}", when(token.invitation.expires, unix_seconds()));
             return Err(Problem::refused(
                 "cannot join",
                 why,

@@ -1,15 +1,16 @@
 //! `swell component clean`: removes old versions, and says why the others stay.
 
 use std::fmt::Write;
+use std::time::Duration;
 
 use clap::Args;
 use groundswell_api::versions::{CleanReport, CleanRequest, CleanedVersion, Reason};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::values::{Size, Time};
 use groundswell_units::formatting::{bytes, count};
 
 use crate::context::Context;
 use crate::failure::CliError;
+use crate::options::{parse_size, parse_time};
 use crate::progress::spinner;
 use crate::screen::{CommandOutput, Screen, literal, table};
 
@@ -33,25 +34,20 @@ pub struct CleanArgs {
     #[arg(long, value_name = "N")]
     versions: Option<u16>,
     /// Keep only old versions that ran within this time
-    #[arg(long, value_name = "TIME", value_parser = from_text::<Time>)]
-    age: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    age: Option<Duration>,
     /// Keep at most this much of a component's old versions
-    #[arg(long, value_name = "SIZE", value_parser = from_text::<Size>)]
-    bytes: Option<Size>,
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    bytes: Option<u64>,
 }
 
 pub(super) fn run(args: CleanArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let CleanArgs { component, dry_run, versions, age, bytes } = args;
-    let age_ms = age.map(|age| age.0.as_millis().try_into().unwrap_or(u64::MAX));
-    let what = CleanRequest { component, dry_run, versions, age_ms, bytes: bytes.map(|size| size.0) };
+    let age_ms = age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX));
+    let what = CleanRequest { component, dry_run, versions, age_ms, bytes };
     let _spinner = spinner("cleaning", context.screen);
     let report = context.machine_daemon()?.request(async |client| client.clean(&what).await)?;
     Ok(CommandOutput::new(render(&report, context.screen), &report).with_success(report.errors.is_empty()))
-}
-
-/// Reads a value as `component.toml` does.
-fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> serde_json::Result<T> {
-    serde_json::from_value(text.into())
 }
 
 fn render(report: &CleanReport, screen: Screen) -> String {

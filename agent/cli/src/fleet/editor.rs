@@ -15,10 +15,10 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::joining::{BadToken, Request};
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
 use super::handover;
-use crate::clock;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
@@ -113,7 +113,7 @@ impl Editor {
             let request = Request::open(&request)
                 .filter(|request| !request.invitation.guest && !self.is_member(&request.machine.node))?;
             let checked = request
-                .check(self.bundle.fleet(), self.bundle.newest_policy(), clock::now())
+                .check(self.bundle.fleet(), self.bundle.newest_policy(), unix_seconds())
                 .and_then(|()| self.admitted.check(&request));
             Some(Applicant { request, from, problem: checked.err() })
         };

@@ -6,7 +6,7 @@ use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 use groundswell_release::bundle::FleetBundle;
-use groundswell_units::formatting::{count, truncated_list};
+use groundswell_units::formatting::{count, truncated_join, truncated_list};
 
 /// Members named in one note.
 const NAMED_MAX: usize = 32;
@@ -15,16 +15,12 @@ const NAMED_MAX: usize = 32;
 pub(super) fn of_census(own: &FleetBundle, newest: &FleetBundle) -> Vec<String> {
     let (Some(own), Some(newest)) = (own.census(), newest.census()) else { return Vec::new() };
     let note = |has: &Census, lacks: &Census, done: &str, undo: &str| {
-        let mut nodes = has.members.iter().map(|one| one.node).filter(|node| lacks.member(node).is_none());
-        let named: Vec<String> = nodes.by_ref().take(NAMED_MAX).map(|node| node.to_string()).collect();
-        let more = match nodes.count() {
-            0 => String::new(),
-            more => format!(" and {more} more"),
-        };
+        let nodes = has.members.iter().map(|one| one.node).filter(|node| lacks.member(node).is_none());
+        let named: Vec<_> = nodes.collect();
         (!named.is_empty()).then(|| {
             format!(
-                "{done} from elsewhere: {}{more}. If none of you did that, `swell fleet {undo}` undoes it",
-                named.join(" ")
+                "{done} from elsewhere: {}. If none of you did that, `swell fleet {undo}` undoes it",
+                truncated_join(&named, " ", NAMED_MAX)
             )
         })
     };

@@ -17,10 +17,10 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_release::problem::ProblemKind;
 use groundswell_release::roles::KeyRole;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, seconds, thousandths, when};
 use serde::Serialize;
 
-use crate::clock;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, table};
@@ -84,7 +84,7 @@ impl FleetReport {
             policy: policy.version,
             epoch: policy.epoch,
             expires: policy.expires,
-            expired: policy.expires <= clock::now(),
+            expired: policy.expires <= unix_seconds(),
             needs_agent: bundle
                 .census()
                 .map_or(policy.needs_agent, |census| census.needs_agent.max(policy.needs_agent)),
@@ -131,7 +131,7 @@ fn describe_emergency(emergency: &Emergency) -> String {
 fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
-    let expires = when(report.expires, clock::now());
+    let expires = when(report.expires, unix_seconds());
     let expires = if report.expired {
         screen.warn(&format!("expired {expires}: nothing stops, but rotate it"))
     } else {

@@ -1,21 +1,23 @@
 //! `swell fleet token`: signs a token with which machines ask to join.
 
+use std::time::Duration;
+
 use clap::{Args, value_parser};
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::values::Time;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::peer::parse_peer;
 use groundswell_release::joining::{Invitation, PEERS_MAX, Token};
 use groundswell_release::keys::{self, AnySigner};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, when};
 use serde_json::json;
 
-use crate::clock;
 use crate::context::Context;
 use crate::failure::CliError;
+use crate::options::parse_time;
 use crate::prompt::print_note;
 use crate::screen::CommandOutput;
 
@@ -34,8 +36,8 @@ pub struct TokenArgs {
     #[command(flatten)]
     terms: Terms,
     /// How long it is valid
-    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = |text: &str| Time::try_from(toml::Value::from(text)))]
-    expires: Time,
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_time)]
+    expires: Duration,
     /// For short-lived machines: they take completed releases without being admitted, and have no vote
     #[arg(long)]
     guest: bool,
@@ -89,7 +91,7 @@ impl Terms {
 pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
     let (bundle, keys) = (directory.read_bundle()?, context.keys(RoleName::Enrol)?);
-    let expires = clock::now().saturating_add(args.expires.0.as_secs());
+    let expires = unix_seconds().saturating_add(args.expires.as_secs());
     let token = args.terms.sign(directory, &bundle, &keys, expires, args.guest)?;
     if !context.screen.json {
         print_note(&describe(&token));
@@ -113,6 +115,6 @@ pub(super) fn describe(Token { invitation, .. }: &Token) -> String {
     let machines = count(invitation.machines, if invitation.guest { "guest" } else { "machine" });
     format!(
         "Paste this as root, adding --component NAME. It is good for {machines}, and expires {}.",
-        when(invitation.expires, clock::now())
+        when(invitation.expires, unix_seconds())
     )
 }

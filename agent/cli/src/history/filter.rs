@@ -5,8 +5,9 @@ use groundswell_explain::describe::gates::utc;
 use groundswell_history::audit::dora::Figures;
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::values::Time;
 use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_seconds;
+use groundswell_units::parse;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
@@ -55,9 +56,8 @@ fn parse_period(text: &str) -> Result<Period, String> {
         Err(_) => seconds(text.parse().ok()?),
     };
     let ago = || {
-        let time =
-            Time::try_from(toml::Value::from(text)).ok().filter(|_| text.contains(char::is_alphabetic))?;
-        Some(crate::clock::now().saturating_sub(time.0.as_secs()))
+        let time = parse::duration(text).filter(|_| text.contains(char::is_alphabetic))?;
+        Some(unix_seconds().saturating_sub(time.as_secs()))
     };
     let period = calendar().or_else(|| moment().or_else(ago).map(|at| Period(at, at)));
     period.ok_or_else(|| "write it like 2027, 2027-01, 2027-01-31, '2027-01-31 14:00' or 30d".to_owned())
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!(read("2028").unwrap(), "2028-01-01 00:00:00 to 2028-12-31 23:59:59");
         assert_eq!(read("2028/2").unwrap(), "2028-02-01 00:00:00 to 2028-02-29 23:59:59");
         assert_eq!(read("2027-01-31T14:00+01:00"), read("2027-01-31 13:00"));
-        assert!(parse_period("30d").unwrap().0.abs_diff(crate::clock::now() - 30 * 86_400) < 60);
+        assert!(parse_period("30d").unwrap().0.abs_diff(unix_seconds() - 30 * 86_400) < 60);
         assert!(["31.01.2027", "2027-13", "30", "", "soon"].into_iter().all(|text| read(text).is_err()));
     }
 }

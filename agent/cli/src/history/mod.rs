@@ -23,6 +23,7 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 use groundswell_web::page::report::Report;
 
@@ -339,7 +340,7 @@ fn report(
         scope: &args.filter.describe(),
         entries: &entries,
         dora: &args.dora(&mut log)?,
-        made_unix_s: crate::clock::now(),
+        made_unix_s: unix_seconds(),
     };
     out.write(|out| out.write_all(report.html().as_bytes()))?;
     if out.out.as_deref().is_some_and(|path| path != Path::new("-")) {

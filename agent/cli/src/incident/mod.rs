@@ -23,6 +23,7 @@ use groundswell_explain::{Wording, explain_with};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::VoteStatus;
 use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 use groundswell_web::feed::Snapshot;
 use groundswell_web::page::rollout_file;
@@ -79,7 +80,7 @@ impl Archive {
         header.set_mode(0o644);
         header.set_uid(0);
         header.set_gid(0);
-        header.set_mtime(crate::clock::now());
+        header.set_mtime(unix_seconds());
         self.files.push(name.to_owned());
         self.tar.append_data(&mut header, format!("{}/{name}", self.folder), content)
     }

@@ -26,6 +26,7 @@ use groundswell_release::plan_file::{self, PlanFile};
 use groundswell_release::review::members_of;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_release::{lanes, limits, losses};
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, seconds};
 use serde::Serialize;
 
@@ -228,7 +229,7 @@ fn choose_plan(
     (fleet, select, left_out): (&FleetBundle, &Select, &[NodeId]),
     warnings: &mut Vec<String>,
 ) -> Result<(Plan, u64), CliError> {
-    let (policy, now) = (fleet.newest_policy(), clock::now());
+    let (policy, now) = (fleet.newest_policy(), unix_seconds());
     // A release for nobody is refused when it is built.
     let for_nobody = Ok((Plan::default(), now));
     let Some(census) = fleet.census() else { return for_nobody };

@@ -15,6 +15,7 @@ use groundswell_release::plan_file::{
 };
 use groundswell_release::problem::Problem;
 use groundswell_scrape::check_selector;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
 use self::fleet::KnownFleet;
@@ -85,7 +86,7 @@ fn print_template(args: &PlanArgs, context: &Context) -> Result<CommandOutput, C
 }
 
 fn check(path: &Path, args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (file, known, now) = (read_file(path)?, KnownFleet::find(args, context)?, clock::now());
+    let (file, known, now) = (read_file(path)?, KnownFleet::find(args, context)?, unix_seconds());
     let open = "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
     let (plan, fleet) = (&file.plan, known.as_ref().map(|known| &known.fleet));
     let fitting = || fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now);

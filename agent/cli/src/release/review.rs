@@ -11,13 +11,13 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::losses::{self, Loss};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview, review};
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
 use super::render_warnings;
 use super::surroundings::Surroundings;
 use crate::agents::describe_members;
-use crate::clock;
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
 use crate::failure::CliError;
@@ -58,7 +58,7 @@ impl Inspection {
     pub(super) fn reviews(&self, set: &ReleaseSet) -> Result<Vec<Review>, CliError> {
         let mut reviews = Vec::new();
         for (release, found) in set.releases().iter().zip(&self.changes) {
-            let mut review = review(release, &self.fleet, clock::now())?;
+            let mut review = review(release, &self.fleet, unix_seconds())?;
             // The builder chose the earlier release that comes along, so prefer one found here unless it is older.
             review.changes =
                 review.changes.into_iter().chain(found.clone()).max_by_key(|changes| changes.sequence);
@@ -160,7 +160,7 @@ fn render_review(review: &Review, screen: Screen, names: &Admitted) -> String {
     }
     let _ = writeln!(text, "census    {}", census(&review.census));
     text.extend(review.changes.iter().map(|changes| render_changes(changes, screen)));
-    let _ = writeln!(text, "expires   {}", when(manifest.expires, clock::now()));
+    let _ = writeln!(text, "expires   {}", when(manifest.expires, unix_seconds()));
     let _ = writeln!(text, "signed    {}", describe_signatures(&review.signatures, screen));
     for approval in &review.signatures.approvals {
         let _ = writeln!(text, "approved  {}", describe_approval(approval, screen));

@@ -16,6 +16,7 @@ use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 use groundswell_release::review::{Review, review};
 use groundswell_release::rollback::{Past, PastRelease, Rollback};
+use groundswell_units::clock::unix_seconds;
 
 use super::{Fleet, RollbackArgs, Step, UNSIGNED};
 use crate::agents::OutdatedAgents;
@@ -242,7 +243,7 @@ impl<'a> Component<'a> {
 
     pub(super) fn review(&self, release: &ReleaseDirectory, step: &Step<'_>) -> Result<Review, Problem> {
         let Step { target, audience, .. } = step;
-        let mut review = review(release, &self.fleet.bundle, clock::now())?;
+        let mut review = review(release, &self.fleet.bundle, unix_seconds())?;
         let is_slowed =
             target.completed && !self.args.waves && !target.manifest.reboots() && review.targets.len() > 1;
         review.warnings.extend(obstacles::warnings(

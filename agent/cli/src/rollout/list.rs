@@ -14,12 +14,12 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
 use groundswell_release::audiences;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, truncated_list, when};
 use serde::Serialize;
 
 use super::find::recency_key;
 use super::past;
-use crate::clock;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, table};
@@ -66,7 +66,7 @@ pub(super) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, C
     let (status, history) = (context.daemon()?.status()?.node, past::records(context)?);
     let rows = rows(&status, &history);
     let most = if args.all { usize::MAX } else { SHOWN };
-    let text = render(&rows, most, context.screen, clock::now()) + &summary(&status);
+    let text = render(&rows, most, context.screen, unix_seconds()) + &summary(&status);
     let history = &history[..history.len().min(most)];
     Ok(CommandOutput::new(text, &ListReport { rollouts: &status.rollouts, ended: &status.ended, history }))
 }

@@ -10,11 +10,11 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::when;
 use serde::Serialize;
 
 use super::votes;
-use crate::clock;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::Screen;
@@ -78,7 +78,7 @@ pub(super) fn approvals(record: &RolloutRecord) -> String {
     let line = |approval: &RingApproval| {
         let keys: Vec<String> = approval.keys.iter().map(PublicKey::short).collect();
         let note = if approval.note.is_empty() { String::new() } else { format!(": {}", approval.note) };
-        let time = when(approval.unix_ms / 1000, clock::now());
+        let time = when(approval.unix_ms / 1000, unix_seconds());
         format!("approved ring {} by {}, {time}{note}\n", approval.ring, keys.join(", "))
     };
     record.approvals.iter().map(line).collect()

@@ -6,7 +6,6 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, Subcommand};
 use groundswell_release::definition::is_secret_name;
-use groundswell_release::definition::values::Time;
 use groundswell_release::disk::write_atomic;
 use groundswell_release::encryption::source::{FileSource, KeySource};
 use groundswell_release::nearest::nearest;
@@ -15,6 +14,7 @@ use groundswell_release::text;
 use groundswell_settings::folder::File;
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::secrets::{self, About, Stored, VALUE_BYTES_MAX};
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, when};
 use serde_json::json;
 
@@ -22,6 +22,7 @@ use super::folder::{FolderArgs, OverlayArgs, Settings};
 use super::publish::{Edit, SaveArgs};
 use crate::context::Context;
 use crate::failure::{CliError, Code};
+use crate::options::parse_time;
 use crate::screen::{CommandOutput, Screen, table};
 use crate::secrets_key::{self, SecretsKeyArgs};
 use crate::{clock, prompt};
@@ -139,11 +140,7 @@ fn parse_name(text: &str) -> Result<String, String> {
 
 /// In seconds; 0 for never.
 fn parse_interval(text: &str) -> Result<u64, String> {
-    if text.eq_ignore_ascii_case("never") {
-        Ok(0)
-    } else {
-        Time::try_from(toml::Value::from(text)).map(|time| time.0.as_secs())
-    }
+    if text.eq_ignore_ascii_case("never") { Ok(0) } else { parse_time(text).map(|time| time.as_secs()) }
 }
 
 pub(crate) fn run(verb: SecretVerb, context: &Context) -> Result<CommandOutput, CliError> {
@@ -276,7 +273,7 @@ impl Edit {
 }
 
 fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Problem> {
-    Ok(About { id: secrets::generate()?, set_unix_s: clock::now(), rotate_every_s, is_generated })
+    Ok(About { id: secrets::generate()?, set_unix_s: unix_seconds(), rotate_every_s, is_generated })
 }
 
 fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -326,7 +323,7 @@ fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliErro
         .filter(|(_, name, _)| args.names.is_empty() || args.names.iter().any(|one| one == name))
     {
         let old = secrets::about(file).map_err(unreadable)?;
-        if !args.due || old.due_unix_s().is_some_and(|due| due <= clock::now()) {
+        if !args.due || old.due_unix_s().is_some_and(|due| due <= unix_seconds()) {
             if old.is_generated || args.value.is_given() {
                 chosen.push((overlay, name, old));
             } else {
@@ -378,7 +375,7 @@ fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliErro
 }
 
 fn list(settings: &Settings, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (now, mut rows, mut reports) = (clock::now(), Vec::new(), Vec::new());
+    let (now, mut rows, mut reports) = (unix_seconds(), Vec::new(), Vec::new());
     for (overlay, name, file) in all_secrets(settings) {
         let (about, key) =
             (secrets::about(file).map_err(unreadable)?, Stored::read(file).ok().map(|stored| stored.key.by));

@@ -6,13 +6,13 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::Head;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
 use serde_json::json;
 
 use super::Target;
 use crate::agents::describe_members;
-use crate::clock;
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, owner_of};
 use crate::daemon::Daemon;
@@ -63,7 +63,7 @@ pub(super) fn list(daemon: &Daemon, names: &Admitted, screen: Screen) -> Result<
             owner_of(head).to_string(),
             format!("{} {}", head.component, head.version),
             head.unix_ms.to_string(),
-            when(head.unix_ms / 1_000, clock::now()),
+            when(head.unix_ms / 1_000, unix_seconds()),
             bytes(head.bytes),
             holders,
         ]

@@ -9,6 +9,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
 use serde_json::json;
@@ -17,8 +18,8 @@ use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::CliError;
 use crate::progress::spinner;
+use crate::prompt;
 use crate::screen::{CommandOutput, Screen, table};
-use crate::{clock, prompt};
 
 /// Lists, makes, verifies and restores snapshots of a component's state on this machine
 #[derive(Subcommand, Debug)]
@@ -150,7 +151,7 @@ fn row(
         if snapshot.unix_ms == 0 {
             "unknown".to_owned()
         } else {
-            when(snapshot.unix_ms / 1000, clock::now())
+            when(snapshot.unix_ms / 1000, unix_seconds())
         },
         bytes(snapshot.bytes),
         bytes(snapshot.added_bytes),
@@ -189,7 +190,7 @@ fn restore(target: &Target, id: u64, yes: bool, context: &Context) -> Result<Com
         let question = format!(
             "Stop {component}, snapshot its state, and replace that with the state of version {} from {}?",
             snapshot.version,
-            when(snapshot.unix_ms / 1000, clock::now())
+            when(snapshot.unix_ms / 1000, unix_seconds())
         );
         prompt::confirm(&question, "nothing was restored")?;
     }

@@ -6,13 +6,14 @@ use groundswell_api::messages::{AgentStatus, ServiceView};
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent};
 use groundswell_explain::member_health::MemberHealth;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_units::formatting::bytes;
 use ratatui::Frame;
 use ratatui::layout::{Margin, Rect};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::Paragraph;
 
 use super::palette::Palette;
-use super::text::{bytes, fit, fit_name};
+use super::text::{fit, fit_name};
 use super::{gates, heading, panel};
 use crate::console::model::Model;
 

@@ -7,11 +7,12 @@ use groundswell_explain::describe::gates::{PIN_ENDS_SOON_S, describe_pin, pins_i
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus};
+use groundswell_units::formatting::roughly;
 use ratatui::style::Style;
 use ratatui::text::{Line, Span};
 
 use super::palette::Palette;
-use super::text::{cut, span};
+use super::text::cut;
 
 /// In Unix seconds.
 fn now(status: &AgentStatus) -> u64 {
@@ -19,7 +20,7 @@ fn now(status: &AgentStatus) -> u64 {
 }
 
 fn time_left(until: u64, status: &AgentStatus) -> String {
-    span(until.saturating_sub(now(status)).saturating_mul(1000))
+    roughly(until.saturating_sub(now(status)))
 }
 
 /// At most one line each, the most important first.
@@ -39,7 +40,8 @@ pub(super) fn lines(
         // Only the last that has passed is shown, so that the present one fits.
         let first = rings.iter().rposition(|ring| ring.state == RingState::Passed).unwrap_or(0);
         let ring = |ring: &RingStatus| {
-            let left = ring.soak_left_ms.map(|left| format!(", {} left", span(left))).unwrap_or_default();
+            let left =
+                ring.soak_left_ms.map(|left| format!(", {} left", roughly(left / 1000))).unwrap_or_default();
             format!("{}: {}{left}", ring.plan.name, describe_ring(ring))
         };
         add("rings", &rings[first..].iter().map(ring).collect::<Vec<_>>().join(" › "), Style::new());

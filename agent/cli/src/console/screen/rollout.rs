@@ -8,6 +8,7 @@ use groundswell_explain::rules::unwatched_in;
 use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_units::formatting::{bytes, roughly};
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::style::Style;
@@ -15,7 +16,7 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::Paragraph;
 
 use super::palette::Palette;
-use super::text::{bytes, cut, fit_name, span};
+use super::text::{cut, fit_name};
 use super::{gates, heading, panel, waves};
 use crate::console::model::Model;
 
@@ -164,7 +165,8 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
         None if rollout.paused => format!("{word} by an operator"),
         None if is_planned_wait(rollout) => describe_waiting(rollout).to_owned(),
         None => {
-            let clock = rollout.hold_left_ms.map_or(String::new(), |left| format!(" or in {}", span(left)));
+            let clock =
+                rollout.hold_left_ms.map_or(String::new(), |left| format!(" or in {}", roughly(left / 1000)));
             format!("{}; stops at {} bad{clock}", describe_waiting(rollout), rollout.tally.stop_at)
         }
     };
@@ -187,7 +189,7 @@ fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Pal
     };
     text.extend(rollout.gates.my_wait.as_ref().map(|wait| format!(", {}", describe_wait(wait))));
     if let Some(left) = rollout.trial_left_ms {
-        text.push_str(&format!(", {} left", span(left)));
+        text.push_str(&format!(", {} left", roughly(left / 1000)));
     }
     let transfers = model.status.iter().flat_map(|status| &status.transfers);
     if let Some(transfer) = transfers.into_iter().find(|transfer| transfer.rollout == rollout.rollout) {

@@ -1,4 +1,4 @@
-//! Formats times and sizes, and fits text to a width.
+//! Shows the time of day, and fits text to a width.
 
 use ratatui::text::Span;
 
@@ -6,33 +6,6 @@ use ratatui::text::Span;
 pub(super) fn clock(unix_ms: u64) -> String {
     let seconds = unix_ms / 1_000 % 86_400;
     format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
-}
-
-/// A number of bytes with three digits or so.
-pub(super) fn bytes(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let (mut value, mut unit) = (bytes, 0);
-    let mut tenths = 0;
-    while value >= 1_000 && unit + 1 < UNITS.len() {
-        tenths = value % 1_000 / 100;
-        value /= 1_000;
-        unit += 1;
-    }
-    if unit == 0 || value >= 100 {
-        format!("{value} {}", UNITS[unit])
-    } else {
-        format!("{value}.{tenths} {}", UNITS[unit])
-    }
-}
-
-/// A span of time in its largest sensible unit.
-pub(super) fn span(milliseconds: u64) -> String {
-    match milliseconds / 1_000 {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7_200 => format!("{} min", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
 }
 
 /// Display width in columns.
@@ -96,8 +69,6 @@ mod tests {
     #[test]
     fn values_are_formatted_and_text_fits_its_columns() {
         assert_eq!(clock(86_400_000 + 3_723_999), "01:02:03");
-        assert_eq!([bytes(999), bytes(1_250), bytes(21_400_000)], ["999 B", "1.2 kB", "21.4 MB"]);
-        assert_eq!([span(1_500), span(3_540_000)], ["1 s", "59 min"]);
         assert_eq!([fit("abc", 5), fit("abcdef", 4)], ["abc  ", "abc…"]);
         assert_eq!(fit_name("recommender 2024.11.3", 14), "rec… 2024.11.3");
         assert_eq!(wrap("one two three four five", 9, 2), ["one two", "three fo…"]);

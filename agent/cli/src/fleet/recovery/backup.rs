@@ -19,12 +19,12 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::transfer::pull;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 
 use super::folder::{BackupFolder, Contents, SavedRelease};
 use crate::agents::describe_members;
-use crate::clock;
 use crate::context::Context;
 use crate::copies::{Survey, newest, owner_of};
 use crate::daemon::Daemon;
@@ -143,7 +143,7 @@ impl Run<'_> {
             releases = before.releases;
         }
         Ok(Contents {
-            unix_ms: clock::now() * 1_000,
+            unix_ms: unix_seconds() * 1_000,
             bundle: self.folder.add([&bundle.encode()[..]])?[0],
             releases,
             history,

@@ -18,6 +18,7 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::{Cipher, Head};
 use groundswell_storage::join_record::JoinRecord;
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, span};
 use serde::Serialize;
 
@@ -26,7 +27,6 @@ use super::folder::{BackupFolder, Contents};
 use super::plan::Means;
 use super::restore::{make_plan, restore_directory, upload_releases};
 use super::scratch::Scratch;
-use crate::clock;
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, newest, owner_of};
 use crate::daemon::Daemon;
@@ -94,7 +94,7 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     if args.backup.is_none() {
         backup::make(&context.daemon()?, real, &path, screen)?;
     }
-    let ((folder, contents), now_ms) = (BackupFolder::for_reading(&path)?, clock::now() * 1_000);
+    let ((folder, contents), now_ms) = (BackupFolder::for_reading(&path)?, unix_seconds() * 1_000);
     let (bundle, directory) = (folder.bundle(&contents)?, FleetDirectory::at(&scratch.path.join("fleet")));
     restore_directory(&directory, &bundle, &contents.machines)?;
     if real.bundle_path().exists() {
@@ -217,7 +217,7 @@ impl Drill<'_> {
             directory,
             &directory.read_bundle()?,
             self.means.keys,
-            clock::now() + RESTORE_MAX.as_secs(),
+            unix_seconds() + RESTORE_MAX.as_secs(),
             false,
         )?;
         let components = self

@@ -21,11 +21,11 @@ use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
 use groundswell_storage::copies::transfer::{ReadObject, push};
 use groundswell_storage::copies::{CopyStore, RESTORING_RING, StateCopy};
+use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde_json::{Value, json};
 
 use super::folder::Contents;
-use crate::clock;
 use crate::copies::{FoundCopy, RecoveryKey};
 use crate::failure::CliError;
 use crate::fleet::editor::{Applicant, Editor};
@@ -146,7 +146,7 @@ impl Plan {
                     "        state of {} {} from {}, {}",
                     head.component,
                     head.version,
-                    when(head.unix_ms / 1_000, clock::now()),
+                    when(head.unix_ms / 1_000, unix_seconds()),
                     bytes(head.bytes)
                 )
             }));
