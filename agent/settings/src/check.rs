@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_protocol::trust::census::{Census, Labels};
+use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::definition::Definition;
 use jsonschema::Validator;
@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::folder::{File, Folder};
 use crate::formats::{Format, decode};
 use crate::overlay::{self, Machine, Overlay};
-use crate::render::{Rendered, parse, render_with_doubts};
+use crate::render::{Rendered, render_with_doubts};
 use crate::{Mistake, flags, schema, secrets, suggest};
 
 const PLACEHOLDERS: [&str; 3] = ["secret", "value", "machine"];
@@ -26,40 +26,6 @@ pub struct Findings {
     pub variants: usize,
 }
 
-/// One machine for each set of overlays. Without a census, one for each overlay alone.
-pub fn machines(folder: &Folder, fleet: Option<(&Census, &Select)>) -> Vec<Machine> {
-    let all: Vec<Machine> = match fleet {
-        Some((census, select)) => {
-            let chosen = census.members.iter().filter(|member| select.includes(census, member));
-            let machine = |one: groundswell_protocol::trust::census::Enrolment| Machine {
-                node: Some(one.node),
-                labels: Labels { zone: one.zone, ring: one.ring, class: one.class },
-            };
-            chosen.filter_map(|member| census.enrolment(member)).map(machine).collect()
-        }
-        None => folder.overlays.keys().chain([&Overlay::Base]).map(machine_of).collect(),
-    };
-    let mut seen = BTreeSet::new();
-    all.into_iter().filter(|machine| seen.insert(overlays_of(folder, machine))).collect()
-}
-
-fn machine_of(overlay: &Overlay) -> Machine {
-    let mut machine = Machine::default();
-    match overlay.clone() {
-        Overlay::Base => {}
-        Overlay::Environment(name) => machine.labels.ring = name,
-        Overlay::Zone(name) => machine.labels.zone = name,
-        Overlay::Class(name) => machine.labels.class = name,
-        Overlay::Machine(id) => machine.node = id.parse().ok(),
-    }
-    machine
-}
-
-fn overlays_of(folder: &Folder, machine: &Machine) -> Vec<Overlay> {
-    let applies = |overlay: &Overlay| *overlay != Overlay::Base && folder.overlays.contains_key(overlay);
-    machine.overlays().into_iter().filter(applies).collect()
-}
-
 pub fn check(folder: &Folder, definition: &Definition, fleet: Option<(&Census, &Select)>) -> Findings {
     let mut findings = Findings::default();
     let schemas = check_files(folder, &mut findings);
@@ -67,7 +33,7 @@ pub fn check(folder: &Folder, definition: &Definition, fleet: Option<(&Census, &
     if !findings.mistakes.is_empty() {
         return findings;
     }
-    let machines = machines(folder, fleet);
+    let machines = folder.machines(fleet);
     findings.variants = machines.len();
     // For each finding, whether it is a doubt, and the overlays of the machines that have it.
     let mut found: BTreeMap<(Mistake, bool), Vec<Vec<Overlay>>> = BTreeMap::new();
@@ -81,12 +47,11 @@ pub fn check(folder: &Folder, definition: &Definition, fleet: Option<(&Census, &
         };
         let all =
             mistakes.into_iter().map(|one| (one, false)).chain(doubts.into_iter().map(|one| (one, true)));
-        all.for_each(|one| found.entry(one).or_default().push(overlays_of(folder, machine)));
+        all.for_each(|one| found.entry(one).or_default().push(folder.overlays_of(machine)));
     }
     for ((mut mistake, is_doubt), places) in found {
         // Without a census, machines that have no overlay may not exist.
-        let is_assumed =
-            fleet.is_none() && places.len() < machines.len() && mistake.why.contains("which is not set");
+        let is_assumed = fleet.is_none() && places.len() < machines.len() && mistake.lacks_secret;
         if places.len() < machines.len() {
             let names: Vec<String> = places[0].iter().map(ToString::to_string).collect();
             let first =
@@ -125,7 +90,7 @@ fn check_files<'a>(folder: &'a Folder, findings: &mut Findings) -> BTreeMap<&'a 
             _ if schema::is_schema(name) => {
                 schema::compile(file).map(|one| drop(schemas.insert(file.origin.as_str(), one)))
             }
-            Some(format) => parse(format, file).map(drop),
+            Some(format) => file.parse(format).map(drop),
             None => Ok(()),
         };
         findings.mistakes.extend(checked.err());

@@ -9,7 +9,6 @@ use similar::TextDiff;
 
 use crate::folder::{File, Folder};
 use crate::formats::{Format, decode};
-use crate::render::parse;
 use crate::{keys, secrets};
 
 const DIFF_TIME: Duration = Duration::from_secs(2);
@@ -58,7 +57,7 @@ fn diff_file(name: &str, old: Option<&File>, new: Option<&File>) -> Option<FileD
         return (old != new).then_some(diff);
     }
     let value = |file: Option<&File>| match file {
-        Some(file) => Some(parse(Format::of(name)?, file).ok()?.value),
+        Some(file) => Some(file.parse(Format::of(name)?).ok()?.value),
         None => Some(Value::Null),
     };
     if let (Some(old), Some(new)) = (value(old), value(new)) {

@@ -1,11 +1,13 @@
 //! A folder of settings, in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::census::{Census, Enrolment, Labels};
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::contents::ignoring::Ignoring;
 use groundswell_release::contents::{holds_key, refuse_backup, refuse_keys};
 use groundswell_release::directory::ReleaseDirectory;
@@ -13,8 +15,9 @@ use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::{DEFINITION_FILE, is_executable};
 
+use crate::formats::{Document, Format, decode};
 use crate::overlay::{Machine, Overlay};
-use crate::secrets;
+use crate::{Mistake, secret_files};
 
 /// Notes which release the folder was last published as.
 pub const PUBLISHED_FILE: &str = ".published";
@@ -50,6 +53,12 @@ fn is_left_out(name: &str) -> bool {
 
 fn unusable(path: &Path, why: impl Into<String>, todo: &str) -> Problem {
     Problem::bad_input(format!("cannot use {}", path.display()), why, todo)
+}
+
+impl File {
+    pub(crate) fn parse(&self, format: Format) -> Result<Document, Mistake> {
+        decode(&self.bytes).and_then(|text| format.parse(text)).map_err(|why| Mistake::new(&self.origin, why))
+    }
 }
 
 impl Folder {
@@ -94,12 +103,12 @@ impl Folder {
                     unread.push(origin + "/");
                 } else {
                     let is_secret =
-                        Overlay::split(&origin).is_ok_and(|(_, name)| secrets::name_of(name).is_some());
+                        Overlay::split(&origin).is_ok_and(|(_, name)| secret_files::name_of(name).is_some());
                     let bytes = read_bounded(
                         &path,
-                        if is_secret { secrets::FILE_BYTES_MAX } else { FILE_BYTES_MAX },
+                        if is_secret { secret_files::FILE_BYTES_MAX } else { FILE_BYTES_MAX },
                     )?;
-                    total += bytes.len().min(secrets::VALUE_BYTES_MAX * 4);
+                    total += bytes.len().min(secret_files::VALUE_BYTES_MAX * 4);
                     let file =
                         File { origin, bytes, is_executable: is_executable(found.permissions().mode()) };
                     folder.insert(file).map_err(|why| unusable(&path, why, "move it"))?;
@@ -171,6 +180,40 @@ impl Folder {
         }
         Ok(())
     }
+
+    /// One machine for each set of overlays. Without a census, one for each overlay alone.
+    pub fn machines(&self, fleet: Option<(&Census, &Select)>) -> Vec<Machine> {
+        let all: Vec<Machine> = match fleet {
+            Some((census, select)) => {
+                let chosen = census.members.iter().filter(|member| select.includes(census, member));
+                let machine = |one: Enrolment| Machine {
+                    node: Some(one.node),
+                    labels: Labels { zone: one.zone, ring: one.ring, class: one.class },
+                };
+                chosen.filter_map(|member| census.enrolment(member)).map(machine).collect()
+            }
+            None => self.overlays.keys().chain([&Overlay::Base]).map(machine_of).collect(),
+        };
+        let mut seen = BTreeSet::new();
+        all.into_iter().filter(|machine| seen.insert(self.overlays_of(machine))).collect()
+    }
+
+    pub(crate) fn overlays_of(&self, machine: &Machine) -> Vec<Overlay> {
+        let applies = |overlay: &Overlay| *overlay != Overlay::Base && self.overlays.contains_key(overlay);
+        machine.overlays().into_iter().filter(applies).collect()
+    }
+}
+
+fn machine_of(overlay: &Overlay) -> Machine {
+    let mut machine = Machine::default();
+    match overlay.clone() {
+        Overlay::Base => {}
+        Overlay::Environment(name) => machine.labels.ring = name,
+        Overlay::Zone(name) => machine.labels.zone = name,
+        Overlay::Class(name) => machine.labels.class = name,
+        Overlay::Machine(id) => machine.node = id.parse().ok(),
+    }
+    machine
 }
 
 fn check_folder(path: &Path, origin: &str) -> Result<(), Problem> {

@@ -16,6 +16,7 @@ pub mod keys;
 pub mod overlay;
 pub mod render;
 mod schema;
+mod secret_files;
 pub mod secrets;
 pub mod set;
 #[cfg(test)]
@@ -28,11 +29,14 @@ use serde::Serialize;
 pub struct Mistake {
     pub file: String,
     pub why: String,
+    /// The file uses a secret that is not set, which is often the next thing that its author does.
+    #[serde(skip)]
+    pub lacks_secret: bool,
 }
 
 impl Mistake {
     pub fn new(file: &str, why: impl Into<String>) -> Self {
-        Self { file: file.to_owned(), why: why.into() }
+        Self { file: file.to_owned(), why: why.into(), lacks_secret: false }
     }
 }
 

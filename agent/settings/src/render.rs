@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::folder::{FILE_BYTES_MAX, File, Folder};
 use crate::formats::{Document, Format, Written, decode, describe_dispute, fill_text, is_template};
 use crate::overlay::{Machine, Overlay};
-use crate::{Mistake, keys, schema, secrets, suggest};
+use crate::{Mistake, keys, schema, secret_files, suggest};
 
 /// What `${value:KEY}` reads.
 pub const VALUE_FILES: [&str; 4] = ["values.toml", "values.yaml", "values.yml", "values.json"];
@@ -33,6 +33,7 @@ struct Filler<'a> {
     secrets: Option<&'a BTreeMap<String, Vec<u8>>>,
     used: BTreeSet<String>,
     added_bytes: usize,
+    lacks_secret: bool,
     doubts: Vec<Mistake>,
 }
 
@@ -56,7 +57,7 @@ pub(crate) fn render_with_doubts(
     let values = VALUE_FILES.iter().find_map(|name| Some(merged(Format::of(name)?, layers.get(name)?)));
     let values = values.transpose().map_err(|mistake| vec![mistake])?;
     let (numbers, values) = values.map(|document| (document.numbers(), document.value)).unwrap_or_default();
-    let known = layers.keys().filter_map(|name| secrets::name_of(name)).collect();
+    let known = layers.keys().filter_map(|name| secret_files::name_of(name)).collect();
     let mut filler = Filler {
         machine,
         values,
@@ -65,15 +66,16 @@ pub(crate) fn render_with_doubts(
         secrets,
         used: BTreeSet::new(),
         added_bytes: 0,
+        lacks_secret: false,
         doubts: Vec::new(),
     };
     let (mut rendered, mut mistakes) = (Rendered::new(), Vec::new());
     for (name, files) in
-        layers.iter().filter(|(name, _)| secrets::name_of(name).is_none() && !schema::is_schema(name))
+        layers.iter().filter(|(name, _)| secret_files::name_of(name).is_none() && !schema::is_schema(name))
     {
         match filler.render_file(name, files) {
             Ok(file) => drop(rendered.insert((*name).to_owned(), file)),
-            Err(mistake) => mistakes.push(mistake),
+            Err(mistake) => mistakes.push(Mistake { lacks_secret: filler.lacks_secret, ..mistake }),
         }
     }
     if mistakes.is_empty() { Ok((rendered, filler.doubts)) } else { Err(mistakes) }
@@ -87,21 +89,17 @@ pub fn merged_value(folder: &Folder, overlays: &[Overlay], name: &str) -> Result
     format.map_or(Ok(Value::Null), |format| merged(format, &files).map(|merged| merged.value))
 }
 
-pub(crate) fn parse(format: Format, file: &File) -> Result<Document, Mistake> {
-    decode(&file.bytes).and_then(|text| format.parse(text)).map_err(|why| Mistake::new(&file.origin, why))
-}
-
 /// `files` has at least one.
 fn merged(format: Format, files: &[&File]) -> Result<Document, Mistake> {
-    files[1..].iter().try_fold(parse(format, files[0])?, |below, file| {
-        below.merge(&parse(format, file)?).map_err(|why| Mistake::new(&file.origin, why))
+    files[1..].iter().try_fold(files[0].parse(format)?, |below, file| {
+        below.merge(&file.parse(format)?).map_err(|why| Mistake::new(&file.origin, why))
     })
 }
 
 impl Filler<'_> {
     fn render_file(&mut self, name: &str, files: &[&File]) -> Result<RenderedFile, Mistake> {
         let last = files[files.len() - 1];
-        (self.used, self.added_bytes) = (BTreeSet::new(), 0);
+        (self.used, self.added_bytes, self.lacks_secret) = (BTreeSet::new(), 0, false);
         let mistake = |why| Mistake::new(if files.len() == 1 { &last.origin } else { name }, why);
         let (bytes, value) = match (Format::of(name), decode(&last.bytes)) {
             (Some(format), _) => {
@@ -173,6 +171,7 @@ impl Filler<'_> {
 
     fn secret(&mut self, name: &str) -> Result<String, String> {
         if !self.known.contains(name) {
+            self.lacks_secret = true;
             let near = suggest(name, self.known.iter().copied());
             return Err(format!(
                 "it uses the secret {name}, which is not set: run `swell secret set {name}`{near}"

@@ -7,7 +7,6 @@ use serde_json::Value;
 use crate::Mistake;
 use crate::folder::File;
 use crate::formats::Format;
-use crate::render::parse;
 
 const SUFFIX: &str = ".schema.json";
 const SHOWN_MAX: usize = 20;
@@ -23,7 +22,7 @@ pub(crate) fn names_for(file: &str) -> [String; 2] {
 }
 
 pub(crate) fn compile(file: &File) -> Result<Validator, Mistake> {
-    let schema = parse(Format::Json, file)?.value;
+    let schema = file.parse(Format::Json)?.value;
     jsonschema::options().should_validate_formats(true).build(&schema).map_err(|error| {
         let hint = if error.to_string().contains("esource") {
             "; a $ref can only point into the same file"

@@ -16,15 +16,11 @@ use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use crate::Mistake;
-use crate::check::machines;
 use crate::folder::{File, Folder};
 use crate::formats::decode;
 use crate::render::render_with_doubts;
+pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
 
-/// As for systemd's credentials.
-pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// The largest value, sealed for the largest fleet.
-pub(crate) const FILE_BYTES_MAX: usize = 16 << 20;
 /// Each key encrypts one value.
 const PIECE: &[u8] = b"secret";
 const GENERATED_BYTES: usize = 24;
@@ -53,17 +49,6 @@ pub struct Stored {
     pub key: WrappedKey,
     /// In base64.
     encrypted: String,
-}
-
-pub fn path_of(name: &str) -> String {
-    format!("secrets/{name}.secret")
-}
-
-/// `path` is from the top of the folder or of an overlay.
-pub fn name_of(path: &str) -> Option<&str> {
-    path.strip_prefix("secrets/")?
-        .strip_suffix(".secret")
-        .filter(|name| groundswell_release::definition::is_secret_name(name))
 }
 
 /// In hexadecimal digits, which no format or shell gives a meaning.
@@ -160,13 +145,13 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
         }
     }
     let mut doubts = BTreeSet::new();
-    for machine in machines(folder, Some((how.census, how.select))) {
+    for machine in folder.machines(Some((how.census, how.select))) {
         let own = |(path, files): (&str, Vec<&File>)| {
             Some((name_of(path)?.to_owned(), values.get(&files.last()?.origin)?.clone()))
         };
         let own = folder.layers(&machine).into_iter().filter_map(own).collect();
         let (_, found) = render_with_doubts(folder, &machine, Some(&own)).map_err(|mut all| {
-            let Mistake { file, why } = all.swap_remove(0);
+            let Mistake { file, why, .. } = all.swap_remove(0);
             Problem::bad_input(
                 format!("a secret does not fit into {file}"),
                 why,

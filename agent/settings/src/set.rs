@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::folder::{File, Folder};
 use crate::formats::{Format, Written, describe_dispute};
 use crate::overlay::Overlay;
-use crate::render::{VALUE_FILES, parse};
+use crate::render::VALUE_FILES;
 use crate::{keys, schema, suggest};
 
 /// A file's new content.
@@ -24,7 +24,7 @@ fn values(folder: &Folder) -> Result<Vec<(&str, Value)>, String> {
     let mut all: std::collections::BTreeMap<&str, Value> = Default::default();
     for (_, name, file) in folder.files().filter(|(_, name, _)| !schema::is_schema(name)) {
         let Some(format) = Format::of(name) else { continue };
-        let mut value = parse(format, file).map_err(|mistake| mistake.to_string())?.value;
+        let mut value = file.parse(format).map_err(|mistake| mistake.to_string())?.value;
         // The base comes first, and its types count.
         all.remove(name).into_iter().for_each(|earlier| keys::merge(&mut value, earlier));
         all.insert(name, value);
@@ -132,7 +132,7 @@ pub fn overriding(folder: &Folder, overlay: &Overlay, name: &str, path: &[&str])
     let later = folder.overlays.iter().filter(|(other, _)| *other > overlay && kind(other) != kind(overlay));
     let has_it = |file: &File| {
         Format::of(name)
-            .and_then(|format| parse(format, file).ok())
+            .and_then(|format| file.parse(format).ok())
             .is_some_and(|one| keys::at(&one.value, path).is_some())
     };
     later
@@ -151,7 +151,7 @@ pub fn set_path(
     let format = Format::of(name).ok_or("the file has no known format")?;
     let empty = File { origin: overlay.path(name), bytes: Vec::new(), is_executable: false };
     let file = folder.overlays.get(overlay).and_then(|files| files.get(name)).unwrap_or(&empty);
-    let old = parse(format, file).map_err(|mistake| mistake.to_string())?;
+    let old = file.parse(format).map_err(|mistake| mistake.to_string())?;
     let new = old.set(path, value)?;
     if let Some(key) = new.disputed.first() {
         return Err(format!("{}; or write it into the file as your program reads it", describe_dispute(key)));

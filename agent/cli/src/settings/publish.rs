@@ -208,9 +208,7 @@ impl SaveArgs {
         }
         let (mut found, publishes) = (settings.check(), self.publish || self.how.wait);
         if !publishes {
-            found
-                .mistakes
-                .retain(|one| !before.mistakes.contains(one) && !one.why.contains("which is not set"));
+            found.mistakes.retain(|one| !before.mistakes.contains(one) && !one.lacks_secret);
             found.doubts.retain(|one| !before.doubts.contains(one));
         }
         let warnings = refuse_findings(&found, "nothing was changed", self.how.force)?;
