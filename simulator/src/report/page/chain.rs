@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use groundswell_units::formatting;
 
 use super::html::Escaped;
-use crate::report::trace::{CausalLink, Causation, Chain};
+use crate::report::trace::{Action, CausalLink, Causation, Chain};
 
 pub(super) fn draw(out: &mut String, chain: &Chain) {
     if chain.failure {
@@ -21,10 +21,10 @@ pub(super) fn draw(out: &mut String, chain: &Chain) {
 fn folded(links: &[CausalLink]) -> Vec<(CausalLink, Option<String>)> {
     let mut folded: Vec<(CausalLink, Option<String>)> = Vec::new();
     for link in links {
-        let only_sends = link.actions.iter().all(|action| action.starts_with("sends its "));
+        let only_sends = link.actions.iter().all(|action| matches!(action, Action::Sends(_)));
         match (link.causation, folded.last_mut()) {
             (Causation::SameNode(micros), Some((before, sent @ None)))
-                if only_sends && before.actions.iter().any(|action| action.starts_with("signs its ")) =>
+                if only_sends && before.actions.iter().any(|action| matches!(action, Action::Signs(_))) =>
             {
                 *sent = Some(format!("sends it {} later, once it is durable", formatting::micros(micros)));
             }
@@ -58,8 +58,8 @@ fn list(out: &mut String, chain: &Chain) {
             link.at.to_string().trim(),
             Escaped(&link.trigger)
         );
-        for action in link.actions.iter().chain(sent) {
-            let _ = write!(out, "<span class=\"deed\">{}</span>", Escaped(action));
+        for action in link.actions.iter().map(ToString::to_string).chain(sent.clone()) {
+            let _ = write!(out, "<span class=\"deed\">{}</span>", Escaped(&action));
         }
         out.push_str("</span></li>");
     }

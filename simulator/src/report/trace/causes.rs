@@ -4,6 +4,7 @@
 //! entry that first sent the fact it received or, failing that, to the previous entry on the same machine.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 
 use super::traffic::FrameKind;
 use crate::world::queue::Moment;
@@ -27,6 +28,26 @@ pub(super) enum Trigger {
     Frame(FrameKind, u32),
 }
 
+/// A machine's reaction to an input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// With a description of its own fact.
+    Signs(String),
+    /// With a description of its own fact.
+    Sends(String),
+    Other(String),
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Signs(fact) => write!(f, "signs its {fact}"),
+            Self::Sends(fact) => write!(f, "sends its {fact}"),
+            Self::Other(text) => f.write_str(text),
+        }
+    }
+}
+
 /// Where a fact was first sent.
 #[derive(Clone, Debug)]
 pub(super) struct FactOrigin {
@@ -44,7 +65,7 @@ struct CauseEntry {
     at: Moment,
     node: Option<u32>,
     trigger: String,
-    actions: Vec<String>,
+    actions: Vec<Action>,
     message: Option<(u64, Moment)>,
     before: Option<u64>,
     /// An external cause; the chain ends here.
@@ -70,7 +91,7 @@ pub struct CausalLink {
     /// Description of the input.
     pub trigger: String,
     /// The machine's reactions to the input.
-    pub actions: Vec<String>,
+    pub actions: Vec<Action>,
     /// How it follows from the link before.
     pub causation: Causation,
 }
@@ -91,7 +112,7 @@ struct Current {
     at: Moment,
     node: u32,
     trigger: Trigger,
-    actions: Vec<String>,
+    actions: Vec<Action>,
 }
 
 #[derive(Debug, Default)]
@@ -110,11 +131,11 @@ impl Causes {
     }
 
     /// Records a reaction to the current input.
-    pub(super) fn add_action(&mut self, text: String) {
+    pub(super) fn add_action(&mut self, action: Action) {
         if let Some(current) = &mut self.current
             && current.actions.len() < ACTIONS_MAX
         {
-            current.actions.push(text);
+            current.actions.push(action);
         }
     }
 
@@ -128,8 +149,10 @@ impl Causes {
             self.origins.remove(&oldest);
         }
         self.add_action(match kind {
-            FrameKind::Trust | FrameKind::Manifest | FrameKind::Command => format!("gossips the {text}"),
-            _ => format!("sends its {text}"),
+            FrameKind::Trust | FrameKind::Manifest | FrameKind::Command => {
+                Action::Other(format!("gossips the {text}"))
+            }
+            _ => Action::Sends(text.clone()),
         });
         // The entry that is being written will get this number.
         let entry = self.next();
@@ -175,7 +198,7 @@ impl Causes {
     /// Records an external event on one machine, or fleet-wide for `None`. `root` marks an operator's action, which has
     /// no earlier cause.
     pub(super) fn add_external(&mut self, at: Moment, node: Option<u32>, text: String, root: bool) {
-        self.push(at, node, "from outside".to_owned(), vec![text], None);
+        self.push(at, node, "from outside".to_owned(), vec![Action::Other(text)], None);
         if let Some(entry) = self.entries.back_mut() {
             entry.root = root;
         }
@@ -190,7 +213,7 @@ impl Causes {
         at: Moment,
         node: Option<u32>,
         trigger: String,
-        actions: Vec<String>,
+        actions: Vec<Action>,
         message: Option<(u64, Moment)>,
     ) {
         if self.entries.len() >= ENTRIES_MAX {
@@ -257,10 +280,10 @@ mod tests {
         causes.begin_input(Moment(4), 9, own("nothing comes of it"));
         assert!(!causes.finish_input());
         causes.begin_input(Moment(10), 2, Trigger::Fact { name: 77, from: 9, by_sync: false });
-        causes.add_action("accepts".to_owned());
+        causes.add_action(Action::Other("accepts".to_owned()));
         causes.finish_input();
         causes.begin_input(Moment(30), 2, own("its deadline"));
-        causes.add_action("stops".to_owned());
+        causes.add_action(Action::Other("stops".to_owned()));
         causes.finish_input();
         let chain = causes.chain("stop".to_owned(), true, Some(2));
         let causations: Vec<_> = chain.links.iter().map(|link| (link.node, link.causation)).collect();

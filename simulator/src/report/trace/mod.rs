@@ -27,7 +27,7 @@ use crate::fleet::{Fleet, Release};
 use crate::scenario::{Scenario, file};
 use crate::world::queue::Moment;
 
-pub use causes::{CausalLink, Causation, Chain, LINKS_MAX};
+pub use causes::{Action, CausalLink, Causation, Chain, LINKS_MAX};
 pub use faults::{FaultSpan, Faults, SPANS_MAX};
 pub use histogram::Histogram;
 pub use recorder::{OPERATOR, PARTITION, TraceRecorder};
@@ -285,7 +285,7 @@ impl Trace {
         let of_itself =
             matches!(event, Event::Vote { node: who, .. } if self.names.index_of(*who) == Some(node));
         if let Some(text) = self.names.event(event).filter(|_| !of_itself) {
-            self.causes.add_action(text);
+            self.causes.add_action(Action::Other(text));
         }
         let bucket = self.bucket(now);
         match event {

@@ -10,7 +10,7 @@ use groundswell_protocol::node::{Input, Record, Via};
 use groundswell_protocol::wire::frame::Frame;
 
 use super::Trace;
-use super::causes::Trigger;
+use super::causes::{Action, Trigger};
 use super::traffic::{FrameKind, gossiped_body, kind};
 use crate::checkers::Violation;
 use crate::generator::fold;
@@ -357,8 +357,7 @@ impl Recording {
             return;
         }
         if let Ok((_, statement)) = Fact::read_body(&signed.body, None) {
-            let text = format!("signs its {}", self.trace.names.statement(&statement));
-            self.trace.causes.add_action(text);
+            self.trace.causes.add_action(Action::Signs(self.trace.names.statement(&statement)));
         }
     }
 

@@ -58,8 +58,9 @@ fn exposure_never_exceeds_open_ranks() {
 fn a_stop_leads_back_to_the_machine_that_failed() {
     let (_, trace) = recorded("bad-release", 7, 1);
     let chain = &trace.chains[0];
-    let mentions =
-        |text: &str| chain.links.iter().any(|link| link.actions.iter().any(|action| action.contains(text)));
+    let mentions = |text: &str| {
+        chain.links.iter().any(|link| link.actions.iter().any(|action| action.to_string().contains(text)))
+    };
     for text in ["manifest of 2.0.0", "runs 2.0.0", "probes fail", "as failed", "decides to say stop"] {
         assert!(mentions(text), "{text}: {chain:#?}");
     }
