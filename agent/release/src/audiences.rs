@@ -1,11 +1,19 @@
-//! Which of a component's releases is for which machines, according to an agent's status.
+//! Which machines a release is for, and which of a component's releases is for a machine.
 
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
 use groundswell_protocol::node::status::RolloutStatus;
-use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::census::{Census, Enrolment, Member};
+use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+
+/// How many members a release targets.
+pub fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
+    let takes_part =
+        |(index, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*index);
+    census.members.iter().enumerate().filter(takes_part).count().try_into().unwrap_or(u32::MAX)
+}
 
 /// `ring staging`, `zones a, b and class arm`, or `all machines`.
 pub fn describe(audience: &Select) -> String {

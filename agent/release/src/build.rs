@@ -27,6 +27,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
+use crate::audiences::members_of;
 use crate::bundle::FleetBundle;
 use crate::definition::{Definition, DefinitionSource, check_ring_programs};
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
@@ -37,7 +38,6 @@ use crate::plan_file::rules;
 use crate::problem::Problem;
 use crate::release_set::ReleaseSet;
 use crate::restores::next_sequence;
-use crate::review::members_of;
 use crate::tree_files::{Directory, Privilege};
 use crate::{contents, limits, size};
 

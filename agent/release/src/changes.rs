@@ -6,7 +6,7 @@ use groundswell_protocol::trust::schedule::Schedule;
 use serde::Serialize;
 
 use crate::dependencies::Dependency;
-use crate::review::describe_plan;
+use crate::plan_file::words::describe_plan;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Changes {

@@ -66,10 +66,6 @@ impl DeltaBudget {
     }
 }
 
-pub(crate) fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
 /// Tries for the smallest delta, then for a quick one. `report` receives whether this is the quick attempt, the bytes
 /// of the new tree done, and the attempt's remaining time.
 pub(super) fn make(

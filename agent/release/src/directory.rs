@@ -23,6 +23,7 @@ use groundswell_protocol::bounds::{CENSUS_MAX, MANIFEST_MAX, SIGNATURES_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{BadFact, Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::trust::bundle::Bundle;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::codec;
@@ -30,6 +31,8 @@ use groundswell_protocol::wire::codec;
 use crate::disk::{open_regular, read_bounded, write_atomic};
 use crate::problem::Problem;
 
+/// In the folder of a bundle, it holds a release for each component.
+pub(crate) const PARTS_DIRECTORY: &str = "parts";
 const MANIFEST_FILE: &str = "manifest";
 const CENSUS_FILE: &str = "census";
 const CENSUS_BEFORE_FILE: &str = "census-before";
@@ -312,4 +315,15 @@ pub(super) fn chunks_of(tree: &Tree) -> BTreeMap<Digest, u64> {
         }
     }
     chunks
+}
+
+/// Whether the folder is a release, or a bundle of releases.
+pub(crate) fn is_built(path: &Path) -> bool {
+    ReleaseDirectory::open(path).is_ok()
+        || fs::read_dir(path.join(PARTS_DIRECTORY)).ok().and_then(bundle_among).is_some()
+}
+
+/// The bundle that the first readable part belongs to.
+pub(crate) fn bundle_among(parts: fs::ReadDir) -> Option<Bundle> {
+    parts.flatten().find_map(|part| ReleaseDirectory::open(&part.path()).ok()?.manifest().bundle.clone())
 }

@@ -26,6 +26,7 @@ pub mod encryption;
 pub mod exposure;
 pub mod files;
 pub mod fleet;
+pub mod ignoring;
 pub mod joining;
 pub mod keys;
 pub mod lanes;

@@ -16,11 +16,11 @@ use groundswell_protocol::trust::policy::Policy;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use toml::Table;
 
+use crate::audiences::members_of;
 use crate::definition::{Definition, Ready};
 use crate::disk::read_bounded;
 use crate::plan_file::{check_fields, check_ladder_fields, one_line};
 use crate::problem::Problem;
-use crate::review::members_of;
 use crate::text;
 
 const FILE_BYTES_MAX: usize = 64 << 10;

@@ -71,7 +71,7 @@ impl DiffWorkload {
 /// Threads for making a delta: one per CPU, but fewer if address space is limited.
 pub fn threads() -> usize {
     let most = getrlimit(Resource::As).current.map_or(usize::MAX, |_| THREADS_WHEN_LIMITED);
-    crate::delta::processors().min(most)
+    std::thread::available_parallelism().map_or(1, usize::from).min(most)
 }
 
 /// Bytes that this process can still allocate; `u64::MAX` if no limit is known.

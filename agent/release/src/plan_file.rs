@@ -9,6 +9,7 @@ pub mod gates;
 pub mod rules;
 pub mod template;
 pub mod time_zones;
+pub(crate) mod words;
 
 use std::path::{Path, PathBuf};
 

@@ -7,29 +7,26 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use groundswell_protocol::bounds::NAME_MAX;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::time::UnixSeconds;
-use groundswell_protocol::trust::census::{Census, Member};
+use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
-use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::Approval;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
-use groundswell_protocol::trust::plan::written::write_time;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
-use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_protocol::trust::schedule::TimeZone;
 use serde::Serialize;
 
+use crate::audiences::members_of;
 use crate::bundle::FleetBundle;
 use crate::census::CensusChange;
 use crate::changes::Changes;
-use crate::definition::Definition;
 use crate::directory::ReleaseDirectory;
 use crate::limits;
 use crate::plan_file::time_zones;
+use crate::plan_file::words::describe_plan;
 use crate::problem::Problem;
 use crate::rollback::PastRelease;
 
@@ -282,13 +279,6 @@ fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// How many members a release targets.
-pub fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
-    let takes_part =
-        |(index, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*index);
-    count(census.members.iter().enumerate().filter(takes_part).count())
-}
-
 fn left_out(census: &Census, manifest: &Manifest) -> Vec<NodeId> {
     let members = manifest.left_out.indexes().filter_map(|index| census.members.get(index));
     members.map(|member| member.node).collect()
@@ -408,70 +398,6 @@ fn warn_of_census(pinned: Option<&Census>, bundle: &FleetBundle, warnings: &mut 
     }
 }
 
-pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> Vec<String> {
-    let plan = &manifest.plan;
-    let mut lines = Vec::new();
-    if let Some(members) = members {
-        let sizes: Vec<String> = targets.iter().map(u32::to_string).collect();
-        lines.push(format!(
-            "members: {members}; waves: {}; open after each: {}",
-            targets.len(),
-            sizes.join(", ")
-        ));
-    }
-    lines.extend(crate::plan_file::gates::describe(plan));
-    lines.push(format!(
-        "a node tries it for {}, then must stay healthy for {} before it counts",
-        write_time(plan.trial_s),
-        write_time(plan.bake_s)
-    ));
-    lines.push(format!(
-        "failures of {} ‰ of the open nodes hold it, of {} ‰ stop it (with four or more nodes, a stop needs two failures)",
-        plan.hold_permille, plan.stop_permille
-    ));
-    lines.push(format!(
-        "no progress for {} stops it; a node that does not begin within {} is replaced",
-        write_time(plan.hold_s),
-        write_time(plan.stage_s)
-    ));
-    if !plan.traffic.is_empty() {
-        let (shares, kept) = (&plan.traffic, plan.keep_old_time().0 / 1_000);
-        lines.push(format!("over its trial it gets {shares:?} % of a node's new connections; the old version runs {kept} s longer"));
-    }
-    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
-    if definition.as_ref().is_some_and(|definition| definition.own_probe().is_some()) {
-        lines.push("a node is healthy only while the probes of its definition pass".to_owned());
-    } else if plan.probes.is_empty() && definition.as_ref().is_some_and(Definition::is_settings) {
-        lines.push("a node is healthy as long as the services that read the settings are".to_owned());
-    } else if plan.probes.is_empty() {
-        lines.push("no probe: a node is healthy as long as its process stays up".to_owned());
-    }
-    lines.extend(plan.probes.iter().map(describe_probe));
-    lines.extend(crate::plan_file::rules::describe(plan));
-    lines
-}
-
-fn describe_probe(probe: &Probe) -> String {
-    let action = match &probe.action {
-        ProbeAction::Http { port: 0, path } => format!("GET {path} on its own port"),
-        ProbeAction::Http { port, path } => format!("GET {path} on port {port}"),
-        ProbeAction::Tcp { port: 0 } => "a connection to its own port".to_owned(),
-        ProbeAction::Tcp { port } => format!("a connection to port {port}"),
-        ProbeAction::Exec { command } => format!("the command {}", escape_and_truncate(&command.join(" "))),
-        ProbeAction::Process => "its process".to_owned(),
-    };
-    format!(
-        "healthy means: {action}, every {} ms, failed after {} times in a row",
-        probe.period_ms, probe.failure_threshold
-    )
-}
-
-/// The publisher controls this text, so it must not send control characters to the signer's terminal.
-fn escape_and_truncate(text: &str) -> String {
-    let clean: String = text.chars().flat_map(char::escape_debug).take(2 * NAME_MAX).collect();
-    if clean.chars().count() < text.chars().count() { format!("{clean}…") } else { clean }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -485,11 +411,5 @@ mod tests {
         manifest.plan.schedule.time_zones = vec![paris.clone(), TimeZone { offsets: paris.offsets, ..tokyo }];
         let warnings: Vec<String> = warn_of_time_zones(&manifest, 1_800_000_000).collect();
         assert!(matches!(&warnings[..], [one] if one.contains("Asia/Tokyo")), "{warnings:?}");
-    }
-
-    #[test]
-    fn probe_commands_are_escaped_and_truncated() {
-        assert_eq!(escape_and_truncate("check \u{1b}[2J"), "check \\u{1b}[2J");
-        assert!(escape_and_truncate(&"x".repeat(1000)).ends_with('…'));
     }
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use groundswell_delta::{ENTRIES_MAX, Listed, ListedKind, OpenFile, Private, ReadTree, TreePath};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 
-use crate::contents::ignoring::Ignoring;
+use crate::ignoring::Ignoring;
 
 const OPEN_DIRECTORY: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);

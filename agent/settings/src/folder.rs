@@ -8,10 +8,10 @@ use std::path::Path;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::{Census, Enrolment, Labels};
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_release::contents::ignoring::Ignoring;
 use groundswell_release::contents::{holds_key, refuse_backup, refuse_keys};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::read_bounded;
+use groundswell_release::ignoring::Ignoring;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::{DEFINITION_FILE, is_executable};
 

@@ -14,6 +14,7 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement, Select};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences::members_of;
 use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
 };
@@ -23,7 +24,6 @@ use groundswell_release::definition::{Definition, DefinitionSource, is_foreign};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::plan_file::{self, PlanFile};
-use groundswell_release::review::members_of;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_release::{lanes, limits, losses};
 use groundswell_units::clock::unix_seconds;

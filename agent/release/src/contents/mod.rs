@@ -1,7 +1,6 @@
 //! What may go from a folder into a release: what is left out, what is refused, and what its builder is warned of.
 
 mod credentials;
-pub mod ignoring;
 mod own_keys;
 pub mod programs;
 #[cfg(test)]
@@ -14,9 +13,9 @@ use groundswell_delta::{EntryKind, ListedKind, ReadAt, ReadTree, Reading};
 use groundswell_protocol::digest::Digest;
 use groundswell_units::formatting::truncated_list;
 
-use self::ignoring::{IGNORE_FILE, Ignoring};
 use crate::directory::ReleaseDirectory;
 use crate::disk::read_bounded;
+use crate::ignoring::{IGNORE_FILE, Ignoring};
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 pub use own_keys::holds_key;

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path};
 use std::time::Duration;
 
-use crate::contents::ignoring::{IGNORE_FILE, Ignoring};
+use crate::ignoring::{IGNORE_FILE, Ignoring};
 use crate::nearest::nearest;
 use crate::tree_files::is_executable;
 

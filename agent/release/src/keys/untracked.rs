@@ -4,8 +4,8 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::contents::ignoring::Ignoring;
 use crate::disk::parent;
+use crate::ignoring::Ignoring;
 
 const FILE: &str = ".gitignore";
 

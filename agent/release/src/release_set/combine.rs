@@ -14,12 +14,12 @@ use groundswell_protocol::trust::schedule::DAY;
 use groundswell_protocol::version::AgentVersion;
 
 use super::{ReleaseSet, mismatch, name_of, part_path};
+use crate::audiences::members_of;
 use crate::dependencies::{Dependency, KnownRelease, Standing};
 use crate::directory::ReleaseDirectory;
 use crate::disk::NewDirectory;
 use crate::keys;
 use crate::problem::Problem;
-use crate::review::members_of;
 
 const WHAT: &str = "cannot make the bundle";
 

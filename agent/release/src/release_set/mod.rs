@@ -13,12 +13,10 @@ use groundswell_protocol::trust::bundle::Bundle;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 
-use crate::directory::ReleaseDirectory;
+use crate::directory::{PARTS_DIRECTORY, ReleaseDirectory, bundle_among};
 use crate::disk::NewDirectory;
 use crate::problem::Problem;
 pub use combine::{Combined, combine};
-
-const PARTS_DIRECTORY: &str = "parts";
 
 #[derive(Clone, Debug)]
 pub struct ReleaseSet {
@@ -39,10 +37,8 @@ impl ReleaseSet {
             Problem::bad_input(format!("cannot use the bundle {}", path.display()), why, todo)
         };
         let entries = fs::read_dir(&parts).map_err(|error| Problem::reading(&parts, &error))?;
-        let bundle = entries
-            .flatten()
-            .find_map(|entry| ReleaseDirectory::open(&entry.path()).ok()?.manifest().bundle.clone())
-            .ok_or_else(|| damaged("none of its parts can be read".to_owned()))?;
+        let bundle =
+            bundle_among(entries).ok_or_else(|| damaged("none of its parts can be read".to_owned()))?;
         let mut releases: Vec<ReleaseDirectory> = Vec::new();
         for (index, part) in bundle.parts.iter().enumerate() {
             let name = &part.component;

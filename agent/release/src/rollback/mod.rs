@@ -27,6 +27,7 @@ use groundswell_protocol::trust::unavailable::Unavailable;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
+use crate::audiences::members_of;
 use crate::bundle::FleetBundle;
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
@@ -34,7 +35,6 @@ use crate::lanes::short_trial_s;
 use crate::limits;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
-use crate::review::members_of;
 pub use past::{ArchivedRelease, Past, PastRelease};
 
 /// Begins the note. It also marks the rollbacks that lack `rolls_back` for the sake of old agents.

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder, Glob};
 
+use crate::directory::is_built;
 use crate::disk::read_bounded;
-use crate::release_set::ReleaseSet;
 use crate::{text, unfinished};
 
 pub const IGNORE_FILE: &str = ".swellignore";
@@ -34,7 +34,7 @@ impl Ignoring {
     }
 
     /// The patterns of the folders above the absolute path `top`, for absolute paths.
-    pub(super) fn above(top: &Path) -> Self {
+    pub(crate) fn above(top: &Path) -> Self {
         let mut above = Self::new(Path::new("/"));
         // They only lead to warnings.
         top.ancestors().skip(1).for_each(|folder| drop(above.enter(folder)));
@@ -75,7 +75,7 @@ impl Ignoring {
     }
 
     /// Whether a pattern leaves it out.
-    pub(super) fn names(&self, path: &Path, is_folder: bool) -> bool {
+    pub(crate) fn names(&self, path: &Path, is_folder: bool) -> bool {
         self.deciding(path, is_folder).is_some_and(|glob| !glob.is_whitelist())
     }
 
@@ -86,7 +86,7 @@ impl Ignoring {
             name == IGNORE_FILE
                 || VERSION_CONTROL.contains(&name.as_ref())
                 || name.starts_with(unfinished::PREFIX)
-                || is_folder && ReleaseSet::open(&self.top.join(path)).is_ok()
+                || is_folder && is_built(&self.top.join(path))
         };
         self.names(path, is_folder) || is_never_meant() && !self.is_wanted(path, is_folder)
     }
