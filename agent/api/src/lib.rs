@@ -15,6 +15,7 @@ pub mod logs;
 pub mod maintenance;
 pub mod messages;
 pub mod network;
+pub mod output;
 pub mod promotion;
 pub mod receivers;
 pub mod rollouts;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use groundswell_api::components::{ComponentState, ComponentView, InstanceView};
-use groundswell_explain::describe::LAST_OUTPUT;
+use groundswell_api::output::WithOutput;
 use groundswell_measuring::Subject;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -113,8 +113,8 @@ impl ComponentStatus {
             return Some(format!("its unit was stopped; {again}"));
         }
         let exit = service.last_exit.filter(|_| service.state != ServiceState::Running);
-        let output = service.last_lines.last().map(|line| format!("{LAST_OUTPUT}{line}")).unwrap_or_default();
-        self.blocked_by.clone().or(exit.map(|exit| format!("it ended ({exit}) and is started again{output}")))
+        let ended = exit.map(|exit| format!("it ended ({exit}) and is started again"));
+        self.blocked_by.clone().or(ended.map(|why| WithOutput::new(why, &service.last_lines, 1).to_string()))
     }
 
     pub fn view(&self, name: &ComponentName) -> ComponentView {

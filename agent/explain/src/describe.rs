@@ -34,16 +34,6 @@ pub const KINDS: [(&str, ComponentKind); 7] = [
     ("security-patch", ComponentKind::SecurityPatch),
 ];
 
-/// Comes before a program's own words in a sentence, which they end.
-pub const LAST_OUTPUT: &str = "; its last output: ";
-
-/// For what leaves the machine or is kept for good: a program may print secrets.
-pub fn without_output(sentence: &str) -> String {
-    sentence
-        .split_once(LAST_OUTPUT)
-        .map_or_else(|| sentence.to_owned(), |(before, _)| format!("{before}; see its logs."))
-}
-
 pub fn describe_vote(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",

@@ -35,7 +35,7 @@ pub(super) async fn run_command(
     let output = read_output(&command, &target, TIMEOUT, stop).await.map_err(|failed| {
         failure(
             if failed.is_late { Missing::TooSlow } else { Missing::CommandFailed },
-            note(&failed.describe(1)),
+            note(&failed.describe(1).to_string()),
         )
     })?;
     read_number(&output).map(Sample::Level)

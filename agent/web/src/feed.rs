@@ -9,7 +9,6 @@ use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::timeline::Step;
-use groundswell_explain::describe::without_output;
 use groundswell_history::audit::{Entry, line};
 use groundswell_protocol::facts::RolloutId;
 use tokio::sync::Mutex;
@@ -40,12 +39,7 @@ impl Snapshot {
 
     async fn after(client: &Client, before: Option<&Self>) -> Result<Self, ClientError> {
         let mut agent = client.status().await?;
-        // Readers of the page are not readers of output.
-        let notes = agent.components.iter_mut().filter_map(|one| one.note.as_mut());
-        let reports = agent.node.components.iter_mut().filter_map(|one| Some(&mut one.health.as_mut()?.note));
-        let errors =
-            agent.node.rollouts.iter_mut().filter_map(|one| Some(&mut one.local_error.as_mut()?.what));
-        notes.chain(reports).chain(errors).for_each(|text| *text = without_output(text));
+        agent.remove_output();
         if let Some(before) =
             before.filter(|before| before.agent.history == agent.history && agent.history.entries > 0)
         {

@@ -217,7 +217,7 @@ impl Attempt<'_> {
             false => Box::new(own_runner(name, data)?),
         };
         let ran = runner.run_until("run", program, command.timeout, self.stop.clone()).await;
-        ran.map(|()| "exit status: 0".to_owned()).map_err(|failure| failure.describe())
+        ran.map(|()| "exit status: 0".to_owned()).map_err(|failure| failure.describe().to_string())
     }
 }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
+use groundswell_api::output::without_output;
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::describe::{describe_event, rollout_of, without_output};
+use groundswell_explain::describe::{describe_event, rollout_of};
 use groundswell_explain::past::stoppers;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement, VoteState};

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use groundswell_api::output::without_output;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::rollouts::next_unapproved;
 use groundswell_api::silence::silent_for_ms;
 use groundswell_config::receivers::{EventKind, Receiver, Severity};
-use groundswell_explain::describe::{describe_signers, describe_waiting, needs_operator, without_output};
+use groundswell_explain::describe::{describe_signers, describe_waiting, needs_operator};
 use groundswell_explain::{explain, past};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;

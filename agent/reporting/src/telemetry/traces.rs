@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use groundswell_api::output::without_output;
 use groundswell_api::receivers::{Item, Step};
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::describe::{
-    describe_ending, describe_event, describe_stage, rollout_of, without_output,
-};
+use groundswell_explain::describe::{describe_ending, describe_event, describe_stage, rollout_of};
 use groundswell_http::post::{Endpoint, SendError};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, VoteState};

@@ -5,12 +5,12 @@ use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use groundswell_explain::describe::LAST_OUTPUT;
+use groundswell_api::output::WithOutput;
 use tokio::net::unix::pipe::Receiver;
 use tokio_util::sync::CancellationToken;
 
 use super::monitor::ProbeTarget;
-use super::note::{ProbeFailure, non_blank_lines, note, shorten};
+use super::note::{non_blank_lines, note, shorten};
 use crate::service::runner::Program;
 use crate::service::{OneShotCommand, connect_address, sandbox};
 
@@ -39,11 +39,8 @@ pub struct CommandFailure {
 
 impl CommandFailure {
     /// With at most this many of its last lines.
-    pub fn describe(&self, lines: usize) -> String {
-        match &self.last_lines[self.last_lines.len().saturating_sub(lines)..] {
-            [] => self.why.clone(),
-            lines => format!("{}{LAST_OUTPUT}{}", self.why, lines.join(" | ")),
-        }
+    pub fn describe(&self, lines: usize) -> WithOutput {
+        WithOutput::new(self.why.clone(), &self.last_lines, lines)
     }
 }
 
@@ -60,11 +57,9 @@ pub(super) async fn run(
     subject: &ProbeTarget,
     time: Duration,
     stop: &CancellationToken,
-) -> Result<(), ProbeFailure> {
+) -> Result<(), WithOutput> {
     let outcome = read_output(command, subject, time, stop).await;
-    outcome
-        .map(drop)
-        .map_err(|mut failure| ProbeFailure { output: failure.last_lines.pop(), why: failure.why })
+    outcome.map(drop).map_err(|mut failure| WithOutput { output: failure.last_lines.pop(), why: failure.why })
 }
 
 /// Runs a command like a probe, and returns the end of its standard output.

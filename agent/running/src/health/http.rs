@@ -1,7 +1,8 @@
 //! The HTTP and TCP probes. They connect only to this machine and bound what they read.
 
 use super::endpoint::ProbeEndpoint;
-use super::note::{ProbeFailure, non_blank_lines, shorten};
+use super::note::{non_blank_lines, shorten};
+use groundswell_api::output::WithOutput;
 use groundswell_http::Body;
 use groundswell_http::client::{self, Answer};
 use hyper::Request;
@@ -45,7 +46,7 @@ enum HttpOutcome {
 
 /// Passes if `GET path` ends in a status from 200 to 399, as in Kubernetes. Same-host redirects are followed; a
 /// redirect to another host passes without being followed. A pass may return a remark.
-pub(super) async fn get(endpoint: ProbeEndpoint, path: &str) -> Result<Option<String>, ProbeFailure> {
+pub(super) async fn get(endpoint: ProbeEndpoint, path: &str) -> Result<Option<String>, WithOutput> {
     let mut stream = connect(endpoint).await?;
     let mut peer = stream.peer_addr().map_err(|error| format!("no connection to {endpoint}: {error}"))?;
     // Drop the IPv6 scope, which a URL cannot hold.
@@ -56,9 +57,9 @@ pub(super) async fn get(endpoint: ProbeEndpoint, path: &str) -> Result<Option<St
     loop {
         let at = ProbeEndpoint::Address(peer);
         let answer = send_request(stream, if followed == 0 { endpoint } else { at }, &url, &target).await;
-        let redirected = |failure: ProbeFailure| match followed {
+        let redirected = |failure: WithOutput| match followed {
             0 => failure,
-            _ => ProbeFailure { why: format!("GET {path} was redirected: {}", failure.why), ..failure },
+            _ => WithOutput { why: format!("GET {path} was redirected: {}", failure.why), ..failure },
         };
         let reference = match answer.map_err(redirected)? {
             HttpOutcome::Passes(remark) => return Ok(remark),
@@ -93,7 +94,7 @@ async fn send_request(
     endpoint: ProbeEndpoint,
     url: &Url,
     target: &str,
-) -> Result<HttpOutcome, ProbeFailure> {
+) -> Result<HttpOutcome, WithOutput> {
     let title = shorten(target, LINE_MAX);
     let request = Request::get(target)
         .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
@@ -112,7 +113,7 @@ async fn send_request(
     }
     let line = tokio::time::timeout(BODY_TIME, first_line(answer)).await.ok().flatten();
     let last_line = line.map(|line| shorten(&line, LINE_MAX));
-    Err(ProbeFailure { why: format!("GET {title} answered {status}"), output: last_line })
+    Err(WithOutput { why: format!("GET {title} answered {status}"), output: last_line })
 }
 
 async fn first_line(mut answer: Answer) -> Option<String> {

@@ -2,12 +2,13 @@
 
 use super::counts::{ProbeCounter, ProbeLog};
 use super::endpoint::resolve_endpoint;
-use super::note::{ProbeFailure, note};
+use super::note::note;
 use super::process::ProcessWatch;
 use super::tally::{Tally, explanation, overall_health};
 use super::{exec, http};
 use crate::service::ServiceStatus;
 use crate::service::runner::Program;
+use groundswell_api::output::WithOutput;
 use groundswell_protocol::facts::health::{HealthNumbers, HealthReport};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction, ProbeFault, check_probes};
 use std::net::SocketAddr;
@@ -141,7 +142,7 @@ impl Prober {
         }
     }
 
-    async fn try_once(&mut self) -> Result<Option<String>, ProbeFailure> {
+    async fn try_once(&mut self) -> Result<Option<String>, WithOutput> {
         let time = milliseconds(self.probe.timeout_ms);
         match &self.probe.action {
             ProbeAction::Http { port, path } => {

@@ -3,20 +3,6 @@
 use groundswell_protocol::facts::health::NOTE_MAX;
 use groundswell_secrets::mask::{mask, mask_cut};
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct ProbeFailure {
-    /// Safe to share with the fleet.
-    pub(super) why: String,
-    /// May contain secrets, so it stays on this machine.
-    pub(super) output: Option<String>,
-}
-
-impl From<String> for ProbeFailure {
-    fn from(why: String) -> Self {
-        Self { why, output: None }
-    }
-}
-
 /// The text without secrets and control characters, cut to [`NOTE_MAX`] bytes at a character's boundary.
 pub fn note(text: &str) -> String {
     let clean: String = mask(text).chars().map(|one| if one.is_control() { '\u{b7}' } else { one }).collect();

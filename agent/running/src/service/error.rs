@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use groundswell_explain::describe::LAST_OUTPUT;
+use groundswell_api::output::WithOutput;
 
 /// Why a service could not be opened, started or switched.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ pub enum ServiceError {
     #[error("no process could be started for {name}: {source}")]
     Spawn { name: String, source: io::Error },
     /// The new process ended before it was ready: the release's fault.
-    #[error("{name} ended before it was ready ({exit}){}", describe_output(last_lines))]
+    #[error("{name} ended before it was ready {}", describe_exit(exit, last_lines))]
     EndedEarly {
         name: String,
         /// How it ended, such as "exit status: 1".
@@ -51,7 +51,7 @@ pub enum ServiceError {
     #[error("{name} was not ready within {within:?}: {why}")]
     NotReady { name: String, within: Duration, why: String },
     /// A hook, or the installation of a package.
-    #[error("{name} failed ({exit}){}", describe_output(last_lines))]
+    #[error("{name} failed {}", describe_exit(exit, last_lines))]
     Command { name: String, exit: String, code: Option<i32>, last_lines: Vec<String> },
     #[error("the supervisor has ended, the agent is shutting down")]
     Closed,
@@ -93,9 +93,9 @@ impl ServiceError {
     }
 }
 
-fn describe_output(last_lines: &[String]) -> String {
-    if last_lines.is_empty() {
-        return "; it printed nothing".to_owned();
+fn describe_exit(exit: &str, last_lines: &[String]) -> WithOutput {
+    match last_lines {
+        [] => format!("({exit}); it printed nothing").into(),
+        lines => WithOutput::new(format!("({exit})"), lines, lines.len()),
     }
-    format!("{LAST_OUTPUT}{}", last_lines.join(" | "))
 }

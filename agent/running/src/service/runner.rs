@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use groundswell_explain::describe::LAST_OUTPUT;
+use groundswell_api::output::WithOutput;
 use groundswell_release::definition::{Resources, Sandbox};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -138,9 +138,8 @@ impl CommandFailure {
     }
 
     /// The exit and the last line of output.
-    pub fn describe(&self) -> String {
-        let output = self.last_lines.last().map(|line| format!("{LAST_OUTPUT}{line}"));
-        format!("{}{}", self.exit, output.unwrap_or_default())
+    pub fn describe(&self) -> WithOutput {
+        WithOutput::new(self.exit.clone(), &self.last_lines, 1)
     }
 }
 

@@ -118,7 +118,7 @@ impl Scoring<'_> {
         {
             Ok(Ok(value)) => return Score { value: Some(value), fault: None },
             Ok(Err(failure)) => note(&failure.why),
-            Err(failure) => failure.describe(LINES_TO_LOG),
+            Err(failure) => failure.describe(LINES_TO_LOG).to_string(),
         };
         tracing::warn!(component = self.installed.name(), "The validation's command gave no score: {why}.");
         failed("its command gave no score: the agent's log says why".to_owned())
