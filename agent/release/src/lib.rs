@@ -24,6 +24,7 @@ pub mod directory;
 pub mod disk;
 pub mod encryption;
 pub mod exposure;
+mod fields;
 pub mod files;
 pub mod fleet;
 pub mod ignoring;
@@ -52,7 +53,6 @@ mod size;
 pub mod text;
 pub mod tree_files;
 pub mod unfinished;
-pub mod validation;
 pub mod verified;
 
 #[cfg(any(test, feature = "testing"))]

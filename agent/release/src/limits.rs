@@ -19,7 +19,8 @@ use toml::Table;
 use crate::audiences::members_of;
 use crate::definition::{Definition, Ready};
 use crate::disk::read_bounded;
-use crate::plan_file::{check_fields, check_ladder_fields, one_line};
+use crate::fields::check_fields;
+use crate::plan_file::{check_ladder_fields, one_line};
 use crate::problem::Problem;
 use crate::text;
 

@@ -21,6 +21,7 @@ use toml::{Table, Value};
 
 use crate::diagnostics::describe_type_mismatch;
 use crate::disk::read_bounded;
+use crate::fields::{check_fields, unknown_field};
 use crate::nearest::nearest;
 use crate::problem::Problem;
 use crate::text;
@@ -322,26 +323,6 @@ fn tables<'a>(table: &'a Table, field: &'a str) -> impl Iterator<Item = (Place<'
     entries.filter_map(move |(index, entry)| {
         Some((Place { entry: Some(index), ..Place::of(field) }, entry.as_table()?))
     })
-}
-
-fn unknown_field<'a>(table: &'a Table, known: &[&str]) -> Option<&'a str> {
-    table.keys().map(String::as_str).find(|name| !known.contains(name))
-}
-
-pub(super) fn check_fields(table: &Table, of: &str, known: &[&str]) -> Result<(), String> {
-    let Some(unknown) = unknown_field(table, known) else { return Ok(()) };
-    let hint = match nearest(unknown, known) {
-        _ if matches!(unknown, "rules" | "objective") => {
-            "; it belongs at the top level of plan.toml".to_owned()
-        }
-        _ if matches!(unknown, "scaling" | "metrics" | "instances") => {
-            "; it belongs at the top level of component.toml".to_owned()
-        }
-        Some(near) => format!("; did you mean `{near}`?"),
-        None if known.is_empty() => "; it has no fields".to_owned(),
-        None => format!("; its fields are {}", known.join(", ")),
-    };
-    Err(format!("{of} has no field {unknown:?}{hint}"))
 }
 
 #[cfg(test)]

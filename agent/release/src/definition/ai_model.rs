@@ -11,8 +11,8 @@ use toml::Value;
 
 use super::mistakes::{Mistake, bad_times, broken, is_outside, missing_file};
 use super::types::{Definition, OpenedBy, Ready, SwitchMode};
+use super::validation::read_cases;
 use super::values::{Texts, Time, command_line, text_of};
-use crate::validation::read_cases;
 
 const PER_CENT: i64 = ONE / 100;
 pub(super) const NEEDS_SERVER: &str = "[model] needs a server in `run`, and its port in [ports]";
@@ -206,7 +206,7 @@ impl TryFrom<ModelFile> for Model {
     }
 }
 
-pub(crate) fn is_path(path: &str) -> bool {
+pub(super) fn is_path(path: &str) -> bool {
     path.starts_with('/')
         && path.chars().all(|letter| letter.is_ascii_graphic() && !"\"<>`#".contains(letter))
 }

@@ -22,8 +22,8 @@ use super::types::*;
 use super::values::{
     Capability, Count, ResourcesFile, Time, address, command_line, name_or_number, unit_name,
 };
+use crate::fields::check_fields;
 use crate::nearest::nearest;
-use crate::plan_file::check_fields;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]

@@ -9,7 +9,7 @@ use toml::Value;
 
 use super::Definition;
 use super::values::{Cpu, Size, Time, quantity, text_of};
-use crate::plan_file::check_fields;
+use crate::fields::check_fields;
 
 const PATH_MAX: usize = 1_024;
 /// In thousandths of a core. From here on, a target was probably meant in per cent.

@@ -16,12 +16,12 @@ pub mod template;
 #[cfg(test)]
 mod tests;
 mod types;
+pub mod validation;
 pub mod values;
 
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::rules::check_ring_programs;
-pub(crate) use ai_model::is_path;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use boot::{Boot, BootEntry, BootHook};
 pub use kinds::{Installs, Privilege, Runs, Settings};

@@ -9,8 +9,8 @@ use serde::{Deserialize, Deserializer};
 use toml::Value;
 
 use super::{Instances, Resources};
+use crate::fields::check_fields;
 use crate::nearest::nearest;
-use crate::plan_file::check_fields;
 
 const INSTANCES_MAX: u16 = 64;
 

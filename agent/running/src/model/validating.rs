@@ -6,7 +6,7 @@ use std::time::Duration;
 use groundswell_http::Body;
 use groundswell_protocol::measure::{ONE, Value};
 use groundswell_release::definition::Answers;
-use groundswell_release::validation::{Case, Outcome};
+use groundswell_release::definition::validation::{Case, Outcome};
 use hyper::Request;
 use hyper::header::{CONTENT_TYPE, HOST};
 use tokio::time::Instant;

@@ -6,7 +6,7 @@ use groundswell_protocol::measure::ONE;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::definition::{Answers, is_path};
+use super::ai_model::{Answers, is_path};
 use crate::disk::read_bounded;
 use crate::text;
 
