@@ -77,7 +77,7 @@ async fn a_command_reports_who_signed_the_release() {
     let resumed = run_command(elsewhere.path(), "resume", &["--key", "operator.key"]);
     let stderr = String::from_utf8_lossy(&resumed.stderr);
     assert!(
-        resumed.status.success() && stderr.lines().count() == 1 && stderr.contains("--bundle"),
+        resumed.status.success() && stderr.lines().count() == 1 && stderr.contains("--dir"),
         "{stderr}"
     );
 

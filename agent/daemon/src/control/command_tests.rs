@@ -29,6 +29,6 @@ async fn agent_without_signed_documents_is_trusted_only_on_request_or_when_old()
     assert!(refused.why.contains("other rings"), "{refused:?}");
     let other = FleetBundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
     let refused = look_up(Some(&other)).await.expect_err("another fleet");
-    assert!(refused.todo.contains("--bundle"), "{refused:?}");
+    assert!(refused.todo.contains("--dir"), "{refused:?}");
     server.stop().await;
 }
