@@ -20,7 +20,7 @@
 //!    (`matching/`).
 //! 3. Addresses and derived fields are predicted from how the regions moved (`formats/executables/`, `models/`). Both
 //!    sides predict identically, so only mispredictions are stored.
-//! 4. The rest is split into streams by kind, each compressed with the best method for it (`patch/`, `codec/`).
+//! 4. The rest is split into streams by kind, each compressed with the best method for it (`windows/`, `codec/`).
 //!
 //! # Cargo features
 //! Each file format is a feature: `executables`, `containers`, `bitcode` (which needs `containers`), `wasm` and `tensors`.
@@ -56,10 +56,10 @@
 //! | 4, 32 | size, BLAKE3 |
 //!
 //! A delta between trees (`GSDELT`, format 3) is described in `blob/mod.rs`; a single-file patch (`GSPT`, format 6) in
-//! `patch/mod.rs`, its body in `patch/body.rs` and `patch/window.rs`.
+//! `patch/mod.rs`, its body in `patch/body.rs` and `windows/header.rs`.
 
 // Shared code has helpers that only some formats call, and must not name those formats. The full build finds dead code.
-#![cfg_attr(not(feature = "all-formats"), allow(dead_code))]
+#![cfg_attr(not(feature = "all-formats"), allow(dead_code, unused_imports))]
 
 mod access;
 mod assemble;
@@ -70,22 +70,27 @@ mod codec;
 mod error;
 mod formats;
 #[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
+mod fuzz_input;
+#[cfg(any(all(test, feature = "all-formats"), feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod hashing;
 pub mod inspect;
+mod inspection;
 mod limits;
 mod matching;
 #[cfg(any(test, feature = "fuzzing"))]
 mod memory;
 mod models;
 mod numbers;
+mod options;
 mod patch;
 mod progress;
 mod reading;
 mod route;
 mod scan;
 mod tree;
+mod windows;
 
 pub use access::{
     Listed, ListedKind, OpenFile, ReadAt, ReadTree, Scratch, ScratchFile, ScratchMemory, WriteTree,
@@ -99,7 +104,8 @@ pub use limits::{
     APPLY_MEMORY_BYTES, CONTAINER_MEMORY_BYTES, ENTRIES_MAX, Limits, NAME_BYTES_MAX, PATH_BYTES_MAX,
     TREE_BYTES_MAX, TREE_ENCODING_BYTES_MAX, WINDOW_BYTES_MAX,
 };
-pub use patch::{Applied, Effort, Options, PATCH_MAGIC, PATCH_VERSION, apply, diff};
+pub use options::{Effort, Options};
+pub use patch::{Applied, PATCH_MAGIC, PATCH_VERSION, apply, diff};
 pub use progress::Progress;
 pub use reading::Reading;
 pub use route::{

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
+use super::budget::WorkBudget;
 use crate::access::{ReadAt, Scratch};
 use crate::error::Reason;
-use crate::patch::{self, Body, Options};
-
-use super::budget::WorkBudget;
+use crate::options::Options;
+use crate::patch::{self, Body};
 
 /// Encodes `new` against `old`, or on its own if that is smaller. Reports progress in bytes of `new`.
 pub(super) fn make(

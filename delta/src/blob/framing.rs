@@ -5,17 +5,16 @@ use std::io::{self, Write};
 
 use blake3::Hash;
 
-use crate::access::{ReadAt, ScratchMemory};
-use crate::error::Reason;
-use crate::limits::{Limits, PLAN_BYTES_MAX, TREE_ENCODING_BYTES_MAX};
-use crate::patch::Options;
-use crate::reading::Subrange;
-use crate::tree::{Tree, TreeError};
-
 use super::body;
 use super::budget::WorkBudget;
 use super::files::{File, files};
 use super::plan::{self, PlannedGroup};
+use crate::access::{ReadAt, ScratchMemory};
+use crate::error::Reason;
+use crate::limits::{Limits, PLAN_BYTES_MAX, TREE_ENCODING_BYTES_MAX};
+use crate::options::Options;
+use crate::reading::Subrange;
+use crate::tree::{Tree, TreeError};
 
 pub const DELTA_MAGIC: [u8; 6] = *b"GSDELT";
 /// The format that this crate writes and reads.

@@ -1,16 +1,16 @@
 //! Collects statistics about a tree delta.
 
-use crate::access::{ReadAt, ReadTree};
-use crate::error::{ApplyError, Reason};
-use crate::inspect::{Inspection, Subject};
-use crate::limits::Limits;
-use crate::patch::{Body, Inspector, mapped_bytes};
-use crate::reading::Subrange;
-use crate::tree::Tree;
-
 use super::base::Base;
 use super::framing::{DELTA_VERSION, ParsedDelta, target_digest};
 use super::plan::{GroupKind, PlannedGroup};
+use crate::access::{ReadAt, ReadTree};
+use crate::error::{ApplyError, Reason};
+use crate::inspection::{Inspection, Subject};
+use crate::limits::Limits;
+use crate::patch::{Body, mapped_bytes};
+use crate::reading::Subrange;
+use crate::tree::Tree;
+use crate::windows::Inspector;
 
 /// Parses every group, and applies it to count predictions.
 pub(crate) fn inspect(
@@ -33,13 +33,13 @@ pub(crate) fn inspect(
     let (mut patched, mut whole) = (0, 0);
     for (group, bytes) in opened.groups() {
         let body = read(group, &bytes, old, &opened.new)?;
-        inspector.add_body(&body, &bytes, output_bytes(group, &opened.new))?;
+        body.inspect(&mut inspector, &bytes, output_bytes(group, &opened.new))?;
         let files = group.files.len() as u64;
         match group.kind {
             GroupKind::Patch { .. } => patched += files,
             GroupKind::Whole => whole += files,
         }
-        inspector.count_predictions(body, &Base::open(old, old_files, group.sources())?, &bytes)?;
+        body.count_predictions(&mut inspector, &Base::open(old, old_files, group.sources())?, &bytes)?;
     }
     for part in opened.parts {
         inspector.add_part(part.name, part.raw_bytes, part.packed_bytes, "as a patch");

@@ -2,13 +2,6 @@
 
 use std::io::{self, Write};
 
-use crate::access::{ReadAt, ReadTree};
-use crate::hashing::{CopyError, HashingWriter, at_end, copy_exact, hash_reader};
-use crate::limits::LOADED_BYTES_MAX;
-use crate::patch::Options;
-use crate::reading::Reading;
-use crate::tree::{Tree, TreePath};
-
 use super::base::Base;
 use super::budget::WorkBudget;
 use super::files::{File, files};
@@ -16,6 +9,12 @@ use super::groups::{FileGroup, group_files};
 use super::plan::{GroupKind, PlannedGroup};
 use super::sources::choose;
 use super::{body, framing};
+use crate::access::{ReadAt, ReadTree};
+use crate::hashing::{CopyError, HashingWriter, at_end, copy_exact, hash_reader};
+use crate::limits::LOADED_BYTES_MAX;
+use crate::options::Options;
+use crate::reading::Reading;
+use crate::tree::{Tree, TreePath};
 
 /// Magic numbers of formats that the engine may transform. Such files are never grouped, however small.
 const FORMAT_MAGICS: [&[u8]; 7] =

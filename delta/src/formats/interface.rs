@@ -1,16 +1,12 @@
 //! The hooks of a [`Format`](super::Format). They are called per file, window or stream, never per field.
 
 use std::io::{self, BufRead, Read, Write};
-use std::rc::Rc;
 
 use crate::access::ReadAt;
 use crate::codec::SectionReader;
 use crate::error::Reason;
 use crate::limits::BUFFER_BYTES;
-use crate::matching::Region;
-use crate::patch::{
-    BodyApplier, BodyWriter, Inspector, Options, Rebuilder, WindowMatches, WindowPair, WindowRanges,
-};
+use crate::windows::{BodyApplier, BodyWriter, Inspector};
 
 /// Transforms both files before they are compared. Its body is a header of its own, then windows between the transformed files.
 pub(crate) trait BodyCodec {
@@ -53,26 +49,6 @@ pub(crate) trait BodyHeader {
 
     /// Writes the new file, of exactly the size given to [`BodyCodec::read`].
     fn apply(self: Box<Self>, applier: BodyApplier<'_>, new: &mut dyn Write) -> Result<(), Reason>;
-}
-
-/// Predicts the fields of a window, such as addresses, from where its regions moved.
-pub(crate) trait FieldPredictor {
-    /// Finds the regions and the layout to send; calls `on_pass` after each pass. None if the window is not of this format.
-    fn find_regions<'a>(
-        &self,
-        pair: &WindowPair<'a>,
-        options: &Options,
-        on_pass: &mut dyn FnMut(),
-    ) -> io::Result<Option<WindowMatches<'a>>>;
-
-    /// Sets up prediction from the patch's untrusted layout. Called when making and when applying a patch.
-    fn rebuilder<'a>(
-        &'a self,
-        old: &'a dyn ReadAt,
-        windows: WindowRanges,
-        layout: Option<&[u8]>,
-        regions: &Rc<[Region]>,
-    ) -> Result<Rebuilder<'a>, Reason>;
 }
 
 /// An encoding that `containers` opens like a compressed stream, wherever it occurs.

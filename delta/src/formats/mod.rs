@@ -26,7 +26,8 @@ mod tensors;
 #[cfg(feature = "wasm")]
 mod wasm;
 
-use interface::{BodyCodec, EmbeddedCodec, FieldPredictor};
+use crate::windows::FieldPredictor;
+use interface::{BodyCodec, EmbeddedCodec};
 
 /// A file format. It provides the hook that matches its marker in the [`registry`].
 trait Format {

@@ -1,8 +1,9 @@
 //! The list of all formats, including those left out of this build, so that an error can name the missing feature.
 
 use super::Format;
-use super::interface::{BodyCodec, EmbeddedCodec, FieldPredictor};
+use super::interface::{BodyCodec, EmbeddedCodec};
 use crate::error::Reason;
+use crate::windows::FieldPredictor;
 
 /// How a delta says that it needs a format. Markers are stored in deltas and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

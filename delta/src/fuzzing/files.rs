@@ -1,8 +1,9 @@
 //! Fuzz entries for single-file patches.
 
-use super::pairs::pair;
-use super::script::{applied, edit, patch, sample, take, take_part};
+use super::patches::{applied, patch, sample_patch};
 use crate::Effort;
+use crate::fuzz_input::pairs::pair;
+use crate::fuzz_input::{edit, sample, take, take_part};
 
 /// Any two files must round-trip.
 pub fn round_trip(mut data: &[u8]) {
@@ -15,7 +16,7 @@ pub fn round_trip(mut data: &[u8]) {
 pub fn round_trip_edited(mut data: &[u8]) {
     let sample = sample(take(&mut data));
     let effort = effort(take(&mut data));
-    let (mut old, mut new) = (sample.pair.old.clone(), sample.pair.new.clone());
+    let (mut old, mut new) = (sample.old.clone(), sample.new.clone());
     edit(&mut old, take_part(&mut data));
     edit(&mut new, data);
     check(&old, &new, effort);
@@ -41,12 +42,12 @@ fn effort(choice: u8) -> Effort {
 /// A corrupt patch, or one applied to the wrong old file, must fail or produce the correct file.
 pub fn changed_patch(mut data: &[u8]) {
     let which = take(&mut data);
-    let old = &sample(which.wrapping_add(take(&mut data))).pair.old;
+    let old = &sample(which.wrapping_add(take(&mut data))).old;
     let sample = sample(which);
-    let mut changed = sample.patch.clone();
+    let mut changed = sample_patch(which).to_vec();
     edit(&mut changed, data);
     let _ = crate::inspect::inspect(&changed, Some(old));
     if let Some(output) = applied(old, &changed) {
-        assert_eq!(output, sample.pair.new, "a changed patch made another file");
+        assert_eq!(output, sample.new, "a changed patch made another file");
     }
 }

@@ -10,12 +10,9 @@
 mod files;
 mod parsers;
 mod parts;
-pub(crate) mod script;
+mod patches;
 mod seeds;
 mod trees;
-
-#[path = "../../tests/support/pairs.rs"]
-mod pairs;
 
 pub use crate::formats::fuzzing::{bitcode, containers, references, shells};
 pub use files::{changed_patch, round_trip, round_trip_edited, round_trip_pair};

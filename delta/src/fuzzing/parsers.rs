@@ -1,7 +1,7 @@
 //! Fuzz entries for individual parsers of untrusted input.
 
-use super::script::{sample, take, take_part};
 use crate::codec::{SectionReader, StoredStream};
+use crate::fuzz_input::{sample, take, take_part};
 use crate::{CHUNK_BYTES_MAX, ReadAt, Tree};
 
 /// A decoded tree must encode back to the same bytes.
@@ -15,7 +15,7 @@ pub fn tree(data: &[u8]) {
 pub fn streams(mut data: &[u8]) {
     const RAW_BYTES_MAX: u64 = 1 << 16;
     const WINDOW_LOG: u32 = 20;
-    let primer = &sample(take(&mut data)).pair.old;
+    let primer = &sample(take(&mut data)).old;
     let primer = primer.get(..usize::from(take(&mut data)) * 8).unwrap_or(primer);
     let unpack = || {
         let mut section = SectionReader::new(&data, 0..data.size())?;

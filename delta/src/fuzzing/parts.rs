@@ -1,22 +1,21 @@
 //! Fuzz entries for the inside of a patch, bypassing its header, digests and compression.
 
-use super::script::{NEW_BYTES_MAX, sample, take, take_part};
 use crate::codec::SectionReader;
 use crate::error::Reason;
-use crate::numbers;
+use crate::fuzz_input::{NEW_BYTES_MAX, sample, take, take_part};
 use crate::patch::Body;
-use crate::{ReadAt, ScratchMemory};
+use crate::{ReadAt, ScratchMemory, numbers};
 
 /// An arbitrary body must never write more than the declared size.
 pub fn body(mut data: &[u8]) {
-    let old = &sample(take(&mut data)).pair.old;
+    let old = &sample(take(&mut data)).old;
     let new_bytes = u64::from(u32::from_le_bytes([take(&mut data), take(&mut data), take(&mut data), 0]));
     check_apply(old, data, new_bytes.min(NEW_BYTES_MAX));
 }
 
 /// Windows with arbitrary streams must never write more than the declared size.
 pub fn windows(mut data: &[u8]) {
-    let old = &sample(take(&mut data)).pair.old;
+    let old = &sample(take(&mut data)).old;
     let mut windows = Vec::new();
     let mut count = 0;
     let mut all_new_bytes = 0;

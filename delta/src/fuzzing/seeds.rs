@@ -1,9 +1,10 @@
 //! Generates a small, varied seed corpus for each fuzz entry. `examples/seeds.rs` writes it to disk.
 
-use super::pairs::KINDS;
-use super::script::{choices, sample};
+use super::patches::sample_patch;
 use crate::codec::{self, Strength};
 use crate::formats::fuzzing::{shells_seed, wide};
+use crate::fuzz_input::pairs::KINDS;
+use crate::fuzz_input::{choices, sample};
 use crate::memory::MemoryTree;
 use crate::scan;
 
@@ -67,14 +68,14 @@ fn body(which: u8) -> Option<Vec<u8>> {
     const HEADER_BYTES: usize = 4 + 1 + 16 + 32;
     let sample = sample(which);
     let number = |number: usize| if number < 128 { 1 } else { 2 + usize::from(number >= 1 << 14) };
-    let header = HEADER_BYTES + number(sample.pair.old.len()) + number(sample.pair.new.len());
-    let body = sample.patch.get(header..)?;
-    let [a, b, c, ..] = sample.pair.new.len().to_le_bytes();
+    let header = HEADER_BYTES + number(sample.old.len()) + number(sample.new.len());
+    let body = sample_patch(which).get(header..)?;
+    let [a, b, c, ..] = sample.new.len().to_le_bytes();
     (body.len() < 6000).then(|| [&[which, a, b, c][..], body].concat())
 }
 
 fn round_trip(which: u8) -> Vec<u8> {
-    let pair = &sample(which).pair;
+    let pair = sample(which);
     let some = |bytes: &[u8]| bytes[..bytes.len().min(3000)].to_vec();
     [vec![which], length_prefixed(&some(&pair.old)), some(&pair.new)].concat()
 }
@@ -88,9 +89,9 @@ fn window(which: u8) -> Vec<u8> {
 }
 
 fn stream(which: u8) -> Vec<u8> {
-    let raw = &sample(which).pair.new;
+    let raw = &sample(which).new;
     let strength = if which.is_multiple_of(2) { Strength::Fast } else { Strength::Best };
-    let primer = sample(which).pair.old.get(..64).unwrap_or_default();
+    let primer = sample(which).old.get(..64).unwrap_or_default();
     let mut out = vec![which, 8];
     codec::compress(&raw[..raw.len().min(1500)], primer, 20, strength).expect("memory").write(&mut out);
     out
@@ -99,7 +100,7 @@ fn stream(which: u8) -> Vec<u8> {
 fn tree(which: u8) -> Vec<u8> {
     let mut files = MemoryTree::default();
     for part in 0..which {
-        let content = &sample(which + part).pair.old;
+        let content = &sample(which + part).old;
         files = files.with(&format!("lib/{part}/file"), content.clone());
         files = files.with_link(&format!("link-{part}"), "lib/0");
     }

@@ -2,11 +2,10 @@
 
 use std::sync::OnceLock;
 
-use super::pairs::KINDS;
-use super::script::{edit, sample, take, take_part};
+use crate::fuzz_input::pairs::KINDS;
+use crate::fuzz_input::{edit, sample, take, take_part};
 use crate::memory::MemoryTree;
-use crate::numbers;
-use crate::{Limits, Options, ScratchMemory, Tree, apply_tree, diff_trees, scan, verify};
+use crate::{Limits, Options, ScratchMemory, Tree, apply_tree, diff_trees, numbers, scan, verify};
 
 /// Two trees and their delta.
 struct TreeSample {
@@ -30,7 +29,7 @@ fn make(which: usize) -> TreeSample {
     let (mut old, mut new) = (MemoryTree::default(), MemoryTree::default());
     for part in 0..5 {
         let number = (which * KINDS.len() + part * 2) % 256;
-        let pair = &sample(u8::try_from(number).unwrap_or_default()).pair;
+        let pair = sample(u8::try_from(number).unwrap_or_default());
         old = old.with(&format!("lib/{part}"), pair.old.clone());
         new = match part {
             0 | 1 => new.with(&format!("lib/{part}"), pair.new.clone()),

@@ -4,14 +4,12 @@
 //! |---|---|
 //! | 1 | 0 whole; 1 windows; else a format's tag (`formats/registry.rs`) |
 //! | whole | a stream: the new file |
-//! | windows | number of windows; each window, in the new file's order (`window.rs`) |
+//! | windows | number of windows; each window, in the new file's order (`windows/header.rs`) |
 //! | a format's | its header (`format.rs` in its folder); windows |
 
 use std::cell::Cell;
 use std::io::Write;
 
-use super::applier::WindowApplier;
-use super::window::WindowHeader;
 use crate::access::{ReadAt, Scratch};
 use crate::codec::{SectionReader, StoredStream};
 use crate::error::Reason;
@@ -19,6 +17,7 @@ use crate::formats::interface::BodyHeader;
 use crate::formats::registry;
 use crate::limits::{BUFFER_BYTES, WHOLE_WINDOW_LOG, WINDOW_BYTES_MIN, WINDOWS_MAX};
 use crate::models::PredictionCounts;
+use crate::windows::{BodyApplier, Predictors, WindowApplier, WindowHeader};
 
 pub(super) const WHOLE: u8 = 0;
 pub(super) const WINDOWS: u8 = 1;
@@ -28,23 +27,6 @@ pub(crate) enum Body {
     Whole(StoredStream),
     Windows(Vec<WindowHeader>),
     Format { header: Box<dyn BodyHeader>, windows: Vec<WindowHeader> },
-}
-
-/// What a format needs to apply its body.
-pub(crate) struct BodyApplier<'a> {
-    pub(crate) old: &'a dyn ReadAt,
-    pub(crate) delta: &'a dyn ReadAt,
-    pub(crate) scratch: &'a dyn Scratch,
-    pub(crate) container_memory_bytes: u64,
-    windows: Vec<WindowHeader>,
-    counts: Option<&'a Cell<PredictionCounts>>,
-}
-
-impl<'a> BodyApplier<'a> {
-    /// A reader of what the body's windows make from the transformed old file.
-    pub(crate) fn into_reader(self, transformed: &'a dyn ReadAt) -> WindowApplier<'a> {
-        WindowApplier::new(transformed, self.delta, self.windows).with_counts(self.counts)
-    }
 }
 
 impl Body {
@@ -109,13 +91,16 @@ impl Body {
         counts: Option<&Cell<PredictionCounts>>,
         new: &mut impl Write,
     ) -> Result<(), Reason> {
+        let predictors = Predictors::new(registry::field_predictor);
         match self {
             Self::Whole(stream) => write_stream(&stream, delta, new),
             Self::Windows(windows) => {
-                WindowApplier::new(old, delta, windows).with_counts(counts).write_all(new)
+                WindowApplier::new(old, delta, windows, predictors).with_counts(counts).write_all(new)
             }
-            Self::Format { header, windows } => header
-                .apply(BodyApplier { old, delta, scratch, container_memory_bytes, windows, counts }, new),
+            Self::Format { header, windows } => header.apply(
+                BodyApplier { old, delta, scratch, container_memory_bytes, windows, predictors, counts },
+                new,
+            ),
         }
     }
 }

@@ -1,20 +1,17 @@
-//! Collects a patch's stream sizes and the origin of each new byte.
+//! Inspects a patch and its body.
 
 use std::cell::Cell;
 use std::io;
 
 use super::PATCH_VERSION;
 use super::body::Body;
-use super::control::ControlStreams;
 use super::header::Header;
-use super::window::WindowHeader;
 use crate::access::{ReadAt, ScratchMemory};
-use crate::codec::{SectionReader, StoredStream as PackedStream};
+use crate::codec::SectionReader;
 use crate::error::Reason;
-use crate::inspect::{Containers, Inspection, Map, NEAR_BYTES, Origin, References, Stream, Subject, Window};
-use crate::limits::APPLY_MEMORY_BYTES;
+use crate::inspection::{Inspection, Subject};
 use crate::models::PredictionCounts;
-use crate::numbers;
+use crate::windows::Inspector;
 
 /// Parses a patch. Given the old file, also applies it to count predictions.
 pub(crate) fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<Inspection, Reason> {
@@ -22,15 +19,15 @@ pub(crate) fn inspect(delta: &dyn ReadAt, old: Option<&dyn ReadAt>) -> Result<In
     let header = Header::read(&mut section)?;
     let body = Body::read(&mut section, delta, header.old_bytes, header.new_bytes)?;
     let mut inspector = Inspector::new(mapped_bytes(&body, header.new_bytes));
-    inspector.add_body(&body, delta, header.new_bytes)?;
+    body.inspect(&mut inspector, delta, header.new_bytes)?;
     if let Some(old) = old {
-        inspector.count_predictions(body, old, delta)?;
+        body.count_predictions(&mut inspector, old, delta)?;
     }
     let format = u16::from(PATCH_VERSION);
     inspector.finish(delta.size(), Subject::File, format, header.old_bytes, header.new_bytes)
 }
 
-/// The body's size in the [`Map`]: that of the transformed file, without tensors.
+/// The body's size in the [`Map`](crate::inspection::Map): that of the transformed file, without tensors.
 pub(crate) fn mapped_bytes(body: &Body, new_bytes: u64) -> u64 {
     match body {
         Body::Whole(_) | Body::Windows(_) => new_bytes,
@@ -38,201 +35,38 @@ pub(crate) fn mapped_bytes(body: &Body, new_bytes: u64) -> u64 {
     }
 }
 
-/// Accumulates statistics over one or more bodies.
-pub(crate) struct Inspector {
-    map: Map,
-    streams: Vec<Stream>,
-    windows: Vec<Window>,
-    containers: Vec<Containers>,
-    counts: PredictionCounts,
-    /// The maximum over all bodies.
-    container_memory_bytes: u64,
-}
-
-impl Inspector {
-    /// Takes the sum of [`mapped_bytes`] over all bodies.
-    pub(crate) fn new(mapped_bytes: u64) -> Self {
-        Self {
-            map: Map::new(mapped_bytes),
-            streams: Vec::new(),
-            windows: Vec::new(),
-            containers: Vec::new(),
-            counts: PredictionCounts::default(),
-            container_memory_bytes: 0,
-        }
-    }
-
-    /// Adds a body's streams, and appends its bytes to the map.
-    pub(crate) fn add_body(&mut self, body: &Body, delta: &dyn ReadAt, new_bytes: u64) -> Result<(), Reason> {
-        let windows = match body {
-            Body::Whole(stream) => {
-                self.add_stream("whole", stream);
-                self.map.add(Origin::Literal, new_bytes);
+impl Body {
+    /// Adds its streams, and appends its bytes to the map.
+    pub(crate) fn inspect(
+        &self,
+        inspector: &mut Inspector,
+        delta: &dyn ReadAt,
+        new_bytes: u64,
+    ) -> Result<(), Reason> {
+        let windows = match self {
+            Self::Whole(stream) => {
+                inspector.add_whole(stream, new_bytes);
                 return Ok(());
             }
-            Body::Windows(windows) => windows,
-            Body::Format { header, windows } => {
-                header.inspect(self);
+            Self::Windows(windows) => windows,
+            Self::Format { header, windows } => {
+                header.inspect(inspector);
                 windows
             }
         };
-        windows.iter().try_for_each(|window| self.add_window(window, delta))
+        windows.iter().try_for_each(|window| inspector.add_window(window, delta))
     }
 
     /// Applies the body, with no limit on container memory, and discards the output.
     pub(crate) fn count_predictions(
-        &mut self,
-        body: Body,
+        self,
+        inspector: &mut Inspector,
         old: &dyn ReadAt,
         delta: &dyn ReadAt,
     ) -> Result<(), Reason> {
         let counts = Cell::new(PredictionCounts::default());
-        body.apply_counting(old, delta, &ScratchMemory, u64::MAX, Some(&counts), &mut io::sink())?;
-        self.counts = self.counts.plus(counts.get());
-        Ok(())
-    }
-
-    /// Records files that are copies of old ones.
-    pub(crate) fn add_unchanged(&mut self, bytes: u64) {
-        self.map.add(Origin::Copied, bytes);
-    }
-
-    pub(crate) fn finish(
-        self,
-        delta_bytes: u64,
-        subject: Subject,
-        format: u16,
-        old_bytes: u64,
-        new_bytes: u64,
-    ) -> Result<Inspection, Reason> {
-        let packed_bytes = self.streams.iter().map(|stream| stream.packed_bytes).sum::<u64>();
-        let PredictionCounts { right, wrong } = self.counts;
-        let fields = References { kind: "fields".to_owned(), predicted: right, wrong };
-        Inspection {
-            engine: "regions, differences and literals".to_owned(),
-            format,
-            subject,
-            delta_bytes,
-            old_bytes: Some(old_bytes),
-            new_bytes,
-            framing_bytes: delta_bytes.saturating_sub(packed_bytes),
-            apply_memory_bytes: APPLY_MEMORY_BYTES as u64 + self.container_memory_bytes,
-            streams: self.streams,
-            windows: self.windows,
-            map: Some(self.map),
-            references: if right + wrong > 0 { vec![fields] } else { Vec::new() },
-            containers: self.containers,
-        }
-        .balanced()
-    }
-
-    /// `bytes` is the decompressed size.
-    pub(crate) fn add_container(&mut self, kind: &str, bytes: u64) {
-        match self.containers.iter_mut().find(|known| known.kind == kind) {
-            Some(known) => {
-                known.count += 1;
-                known.bytes = known.bytes.saturating_add(bytes);
-            }
-            None => self.containers.push(Containers { kind: kind.to_owned(), count: 1, bytes }),
-        }
-    }
-
-    /// Marks bytes as lying in an opened container; `at` counts from the start of what the current body makes.
-    pub(crate) fn mark_opened(&mut self, at: u64, bytes: u64) {
-        self.map.open(self.map.filled().saturating_add(at), bytes);
-    }
-
-    /// Records the memory that the current body's containers need.
-    pub(crate) fn container_memory(&mut self, bytes: u64) {
-        self.container_memory_bytes = self.container_memory_bytes.max(bytes);
-    }
-
-    pub(crate) fn add_stream(&mut self, name: &str, stream: &PackedStream) {
-        self.add_part(name, stream.raw_bytes, stream.packed_bytes, stream.method.name());
-    }
-
-    /// Adds to the totals for `name`.
-    pub(crate) fn add_part(&mut self, name: &str, raw_bytes: u64, packed_bytes: u64, method: &str) {
-        match self.streams.iter_mut().find(|known| known.name == name) {
-            Some(known) => {
-                known.raw_bytes += raw_bytes;
-                known.packed_bytes += packed_bytes;
-                if !known.method.split(", ").any(|known| known == method) {
-                    known.method = format!("{}, {method}", known.method);
-                }
-            }
-            None => self.streams.push(Stream {
-                name: name.to_owned(),
-                raw_bytes,
-                packed_bytes,
-                method: method.to_owned(),
-            }),
-        }
-    }
-
-    fn add_window(&mut self, window: &WindowHeader, delta: &dyn ReadAt) -> Result<(), Reason> {
-        let mut packed_bytes = 0;
-        for (name, stream) in window.streams() {
-            packed_bytes += stream.packed_bytes;
-            self.add_stream(name, stream);
-        }
-        let span = window.span;
-        self.windows.push(Window {
-            new_bytes: u64::from(span.new_bytes),
-            packed_bytes,
-            regions: u64::from(span.regions),
-        });
-        let ([lengths, gaps, turns, shifts], rest) = window.open(delta)?;
-        let control = ControlStreams { lengths, gaps, turns, shifts };
-        let regions = control.decode(span.regions as usize, span.old_bytes, span.new_bytes)?;
-        let [rights, runs] = rest.differences()?;
-        let mut spans = CorrectionRuns { rights: &rights, runs: &runs, right: 0, wrong: 0 };
-        let (mut new_end, mut old_end) = (0, 0);
-        for region in regions {
-            self.map.add(Origin::Literal, u64::from(region.new - new_end));
-            let is_far = u64::from(region.old.abs_diff(old_end)) > NEAR_BYTES;
-            let unchanged = if is_far { Origin::Moved } else { Origin::Copied };
-            spans.advance(u64::from(region.bytes), |is_right, bytes| {
-                self.map.add(if is_right { unchanged } else { Origin::Corrected }, bytes);
-            })?;
-            new_end = region.new + region.bytes;
-            old_end = region.old + region.bytes;
-        }
-        self.map.add(Origin::Literal, u64::from(span.new_bytes - new_end));
-        Ok(())
-    }
-}
-
-/// Alternating runs of correct and corrected bytes.
-struct CorrectionRuns<'a> {
-    rights: &'a [u8],
-    runs: &'a [u8],
-    right: u64,
-    wrong: u64,
-}
-
-impl CorrectionRuns<'_> {
-    /// Calls `visit(is_right, length)` for each run in the next `bytes` bytes.
-    fn advance(&mut self, mut bytes: u64, mut visit: impl FnMut(bool, u64)) -> Result<(), Reason> {
-        while bytes > 0 {
-            if self.right == 0 && self.wrong == 0 {
-                if self.rights.is_empty() {
-                    self.right = u64::MAX;
-                } else {
-                    self.right = numbers::take(&mut self.rights)?;
-                    self.wrong = numbers::take(&mut self.runs)?;
-                }
-            }
-            let is_right = self.right > 0;
-            let left = if is_right { &mut self.right } else { &mut self.wrong };
-            let now = bytes.min(*left);
-            *left -= now;
-            bytes -= now;
-            visit(is_right, now);
-            if now == 0 {
-                return Err(Reason::Malformed("a run of differences has no length"));
-            }
-        }
+        self.apply_counting(old, delta, &ScratchMemory, u64::MAX, Some(&counts), &mut io::sink())?;
+        inspector.add_predictions(counts.get());
         Ok(())
     }
 }

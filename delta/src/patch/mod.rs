@@ -1,6 +1,5 @@
 //! Patches between two files.
 //!
-//! A patch holds approximate matches (regions), corrections within them (differences) and unmatched bytes (literals).
 //! [`diff`] and [`apply`] handle a single file. Tree deltas already have sizes and digests, so they use only the
 //! [`Body`].
 //!
@@ -16,97 +15,32 @@
 //! | number | size of the new file |
 //! | rest | the body: `body.rs` |
 
-mod applier;
 mod body;
-mod control;
-mod differences;
 mod header;
 mod inspect;
 mod make;
-mod old;
-mod output;
-mod predict;
-mod prices;
-mod primer;
-mod regions;
-mod walk;
-mod window;
 
 use std::io::{self, Write};
 
 use blake3::Hash;
 
 use crate::access::{ReadAt, Scratch};
-use crate::codec::{SectionReader, Strength};
+use crate::codec::SectionReader;
 use crate::error::{ApplyError, Reason};
 use crate::hashing::HashingWriter;
-use crate::limits::{BUFFER_BYTES, CONTAINER_MEMORY_BYTES, Limits};
-use crate::matching;
+use crate::limits::{BUFFER_BYTES, Limits};
+use crate::options::Options;
 use crate::progress::Progress;
 
-pub(crate) use body::{Body, BodyApplier};
-pub(crate) use inspect::{Inspector, inspect, mapped_bytes};
-pub(crate) use make::{BodyWriter, make};
-pub(crate) use predict::{Rebuilder, WindowRanges};
-pub(crate) use regions::{WindowMatches, WindowPair};
+pub(crate) use body::Body;
+pub(crate) use inspect::{inspect, mapped_bytes};
+pub(crate) use make::make;
 
 use header::Header;
 
 pub const PATCH_MAGIC: [u8; 4] = *b"GSPT";
 /// The format that this crate writes and reads.
 pub const PATCH_VERSION: u8 = 6;
-
-/// The trade-off between encoding time and delta size.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Effort {
-    /// Seconds for what takes [`Effort::Best`] a minute.
-    Fast,
-    /// The smallest delta.
-    #[default]
-    Best,
-}
-
-/// How a delta is made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
-    pub effort: Effort,
-    /// How many threads may work at a time. The delta does not depend on it.
-    pub threads: usize,
-    /// Memory that applying may use on top of [`APPLY_MEMORY_BYTES`](crate::APPLY_MEMORY_BYTES). Containers whose
-    /// compressor needs more stay compressed.
-    pub container_memory_bytes: u64,
-}
-
-impl Default for Options {
-    /// The smallest delta, on one thread, with [`CONTAINER_MEMORY_BYTES`] for containers.
-    fn default() -> Self {
-        Self { effort: Effort::Best, threads: 1, container_memory_bytes: CONTAINER_MEMORY_BYTES }
-    }
-}
-
-impl Options {
-    /// Extra matching passes for executables, each using the previous pass's regions.
-    pub(crate) fn passes(&self) -> u32 {
-        match self.effort {
-            Effort::Fast => 1,
-            Effort::Best => 2,
-        }
-    }
-
-    pub(crate) fn matching(&self) -> matching::MatchEffort {
-        match self.effort {
-            Effort::Fast => matching::MatchEffort::Fast,
-            Effort::Best => matching::MatchEffort::Best,
-        }
-    }
-
-    fn strength(&self) -> Strength {
-        match self.effort {
-            Effort::Fast => Strength::Fast,
-            Effort::Best => Strength::Best,
-        }
-    }
-}
 
 /// Size and digest of the file that [`apply`] wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::{Narrower, WideReader, samples};
-use crate::fuzzing::script::{edit, take, take_part};
+use crate::fuzz_input::{edit, take, take_part};
 
 /// Fuzzes with corrupted modules and with arbitrary bytes as a wide form.
 ///

@@ -13,7 +13,7 @@ use crate::error::Reason;
 use crate::formats::Format;
 use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, copy_all_exact};
 use crate::limits::{CHAIN_BYTES_MAX, NUMBERS_WINDOW_LOG, OPENED_FILE_BYTES_MAX, PLAIN_BYTES_MAX};
-use crate::patch::{BodyApplier, BodyWriter, Inspector};
+use crate::windows::{BodyApplier, BodyWriter, Inspector};
 
 /// Maximum size of either plain form while diffing.
 const OPENED_PLAIN_BYTES_MAX: u64 = 768 << 20;

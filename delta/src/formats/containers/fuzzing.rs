@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use super::{ContainerLayout, Method, OpenLimits, RecompressingReader, decompress, open};
 use crate::access::{ReadAt, load};
-use crate::fuzzing::script::{NEW_BYTES_MAX, edit, sample, take, take_part};
+use crate::fuzz_input::{NEW_BYTES_MAX, edit, sample, take, take_part};
 
 /// Layouts that need more memory are skipped, as a real caller would reject them.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
@@ -15,7 +15,7 @@ const MEMORY_BYTES_MAX: u64 = 64 << 20;
 /// If the round trip fails.
 pub fn containers(mut data: &[u8]) {
     let sample = sample(take(&mut data));
-    let (mut old, mut new) = (sample.pair.old.clone(), sample.pair.new.clone());
+    let (mut old, mut new) = (sample.old.clone(), sample.new.clone());
     edit(&mut old, take_part(&mut data));
     edit(&mut new, data);
     let options = OpenLimits { plain_bytes_max: NEW_BYTES_MAX, memory_bytes_max: MEMORY_BYTES_MAX };
@@ -56,8 +56,8 @@ pub fn shells(mut data: &[u8]) {
     if of(Method::decoder_memory_bytes).max(of(Method::encoder_memory_bytes)) > MEMORY_BYTES_MAX {
         return;
     }
-    let _ = decompress(&sample.pair.old, &layout, &mut LimitedSink(NEW_BYTES_MAX));
-    let reader = RecompressingReader::new(layout, data.chain(&sample.pair.new[..]));
+    let _ = decompress(&sample.old, &layout, &mut LimitedSink(NEW_BYTES_MAX));
+    let reader = RecompressingReader::new(layout, data.chain(&sample.new[..]));
     let _ = io::copy(&mut reader.take(NEW_BYTES_MAX), &mut io::sink());
 }
 
@@ -77,7 +77,7 @@ impl Write for LimitedSink {
 
 /// A seed: the layout of a sample's old file, then the start of its plain form.
 pub(crate) fn shells_seed(which: u8) -> Option<Vec<u8>> {
-    let pair = &sample(which).pair;
+    let pair = sample(which);
     let options = OpenLimits { plain_bytes_max: 1 << 20, memory_bytes_max: 64 << 20 };
     let (old, _) = open(&pair.old, &pair.new, options).expect("plain forms can be buffered")?;
     let mut out = vec![which];

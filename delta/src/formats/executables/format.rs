@@ -10,9 +10,9 @@ use super::{
 use crate::access::ReadAt;
 use crate::error::Reason;
 use crate::formats::Format;
-use crate::formats::interface::FieldPredictor;
 use crate::matching::{self, Region};
-use crate::patch::{Options, Rebuilder, WindowMatches, WindowPair, WindowRanges};
+use crate::options::Options;
+use crate::windows::{FieldPredictor, Rebuilder, WindowMatches, WindowPair, WindowRanges};
 
 pub(crate) struct Executables;
 

@@ -2,14 +2,14 @@
 
 use super::{Layout, References};
 use crate::access::ReadAt;
-use crate::fuzzing::script::{edit, sample, take, take_part};
+use crate::fuzz_input::{edit, sample, take, take_part};
 
 /// Fuzzes reference discovery with corrupted executables, and layout decoding with arbitrary bytes.
 ///
 /// # Panics
 /// If references overlap, are out of order or lie outside the window.
 pub fn references(mut data: &[u8]) {
-    let mut old = sample(take(&mut data)).pair.old.clone();
+    let mut old = sample(take(&mut data)).old.clone();
     edit(&mut old, take_part(&mut data));
     let skip = u64::from(take(&mut data)).min(old.size());
     let window = skip..old.size();

@@ -17,7 +17,7 @@ use crate::formats::Format;
 use crate::formats::interface::{BodyCodec, BodyHeader, Candidate};
 use crate::limits::{NUMBERS_WINDOW_LOG, PAIRS_BYTES_MAX};
 use crate::numbers;
-use crate::patch::{BodyApplier, BodyWriter, Inspector};
+use crate::windows::{BodyApplier, BodyWriter, Inspector};
 
 pub(crate) struct Tensors;
 
@@ -207,9 +207,10 @@ impl ReadAt for Remainder<'_> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::{Limits, Options, ScratchMemory, apply, diff};
-    use proptest::prelude::*;
 
     proptest! {
         #[test]

@@ -12,12 +12,15 @@ use crate::access::{ReadAt, Scratch, ScratchFile, view};
 use crate::codec::SectionReader;
 use crate::error::Reason;
 use crate::formats::Format;
-use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, FieldPredictor, copy_all_exact};
+use crate::formats::interface::{BodyCodec, BodyHeader, Candidate, copy_all_exact};
 use crate::limits::{OPENED_FILE_BYTES_MAX, PLAIN_BYTES_MAX};
 use crate::matching::{self, Region};
 use crate::numbers;
-use crate::patch::{BodyApplier, BodyWriter, Options, Rebuilder, WindowMatches, WindowPair, WindowRanges};
+use crate::options::Options;
 use crate::reading::Reading;
+use crate::windows::{
+    BodyApplier, BodyWriter, FieldPredictor, Rebuilder, WindowMatches, WindowPair, WindowRanges,
+};
 
 pub(crate) struct Wasm;
 

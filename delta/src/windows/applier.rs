@@ -6,16 +6,14 @@ use std::rc::Rc;
 
 use super::control::ControlStreams;
 use super::differences::Corrections;
-
+use super::header::WindowHeader;
 use super::old::OldWindow;
 use super::output::OutputBuffer;
-use super::predict::{Rebuilder, WindowRanges};
+use super::predict::{FieldPredictor, Predictors, Rebuilder, WindowRanges};
 use super::primer;
-use super::window::WindowHeader;
-use crate::access::ReadAt;
+use crate::access::{ReadAt, Scratch};
 use crate::codec::Decompressor;
 use crate::error::Reason;
-use crate::formats::interface::FieldPredictor;
 use crate::limits::BUFFER_BYTES;
 use crate::matching::Region;
 use crate::models::PredictionCounts;
@@ -23,14 +21,31 @@ use crate::models::PredictionCounts;
 /// Literal bytes decompressed per step.
 const LITERALS_BYTES: u32 = 64 << 10;
 
+/// What a format needs to apply its body.
+pub(crate) struct BodyApplier<'a> {
+    pub(crate) old: &'a dyn ReadAt,
+    pub(crate) delta: &'a dyn ReadAt,
+    pub(crate) scratch: &'a dyn Scratch,
+    pub(crate) container_memory_bytes: u64,
+    pub(crate) windows: Vec<WindowHeader>,
+    pub(crate) predictors: Predictors<'a>,
+    pub(crate) counts: Option<&'a Cell<PredictionCounts>>,
+}
+
+impl<'a> BodyApplier<'a> {
+    /// A reader of what the body's windows make from the transformed old file.
+    pub(crate) fn into_reader(self, transformed: &'a dyn ReadAt) -> WindowApplier<'a> {
+        WindowApplier::new(transformed, self.delta, self.windows, self.predictors).with_counts(self.counts)
+    }
+}
+
 /// Streams the output of a body's windows.
 pub(crate) struct WindowApplier<'a> {
     old: &'a dyn ReadAt,
     delta: &'a dyn ReadAt,
     windows: std::vec::IntoIter<WindowHeader>,
     window: Option<OpenWindow<'a>>,
-    /// The body's own predictor, which replaces the registry's.
-    predictor: Option<&'a dyn FieldPredictor>,
+    predictors: Predictors<'a>,
     /// Where the next window begins in the new file.
     new_at: u64,
     /// Set only when inspecting.
@@ -41,14 +56,19 @@ pub(crate) struct WindowApplier<'a> {
 }
 
 impl<'a> WindowApplier<'a> {
-    pub(super) fn new(old: &'a dyn ReadAt, delta: &'a dyn ReadAt, windows: Vec<WindowHeader>) -> Self {
+    pub(crate) fn new(
+        old: &'a dyn ReadAt,
+        delta: &'a dyn ReadAt,
+        windows: Vec<WindowHeader>,
+        predictors: Predictors<'a>,
+    ) -> Self {
         let windows = windows.into_iter();
         Self {
             old,
             delta,
             windows,
             window: None,
-            predictor: None,
+            predictors,
             new_at: 0,
             counts: None,
             block: OutputBuffer::default(),
@@ -58,14 +78,14 @@ impl<'a> WindowApplier<'a> {
 
     /// Uses the predictor that the windows were made with.
     pub(crate) fn with_predictor(self, predictor: &'a dyn FieldPredictor) -> Self {
-        Self { predictor: Some(predictor), ..self }
+        Self { predictors: Predictors { own: Some(predictor), ..self.predictors }, ..self }
     }
 
     pub(crate) fn with_counts(self, counts: Option<&'a Cell<PredictionCounts>>) -> Self {
         Self { counts, ..self }
     }
 
-    pub(super) fn write_all(mut self, out: &mut impl Write) -> Result<(), Reason> {
+    pub(crate) fn write_all(mut self, out: &mut impl Write) -> Result<(), Reason> {
         while self.make_block()? {
             out.write_all(self.block.bytes()).map_err(Reason::Write)?;
         }
@@ -99,7 +119,7 @@ impl<'a> WindowApplier<'a> {
             match self.windows.next() {
                 Some(next) => {
                     self.window =
-                        Some(OpenWindow::new(self.old, self.delta, &next, self.new_at, self.predictor)?);
+                        Some(OpenWindow::new(self.old, self.delta, &next, self.new_at, self.predictors)?);
                     self.new_at += u64::from(next.span.new_bytes);
                 }
                 None => break,
@@ -141,7 +161,7 @@ impl<'a> OpenWindow<'a> {
         delta: &'a dyn ReadAt,
         located: &WindowHeader,
         new_at: u64,
-        predictor: Option<&'a dyn FieldPredictor>,
+        predictors: Predictors<'a>,
     ) -> Result<Self, Reason> {
         let span = located.span;
         let end = span.old_at.saturating_add(u64::from(span.old_bytes));
@@ -153,7 +173,7 @@ impl<'a> OpenWindow<'a> {
         drop(control);
         let windows = WindowRanges { old: span.old_at..end, new: new_at..new_at + u64::from(span.new_bytes) };
         let layout = located.layout(delta)?;
-        let rebuilder = Rebuilder::new(source, windows, predictor, layout.as_deref(), &regions)?;
+        let rebuilder = Rebuilder::new(source, windows, predictors, layout.as_deref(), &regions)?;
         let primer = primer::gather(&regions, span.old_bytes, span.new_bytes, &mut old)?;
         let [rights, runs, values, literals] = rest.decompress(&primer)?;
         Ok(Self {

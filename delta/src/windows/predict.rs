@@ -1,18 +1,54 @@
 //! Selects a window's model, identically for making and applying a patch.
 
+use std::io;
 use std::ops::Range;
 use std::rc::Rc;
 
 use super::differences::{CorrectionRecorder, Corrections};
 use super::old::OldWindow;
 use super::output::OutputBuffer;
+use super::regions::{WindowMatches, WindowPair};
 use super::walk::Walk;
 use crate::access::ReadAt;
 use crate::error::Reason;
-use crate::formats::interface::FieldPredictor;
-use crate::formats::registry;
 use crate::matching::Region;
 use crate::models::{CombinedModel, Model, NullModel, PredictionCounts, TarModel};
+use crate::options::Options;
+
+/// Predicts the fields of a window, such as addresses, from where its regions moved.
+pub(crate) trait FieldPredictor {
+    /// Finds the regions and the layout to send; calls `on_pass` after each pass. None if the window is not of this format.
+    fn find_regions<'a>(
+        &self,
+        pair: &WindowPair<'a>,
+        options: &Options,
+        on_pass: &mut dyn FnMut(),
+    ) -> io::Result<Option<WindowMatches<'a>>>;
+
+    /// Sets up prediction from the patch's untrusted layout. Called when making and when applying a patch.
+    fn rebuilder<'a>(
+        &'a self,
+        old: &'a dyn ReadAt,
+        windows: WindowRanges,
+        layout: Option<&[u8]>,
+        regions: &Rc<[Region]>,
+    ) -> Result<Rebuilder<'a>, Reason>;
+}
+
+/// Those that the windows of a body may use.
+#[derive(Clone, Copy)]
+pub(crate) struct Predictors<'a> {
+    /// The body's own, which replaces the other.
+    pub(super) own: Option<&'a dyn FieldPredictor>,
+    /// Finds the one for windows with a layout. Fails in a build without it.
+    pub(super) for_layouts: fn() -> Result<&'static dyn FieldPredictor, Reason>,
+}
+
+impl Predictors<'_> {
+    pub(crate) fn new(for_layouts: fn() -> Result<&'static dyn FieldPredictor, Reason>) -> Self {
+        Self { own: None, for_layouts }
+    }
+}
 
 /// The ranges of the two files that a window compares.
 #[derive(Clone, Debug)]
@@ -27,17 +63,16 @@ pub(crate) struct Rebuilder<'a> {
 }
 
 impl<'a> Rebuilder<'a> {
-    /// Uses the body's own predictor if it has one, else the registry's if the window has a layout.
     pub(super) fn new(
         old: &'a dyn ReadAt,
         windows: WindowRanges,
-        predictor: Option<&'a dyn FieldPredictor>,
+        predictors: Predictors<'a>,
         layout: Option<&[u8]>,
         regions: &Rc<[Region]>,
     ) -> Result<Self, Reason> {
-        match (predictor, layout) {
+        match (predictors.own, layout) {
             (Some(predictor), _) => predictor.rebuilder(old, windows, layout, regions),
-            (None, Some(_)) => registry::field_predictor()?.rebuilder(old, windows, layout, regions),
+            (None, Some(_)) => (predictors.for_layouts)()?.rebuilder(old, windows, layout, regions),
             (None, None) => {
                 let archive = TarModel::find(old, windows.old).map_err(Reason::from_old)?;
                 Ok(archive.map_or_else(|| Self::with_model(NullModel), Self::with_model))

@@ -2,28 +2,19 @@
 
 use std::sync::OnceLock;
 
-use super::pairs::{KINDS, Pair, pair};
-use crate::{Effort, Options, ScratchMemory, apply, diff};
+use pairs::{KINDS, Pair, pair};
 
-/// Samples of each kind of pair.
-const VARIANTS: usize = 2;
+#[path = "../tests/support/pairs.rs"]
+pub(crate) mod pairs;
 
-/// Two files and their patch.
-pub(crate) struct PatchSample {
-    pub(crate) pair: Pair,
-    pub(crate) patch: Vec<u8>,
-}
+/// Two of each kind of pair.
+pub(crate) const SAMPLES: usize = 2 * KINDS.len();
 
 /// One of a few samples; all kinds of pairs are among them.
-pub(crate) fn sample(which: u8) -> &'static PatchSample {
-    static SAMPLES: [OnceLock<PatchSample>; VARIANTS * KINDS.len()] =
-        [const { OnceLock::new() }; VARIANTS * KINDS.len()];
-    let which = usize::from(which) % SAMPLES.len();
-    SAMPLES[which].get_or_init(|| {
-        let pair = pair(&choices(which));
-        let patch = patch(&pair.old, &pair.new, Effort::Best);
-        PatchSample { pair, patch }
-    })
+pub(crate) fn sample(which: u8) -> &'static Pair {
+    static PAIRS: [OnceLock<Pair>; SAMPLES] = [const { OnceLock::new() }; SAMPLES];
+    let which = usize::from(which) % SAMPLES;
+    PAIRS[which].get_or_init(|| pair(&choices(which)))
 }
 
 /// Input for the pair generator. The first byte selects the kind.
@@ -32,20 +23,6 @@ pub(crate) fn choices(which: usize) -> Vec<u8> {
     blake3::Hasher::new().update(&which.to_le_bytes()).finalize_xof().fill(&mut choices);
     choices[0] = u8::try_from(which % KINDS.len()).expect("BUG: more kinds than a byte can name");
     choices
-}
-
-pub(crate) fn patch(old: &[u8], new: &[u8], effort: Effort) -> Vec<u8> {
-    let mut patch = Vec::new();
-    let options = Options { effort, ..Options::default() };
-    diff(&old, &new, &options, &mut |_| {}, &mut patch).expect("memory can be read and written");
-    patch
-}
-
-/// `None` if the patch fails.
-pub(crate) fn applied(old: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
-    let mut new = Vec::new();
-    let limits = crate::Limits { new_bytes: NEW_BYTES_MAX, ..crate::Limits::default() };
-    apply(&old, &patch, &mut new, &ScratchMemory, &limits).is_ok().then_some(new)
 }
 
 /// No new file is larger: a fuzzer should not wait for gigabytes of zeros.

@@ -3,12 +3,10 @@
 use std::borrow::Cow;
 use std::io;
 
-use super::Options;
-use super::predict::WindowRanges;
+use super::predict::{Predictors, WindowRanges};
 use crate::access::{ReadAt, view};
-use crate::formats::interface::FieldPredictor;
-use crate::formats::registry;
 use crate::matching::{self, Region};
+use crate::options::Options;
 
 /// A window's regions and the images that they were found in.
 pub(crate) struct WindowMatches<'a> {
@@ -32,8 +30,7 @@ pub(crate) struct WindowPair<'a> {
     pub(crate) old_file: &'a dyn ReadAt,
     pub(crate) new_file: &'a dyn ReadAt,
     pub(crate) windows: WindowRanges,
-    /// The body's own predictor, which replaces the registry's.
-    pub(super) predictor: Option<&'a dyn FieldPredictor>,
+    pub(super) predictors: Predictors<'a>,
 }
 
 impl<'a> WindowPair<'a> {
@@ -52,7 +49,7 @@ pub(super) fn find<'a>(
     options: &Options,
     on_pass: &mut dyn FnMut(),
 ) -> io::Result<WindowMatches<'a>> {
-    if let Some(predictor) = pair.predictor.or_else(|| registry::field_predictor().ok())
+    if let Some(predictor) = pair.predictors.own.or_else(|| (pair.predictors.for_layouts)().ok())
         && let Some(found) = predictor.find_regions(pair, options, on_pass)?
     {
         return Ok(found);
