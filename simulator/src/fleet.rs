@@ -18,163 +18,21 @@ use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
-use groundswell_protocol::trust::manifest::{
-    ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement, Select,
-};
+use groundswell_protocol::trust::manifest::{ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::{EndedRollout, FleetId, Policy, Role, Roles};
 use groundswell_protocol::trust::schedule::Schedule;
 use groundswell_protocol::version::AgentVersion;
-use serde::{Deserialize, Serialize};
 
 use crate::generator::Generator;
-use crate::machine::service::HealthModel;
 use crate::scenario::calendar::{Calendar, EmergencyRole, TEN_YEARS};
-use crate::scenario::load::Regression;
-use crate::scenario::notation::{Bytes, Maybe, Seconds, Written};
+use crate::scenario::releases::{ReleaseSpec, RequiredRelease, Thief, is_usual_component, usual_component};
 use crate::scenario::{Group, Scenario};
-
-/// The wall clock when a run begins, unless its scenario says otherwise: Tuesday, 2026-12-01, 00:00 UTC.
-pub const WALL_START: u64 = 1_796_083_200;
 
 /// Where waits are skipped, so many seconds of a soak are played.
 pub const SOAK_PLAYED_S: u32 = 60;
-
-/// A release as specified in a scenario.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ReleaseSpec {
-    pub version: String,
-    pub sequence: u64,
-    /// Size of the tree.
-    #[serde(default = "usual_bytes", with = "Written::<Bytes>")]
-    pub bytes: u64,
-    /// Size of the delta from the first release; `None`: no delta is offered.
-    #[serde(rename = "delta", default, with = "Maybe::<Bytes>", skip_serializing_if = "Option::is_none")]
-    pub delta_bytes: Option<u64>,
-    #[serde(default)]
-    pub health: HealthModel,
-    #[serde(default, skip_serializing_if = "Regression::is_none")]
-    pub worse: Regression,
-    /// Whether enough keys sign it.
-    #[serde(default = "usually_signed", skip_serializing_if = "Clone::clone")]
-    pub signed: bool,
-    /// Which keys sign it when `signed` is false.
-    #[serde(default, skip_serializing_if = "Thief::is_usual")]
-    pub thief: Thief,
-    #[serde(default = "usual_component", skip_serializing_if = "is_usual_component")]
-    pub component: ComponentName,
-    /// Its audience, as in a manifest.
-    #[serde(default, skip_serializing_if = "Select::is_everybody")]
-    pub select: Select,
-    /// Another component's release that must be done first.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub requires: Option<RequiredRelease>,
-    /// Overrides the plan's trial duration.
-    #[serde(rename = "trial", default, with = "Maybe::<Seconds>", skip_serializing_if = "Option::is_none")]
-    pub trial_s: Option<u32>,
-    /// Minimum agent version. All simulated machines satisfy it.
-    #[serde(default, skip_serializing_if = "AgentVersion::is_first")]
-    pub needs_agent: AgentVersion,
-    /// Replaces the scenario's plan.
-    #[serde(default, with = "crate::scenario::pace::own", skip_serializing_if = "Option::is_none")]
-    pub plan: Option<Plan>,
-    /// Whether it runs everywhere at the start. For the first release, the scenario says so.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub installed: bool,
-    /// So many more releases like it, of components `NAME-1`, `NAME-2` and so on. They are published with it.
-    #[serde(default, skip_serializing_if = "is_none")]
-    pub copies: u16,
-    /// Components that it is not tried at the same time as.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub uses: Vec<ComponentName>,
-    /// Releases with the same name here are the parts of a bundle, in the order of the scenario.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bundle: Option<String>,
-    /// By ring; other checks pass.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub checks: BTreeMap<String, CheckModel>,
-    /// How it must end, as the goal's release must.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expect: Option<Expect>,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_none(copies: &u16) -> bool {
-    *copies == 0
-}
-
-/// What the check of a ring does.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CheckModel {
-    #[default]
-    Passes,
-    Fails,
-    /// It runs until its timeout.
-    Hangs,
-}
-
-/// As in [`crate::scenario::Goal`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Expect {
-    Completes,
-    Stops,
-    Ends,
-}
-
-/// The keys available to an attacker who publishes a release.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Thief {
-    /// One of the two required release keys.
-    #[default]
-    OneKey,
-    /// One release key, with its signature included twice.
-    OneKeyTwice,
-    /// One release key plus the keys of all other roles.
-    OtherRoles,
-    /// Only node keys.
-    Machines,
-    /// Both release keys, but not the emergency key that a critical release needs.
-    ReleaseKeys,
-}
-
-impl Thief {
-    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-    fn is_usual(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-fn usual_bytes() -> u64 {
-    20_000_000
-}
-
-/// A dependency on another component.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct RequiredRelease {
-    pub component: ComponentName,
-    /// Minimum sequence.
-    pub sequence: u64,
-}
-
-/// The component that a scenario's goal refers to.
-pub fn usual_component() -> ComponentName {
-    ComponentName::new("web").expect("BUG: a constant name is valid")
-}
-
-fn is_usual_component(name: &ComponentName) -> bool {
-    *name == usual_component()
-}
-
-fn usually_signed() -> bool {
-    true
-}
 
 /// A release with its signed manifest.
 pub struct Release {

@@ -3,10 +3,13 @@
 //! The entry point is [`world::World::play`]: it takes a [`scenario::Scenario`] and a seed and returns a
 //! [`report::Outcome`]. The same seed always gives the same events.
 //!
+//! Each module uses only those before it:
+//!
+//! - `time` is the virtual clock's unit, and `generator` the source of randomness.
 //! - `scenario` describes a run; `fleet` creates its keys and signed documents.
 //! - `machine` wraps one protocol node with a disk, slots and a service.
-//! - `world` holds the event queue, links and gossip overlay.
 //! - `checkers` detects property violations; `report` produces logs and HTML pages.
+//! - `world` holds the event queue, links and gossip overlay.
 //! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.
 //! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
 //! - `health` measures how well rules judge releases.
@@ -28,5 +31,6 @@ pub mod scenario;
 pub mod shrink;
 pub mod spread;
 pub mod swarm;
+pub mod time;
 pub mod whatif;
 pub mod world;

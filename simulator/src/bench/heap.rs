@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::world::queue::{Moment, Source};
+use crate::time::Moment;
+use crate::world::queue::Source;
 
 /// Time, source, per-source counter and payload.
 type Entry = (Moment, Source, u64, [u64; 3]);

@@ -6,7 +6,8 @@ use super::heap::Heap;
 use super::{BenchRow, hundredths};
 use crate::generator::{Generator, mix};
 use crate::report::kinds::EventCounts;
-use crate::world::queue::{Moment, Queue, Source};
+use crate::time::Moment;
+use crate::world::queue::{Queue, Source};
 
 const PENDING: u64 = 800_000;
 const ITERATIONS: u64 = 8_000_000;

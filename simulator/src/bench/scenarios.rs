@@ -4,9 +4,9 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
 use crate::scenario::catalogue::release;
+use crate::scenario::links::LinkSpec;
 use crate::scenario::load::LoadSpec;
 use crate::scenario::{Act, Count, Fault, Goal, Scenario, Selector, Step, When, Whom};
-use crate::world::links::LinkSpec;
 
 const PUBLISHED_MILLISECONDS: u64 = 60_000;
 

@@ -9,7 +9,7 @@ use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::unavailable::Unavailable;
 
 use super::Checkers;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// By then every elector must have noticed that a machine is off.
 const NOTICED_MILLISECONDS: u64 = 300_000;

@@ -6,7 +6,7 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use super::release::ReleaseModel;
 use super::{Checkers, Property};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// The active tree of a component on the machine.
 pub(super) type Runs<'a> = &'a dyn Fn(&ComponentName) -> Option<Digest>;

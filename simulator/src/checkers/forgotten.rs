@@ -6,7 +6,7 @@ use groundswell_protocol::facts::{Fact, Statement};
 
 use super::Checkers;
 use super::release::ReleaseModel;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 impl Checkers {
     /// Call when a machine's disk loses what was durable.

@@ -54,7 +54,7 @@ use crate::fleet::{Fleet, Release};
 use crate::machine::message::Payload;
 use crate::machine::reader::CachingReader;
 use crate::scenario::Group;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 use freshness::JurorContact;
 pub use property::{Property, Violation};
 use release::ReleaseModel;

@@ -15,7 +15,7 @@ use groundswell_protocol::trust::plan::Plan;
 
 use super::release::{ReleaseModel, juror_indices};
 use super::{Checkers, Property};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// Allowance for frames and commits in flight.
 const SLACK: Span = Span::seconds(10);

@@ -10,7 +10,7 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::{Checkers, NodeRollout, Property, machine_range};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// A rollout's state according to one disk.
 #[derive(Clone, Copy, Default)]

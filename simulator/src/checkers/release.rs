@@ -16,9 +16,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::schedule::Schedule;
 
-use crate::fleet::{Fleet, Release, Thief};
-use crate::machine::service::HealthModel;
-use crate::world::queue::Moment;
+use crate::fleet::{Fleet, Release};
+use crate::scenario::releases::{HealthModel, Thief};
+use crate::time::Moment;
 
 /// Tolerance for jurors whose clocks run slightly fast.
 pub(super) const CLOCK_FAST_PERMILLE: u64 = 20;

@@ -8,7 +8,7 @@ use groundswell_protocol::identity::NodeId;
 use super::release::{CLOCK_FAST_PERMILLE, ReleaseModel};
 use super::{Checkers, is_liar};
 use crate::fleet::{Fleet, Release};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// The position of a census ring in the plan. Those that it does not list go with its last.
 fn position(release_rings: &[groundswell_protocol::trust::rings::Ring], label: &str) -> usize {

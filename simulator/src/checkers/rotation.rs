@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use groundswell_protocol::facts::RolloutId;
 
 use super::{Checkers, Property};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 #[derive(Default)]
 pub(super) struct KeyRotation {

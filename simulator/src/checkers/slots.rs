@@ -9,7 +9,7 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use super::bundles::Runs;
 use super::{Checkers, Property};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 impl Checkers {
     /// Called before a machine switches from `current` to `tree`.

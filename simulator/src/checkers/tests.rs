@@ -15,12 +15,13 @@ use groundswell_protocol::wire::frame::Frame;
 
 use super::progress::WorldView;
 use super::*;
-use crate::fleet::{Fleet, Release, usual_component};
+use crate::fleet::{Fleet, Release};
 use crate::generator::Generator;
 use crate::machine::message::Message;
 use crate::machine::reader::CachingReader;
 use crate::scenario::catalogue::release;
 use crate::scenario::plan;
+use crate::scenario::releases::usual_component;
 
 const NOW: Moment = Moment(1);
 /// Long after every bake.

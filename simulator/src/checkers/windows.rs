@@ -10,7 +10,7 @@ use groundswell_protocol::trust::schedule::Schedule;
 
 use super::Checkers;
 use super::release::ReleaseModel;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 const DAY: i64 = 24 * 3600;
 const WEEK: i64 = 7 * DAY;
@@ -195,8 +195,8 @@ mod tests {
     use groundswell_protocol::trust::schedule::{Days, TimeZone, Window};
 
     use super::*;
-    use crate::fleet::WALL_START;
     use crate::generator::Generator;
+    use crate::scenario::calendar::WALL_START;
 
     #[test]
     fn the_core_and_the_checker_agree_on_random_schedules() {

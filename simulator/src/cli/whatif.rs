@@ -8,9 +8,9 @@ use groundswell_protocol::measure::Rule;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::WrittenPlan;
 use groundswell_protocol::trust::rings;
-use groundswell_simulator::fleet::WALL_START;
+use groundswell_simulator::scenario::calendar::{self, WALL_START};
 use groundswell_simulator::scenario::load::{LATENCY_MAX, LoadSpec, REQUESTS_MAX, Share};
-use groundswell_simulator::scenario::{Group, NODES_MAX, calendar, file, notation};
+use groundswell_simulator::scenario::{Group, NODES_MAX, file, notation};
 use groundswell_simulator::whatif::{
     Answer, PUBLISH_AT_MS, Percentiles, Question, Situation, leave_out_own_metrics, predict, read_roster,
 };

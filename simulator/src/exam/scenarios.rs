@@ -4,14 +4,13 @@ use std::ops::RangeInclusive;
 
 use groundswell_protocol::trust::plan::Plan;
 
-use crate::fleet::RequiredRelease;
 use crate::generator::Generator;
-use crate::machine::service::HealthModel;
 use crate::scenario::catalogue::release;
+use crate::scenario::links::LinkSpec;
+use crate::scenario::releases::{HealthModel, RequiredRelease};
 use crate::scenario::{
     Act, Count, Goal, Group, Liar, Lie, Order, Scenario, Selector, Step, When, plan, random,
 };
-use crate::world::links::LinkSpec;
 
 /// All faults of a random scenario have ended by this time.
 const FAULTS_END_MILLISECONDS: u64 = 125_000;

@@ -4,9 +4,9 @@ use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::plan::Plan;
 
 use crate::generator::Generator;
-use crate::machine::service::HealthModel;
 use crate::scenario::catalogue::named;
 use crate::scenario::load::{LoadSpec, Regression, Share};
+use crate::scenario::releases::HealthModel;
 use crate::scenario::rules::comparison;
 use crate::scenario::{Act, Fault, Goal, Liar, Lie, Scenario, Selector, Step, When};
 

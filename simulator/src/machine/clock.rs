@@ -3,8 +3,8 @@
 //! The monotonic clock has an arbitrary origin and may drift or jump forward (as after a suspend), but never goes back.
 //! The wall clock may show any time.
 
-use crate::fleet::WALL_START;
-use crate::world::queue::Moment;
+use crate::scenario::calendar::WALL_START;
+use crate::time::Moment;
 
 const MILLION: u64 = 1_000_000;
 

@@ -6,8 +6,11 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Work;
 use groundswell_protocol::transfer::locality::Locality;
 
-use crate::world::flows::FlowId;
-use crate::world::queue::Moment;
+use crate::time::Moment;
+
+/// A transfer in the world's table of flows: the slot index in the low 32 bits,
+/// the slot's generation in the high 32.
+pub type FlowId = u64;
 
 pub struct Fetch {
     pub work: Box<Work>,

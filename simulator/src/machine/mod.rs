@@ -33,7 +33,7 @@ use groundswell_protocol::trust::policy::FleetId;
 
 use crate::generator::Generator;
 use crate::scenario::DiskFault;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 use clock::SimClock;
 use disk::Disk;
 use effects::EffectBuffer;

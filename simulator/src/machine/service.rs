@@ -1,59 +1,10 @@
-//! Models a service's real health and the probes that observe it.
+//! Models the probes that observe a service.
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
 use groundswell_protocol::trust::probe::Probe;
-use serde::{Deserialize, Serialize};
 
-use crate::generator::mix;
-use crate::scenario::notation::{Milliseconds, Permille, Written};
-use crate::world::links::ClassName;
-use crate::world::queue::Moment;
-
-/// How a release behaves on the machines that run it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum HealthModel {
-    #[default]
-    Good,
-    /// Fails this many milliseconds after each activation.
-    FailsAfter(#[serde(with = "Written::<Milliseconds>")] u64),
-    /// Fails immediately on a fixed subset of machines, given in permille.
-    FailsOn(#[serde(with = "Written::<Permille>")] u32),
-    /// Crashes the machine this many milliseconds after each activation or start. The machine reboots.
-    CrashesHost(#[serde(with = "Written::<Milliseconds>")] u64),
-    /// Fails immediately and corrupts state, so that older versions fail too.
-    SpoilsState,
-    /// Does not start: the switch fails and the previous version runs again.
-    FailsAtBoot,
-    /// Exhausts a resource between one and two times this many milliseconds after each start, depending on the machine.
-    Leaks(#[serde(with = "Written::<Milliseconds>")] u64),
-    /// Fails immediately on machines of this class only.
-    FailsOnClass(ClassName),
-    /// Fails immediately but passes its probes.
-    Lies,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ServiceCondition {
-    pub works: bool,
-    pub passes_probes: bool,
-}
-
-impl HealthModel {
-    /// The service's condition on a machine, `milliseconds` after it started.
-    pub fn condition(self, machine: u32, class: &str, milliseconds: u64) -> ServiceCondition {
-        let works = match self {
-            Self::Good | Self::CrashesHost(_) => true,
-            Self::FailsAfter(after) => milliseconds < after,
-            Self::FailsOn(permille) => mix(u64::from(machine)) % 1000 >= u64::from(permille),
-            Self::Leaks(after) => milliseconds < after + mix(u64::from(machine) + 1) % after.max(1),
-            Self::FailsOnClass(bad) => class != bad.as_str(),
-            Self::SpoilsState | Self::FailsAtBoot | Self::Lies => false,
-        };
-        ServiceCondition { works, passes_probes: works || self == Self::Lies }
-    }
-}
+use crate::time::Moment;
 
 /// The probe state of one component. Lost in a crash.
 #[derive(Debug)]
@@ -146,42 +97,6 @@ impl Prober {
                 Health::Unhealthy => format!("GET /health answered 500 {} times", self.failed_in_a_row),
                 Health::Healthy | Health::Unknown => String::new(),
             },
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_release_fails_where_and_when_its_model_specifies() {
-        let works = |spec: HealthModel, machine, at| spec.condition(machine, "edge", at).works;
-        assert!(works(HealthModel::Good, 1, u64::MAX));
-        assert!(works(HealthModel::FailsAfter(5), 1, 4) && !works(HealthModel::FailsAfter(5), 1, 5));
-        let class = |name| HealthModel::FailsOnClass(ClassName::new(name).expect("a good name"));
-        assert!(!works(class("edge"), 1, 0) && works(class("server"), 1, 0));
-        let bad = (0..1000).filter(|machine| !works(HealthModel::FailsOn(200), *machine, 0)).count();
-        assert!((150..250).contains(&bad), "{bad}");
-        let fails_at =
-            |machine| (0..).find(|at| !works(HealthModel::Leaks(100), machine, *at)).expect("it leaks");
-        let times: Vec<u64> = (0..50).map(fails_at).collect();
-        assert!(times.iter().all(|at| (100..200).contains(at)) && times.iter().any(|at| *at != times[0]));
-    }
-
-    #[test]
-    fn probes_match_real_health_unless_the_service_lies() {
-        assert_eq!(
-            HealthModel::Lies.condition(1, "", 0),
-            ServiceCondition { works: false, passes_probes: true }
-        );
-        for spec in
-            [HealthModel::Good, HealthModel::SpoilsState, HealthModel::FailsAfter(3), HealthModel::Leaks(9)]
-        {
-            for at in [0, 5, 50] {
-                let ServiceCondition { works, passes_probes: shows_healthy } = spec.condition(3, "", at);
-                assert_eq!(works, shows_healthy);
-            }
         }
     }
 }

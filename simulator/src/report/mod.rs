@@ -4,6 +4,7 @@ pub mod kinds;
 pub mod narrator;
 pub mod page;
 pub mod trace;
+pub mod traffic;
 
 use std::fmt::Write as _;
 
@@ -12,9 +13,8 @@ use serde::Serialize;
 
 use crate::checkers::impossible::Impossible;
 use crate::checkers::{Property, Violation};
-use crate::world::fetch::PayloadTraffic;
-use crate::world::links::LinkStats;
 use kinds::EventCounts;
+use traffic::{LinkStats, PayloadTraffic};
 
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct RunCounters {

@@ -12,7 +12,7 @@ use super::Wave;
 use super::trace::describe_hold;
 use crate::fleet::{Fleet, Release};
 use crate::scenario::calendar::moment_text;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// Only the first few stop ballots are logged; the rest add nothing.
 const LOGGED_STOPS_MAX: usize = 3;

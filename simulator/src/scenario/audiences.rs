@@ -4,10 +4,9 @@
 use groundswell_protocol::trust::manifest::Select;
 
 use super::catalogue::release;
+use super::releases::{Expect, HealthModel, ReleaseSpec};
 use super::{Act, Group, Scenario, Selector, Step, When};
-use crate::fleet::{Expect, ReleaseSpec};
 use crate::generator::Generator;
-use crate::machine::service::HealthModel;
 
 /// Above the releases of the seed itself, below those of its thieves.
 const FIRST_SEQUENCE: u64 = 4;

@@ -4,7 +4,9 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::notation::{Seconds, Written};
-use crate::fleet::WALL_START;
+
+/// The wall clock when a run begins, unless its scenario says otherwise: Tuesday, 2026-12-01, 00:00 UTC.
+pub const WALL_START: u64 = 1_796_083_200;
 
 /// Longer than any run.
 pub const TEN_YEARS: u64 = 10 * 365 * 24 * 3600;

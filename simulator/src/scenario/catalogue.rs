@@ -5,9 +5,8 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::load::Regression;
 use super::notation::nearest;
+use super::releases::{HealthModel, ReleaseSpec, Thief, usual_component};
 use super::{Scenario, file};
-use crate::fleet::{ReleaseSpec, Thief, usual_component};
-use crate::machine::service::HealthModel;
 
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => {

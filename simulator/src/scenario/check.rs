@@ -8,8 +8,8 @@ use groundswell_protocol::trust::plan::Plan;
 use super::groups::GROUPS_MAX;
 use super::load::{Share, TOO_MUCH};
 use super::notation::nearest;
+use super::releases::{ReleaseSpec, Thief};
 use super::{Act, Keep, Scenario, Selector, When};
-use crate::fleet::{ReleaseSpec, Thief};
 
 pub const NODES_MAX: u32 = 200_000;
 pub const STEPS_MAX: usize = 10_000;

@@ -4,10 +4,10 @@
 //! [`FAULTS_END_MILLISECONDS`].
 
 use super::fault::{ClockFault, CrashPoint, DiskFault, Fault, Whom};
+use super::links::Bursts;
+use super::releases::Thief;
 use super::{Act, Count, Liar, Lie, Selector, Step, When};
-use crate::fleet::Thief;
 use crate::generator::Generator;
-use crate::world::links::Bursts;
 
 pub const FAULTS_END_MILLISECONDS: u64 = 120_000;
 

@@ -6,9 +6,9 @@
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::links::{Bursts, Impairment};
 use super::load::{Share, TOO_MUCH};
 use super::notation::{Micros, Milliseconds, Permille, Selector, Written};
-use crate::world::links::{Bursts, Impairment};
 
 /// A fault that ends after `lasts` milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,12 +7,11 @@ use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::rings::{Check, Ring};
 use groundswell_protocol::trust::schedule::{DAY, Days, Schedule, TimeZone, Window};
 
-use super::calendar::EmergencyRole;
+use super::calendar::{EmergencyRole, WALL_START};
 use super::catalogue::release;
+use super::releases::{CheckModel, Expect, HealthModel, ReleaseSpec, Thief, usual_component};
 use super::{Act, Goal, Group, Keep, PinSpec, Scenario, Selector, Step, When};
-use crate::fleet::{CheckModel, Expect, ReleaseSpec, Thief, WALL_START, usual_component};
 use crate::generator::Generator;
-use crate::machine::service::HealthModel;
 
 const RINGS: [&str; 3] = ["dev", "staging", "production"];
 const NOON: u32 = DAY / 2;

@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use super::releases::CheckModel;
 use super::{Act, Scenario, catalogue, file};
 use crate::checkers::impossible::Impossible;
 use crate::determinism::run_twice;
-use crate::fleet::CheckModel;
 use crate::report::{Outcome, ReleaseOutcome};
 use crate::swarm::{Extras, generate};
 use crate::world::World;

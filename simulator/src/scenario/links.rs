@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::scenario::notation::{Bytes, Maybe, Micros, Permille, Written};
+use super::notation::{Bytes, Maybe, Micros, Permille, Written};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
@@ -70,6 +70,17 @@ pub struct Bursts {
     /// Loss in the bad state.
     #[serde(with = "Written::<Permille>")]
     pub loss: u32,
+}
+
+/// Temporary impairments added to the link settings. Rates are in permille of frames.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Impairment {
+    pub loss: u32,
+    pub bursts: Option<Bursts>,
+    pub duplicates: u32,
+    pub late: u32,
+    pub damage: u32,
+    pub delay_micros: u64,
 }
 
 impl Default for LinkSpec {

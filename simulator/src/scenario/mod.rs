@@ -17,10 +17,12 @@ pub mod gates;
 #[cfg(test)]
 mod gates_tests;
 mod groups;
+pub mod links;
 pub mod load;
 pub mod notation;
 pub(crate) mod pace;
 pub mod random;
+pub mod releases;
 pub mod rules;
 #[cfg(test)]
 mod tests;
@@ -34,8 +36,8 @@ pub use groups::Group;
 pub use notation::{Count, Selector};
 pub use pace::plan;
 
-use crate::fleet::ReleaseSpec;
-use crate::world::links::{ClassSpec, LinkSpec};
+use crate::scenario::links::{ClassSpec, LinkSpec};
+use crate::scenario::releases::ReleaseSpec;
 use calendar::{Calendar, EmergencyRole};
 use load::LoadSpec;
 use notation::{Maybe, Milliseconds, Permille, Seconds, Written};

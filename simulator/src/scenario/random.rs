@@ -12,12 +12,11 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::catalogue::release;
 use super::families::{self, FAMILIES, FleetShape};
+use super::links::{Bursts, ClassName, ClassSpec, Distance, LinkSpec, Reach};
 use super::load::LoadSpec;
+use super::releases::{HealthModel, ReleaseSpec, RequiredRelease};
 use super::{Act, Goal, Group, Liar, Lie, Order, Scenario, Selector, Step, When, plan};
-use crate::fleet::{ReleaseSpec, RequiredRelease};
 use crate::generator::Generator;
-use crate::machine::service::HealthModel;
-use crate::world::links::{Bursts, ClassName, ClassSpec, Distance, LinkSpec, Reach};
 
 /// The class of small machines.
 const EDGE: &str = "edge";

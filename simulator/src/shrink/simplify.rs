@@ -5,9 +5,9 @@
 use toml::{Table, Value};
 
 use super::{Failing, ShrinkCandidate, Shrinker};
+use crate::scenario::links::LinkSpec;
 use crate::scenario::notation::Rounder;
 use crate::scenario::{Scenario, plan};
-use crate::world::links::LinkSpec;
 
 pub(super) fn all(shrinker: &mut Shrinker<'_>) {
     try_defaults(shrinker);

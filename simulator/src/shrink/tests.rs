@@ -101,7 +101,7 @@ fn zero_budget_leaves_the_scenario_unchanged() {
 #[test]
 fn an_impossible_goal_shrinks_to_one_machine_and_the_release() {
     let mut scenario = random::generate(3, &(9..=9));
-    scenario.releases[1].health = crate::machine::service::HealthModel::Good;
+    scenario.releases[1].health = crate::scenario::releases::HealthModel::Good;
     scenario.goal = Goal::Stops(1);
     let (end, _) = swarm::play(&scenario, 3, false);
     assert!(matches!(end, RunResult::Breached { property: Property::L3, .. }), "{end}");

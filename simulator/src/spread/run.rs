@@ -19,7 +19,8 @@ use super::topology::{PUBLISHER, Topology, index_of};
 use super::uplink::{Burst, StreamFrame, StreamId};
 use super::{Plan, SpreadError, SpreadOutcome};
 use crate::generator::{Generator, mix};
-use crate::world::queue::{Moment, Queue, WORLD};
+use crate::time::Moment;
+use crate::world::queue::{Queue, WORLD};
 
 /// Minimum interval between `Alive` events per peer, as in the agent.
 const ALIVE_MICROS: u64 = 50_000;

@@ -15,14 +15,13 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::plan::Plan;
 use serde::Serialize;
 
-use crate::fleet::ReleaseSpec;
-use crate::machine::service::HealthModel;
 use crate::scenario::calendar::{Calendar, EmergencyRole};
 use crate::scenario::catalogue::release;
+use crate::scenario::links::LinkSpec;
 use crate::scenario::load::{LoadSpec, Regression, Share};
+use crate::scenario::releases::{HealthModel, ReleaseSpec};
 use crate::scenario::{Act, Goal, Group, Scenario, Selector, Step, When};
 use crate::swarm::{self, pool};
-use crate::world::links::LinkSpec;
 
 pub use percentiles::Percentiles;
 pub use rehearsal::{Durations, Rehearsal, Unplayable, durations};

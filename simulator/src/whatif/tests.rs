@@ -4,8 +4,7 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::Enrolment;
 
 use super::{Question, Rehearsal, Situation, durations, predict, read_roster, scenario_for};
-use crate::fleet::WALL_START;
-use crate::scenario::calendar::moment;
+use crate::scenario::calendar::{WALL_START, moment};
 use crate::scenario::load::{LoadSpec, Share};
 use crate::scenario::{Group, plan};
 

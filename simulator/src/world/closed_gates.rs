@@ -10,10 +10,10 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 
 use super::World;
-use super::queue::Moment;
 use super::settled::active;
 use crate::checkers::impossible::Impossible;
 use crate::fleet::Release;
+use crate::time::Moment;
 
 impl World {
     /// The first reason, if every outstanding release has one or waits for a release that has.

@@ -6,12 +6,12 @@ use groundswell_protocol::node::Work;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::fetch::PartDelivery;
-use super::flows::FlowId;
 use super::overlay::cache::GossipMessage;
 use super::queue::WORLD;
-use crate::fleet::CheckModel;
+use crate::machine::fetch::FlowId;
 use crate::machine::message::Payload;
 use crate::report::kinds::EventKind;
+use crate::scenario::releases::CheckModel;
 
 /// A queued event. Millions may be pending, so large fields are boxed.
 #[derive(Debug)]

@@ -15,13 +15,13 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Input, Recipe, Work};
 use groundswell_protocol::time::Time;
 use groundswell_protocol::transfer::locality::Locality;
-use serde::Serialize;
 
-use super::flows::{FlowId, FlowPoll, Flows};
-use super::queue::Moment;
+use super::flows::{FlowPoll, Flows};
 use super::{SimEvent, World};
-use crate::machine::fetch::Fetch;
+use crate::machine::fetch::{Fetch, FlowId};
 use crate::machine::parts::BlobParts;
+use crate::report::traffic::PayloadTraffic;
+use crate::time::Moment;
 
 /// Concurrent parts per download, each from one machine.
 const FLOWS_MAX: usize = 4;
@@ -53,37 +53,6 @@ pub(super) struct PartDelivery {
     part: u32,
     bytes: u64,
     flow: FlowId,
-}
-
-/// Release bytes by sender and receiver.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct PayloadTraffic {
-    /// Indexed by machine.
-    pub sent: Vec<u64>,
-    /// Indexed by machine.
-    pub received: Vec<u64>,
-    /// Bytes from one zone (row) to another (column).
-    pub zones: Vec<Vec<u64>>,
-}
-
-impl PayloadTraffic {
-    fn count(&mut self, (from, from_zone): (u32, u16), (to, to_zone): (u32, u16), bytes: u64) {
-        self.sent[from as usize] += bytes;
-        self.received[to as usize] += bytes;
-        let most = usize::from(from_zone.max(to_zone)) + 1;
-        if self.zones.len() < most {
-            self.zones.iter_mut().for_each(|row| row.resize(most, 0));
-            self.zones.resize(most, vec![0; most]);
-        }
-        self.zones[usize::from(from_zone)][usize::from(to_zone)] += bytes;
-    }
-
-    pub fn cross_zone_bytes(&self) -> u64 {
-        let rows = self.zones.iter().enumerate();
-        rows.flat_map(|(zone, row)| row.iter().enumerate().filter(move |(to, _)| *to != zone))
-            .map(|(_, b)| b)
-            .sum()
-    }
 }
 
 /// Machines that had a part at some time.

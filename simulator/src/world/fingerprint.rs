@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::queue::Moment;
 use crate::generator::mix;
 use crate::machine::signature_cache::SignatureCache;
+use crate::time::Moment;
 
 const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 

@@ -4,13 +4,11 @@
 //! bandwidth is not redistributed, so starting or ending a flow affects only its two machines, even in a fleet of
 //! 100,000. Progress is tracked in millionths of a byte.
 
-use super::queue::Moment;
+use crate::machine::fetch::FlowId;
+use crate::time::Moment;
 
 /// Millionths of a byte.
 const MILLION: u64 = 1_000_000;
-
-/// The slot index in the low 32 bits, the slot's generation in the high 32.
-pub type FlowId = u64;
 
 #[derive(Debug)]
 pub struct Flow<T> {

@@ -8,9 +8,10 @@ use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::trust::rings::{Check, CheckResult};
 
 use super::{SimEvent, World};
-use crate::fleet::{CheckModel, Release};
+use crate::fleet::Release;
 use crate::report::KillSpread;
 use crate::report::trace::OPERATOR;
+use crate::scenario::releases::CheckModel;
 use crate::scenario::{Keep, PinSpec, Selector};
 
 /// Shortest and longest time of a check that ends by itself.

@@ -6,8 +6,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 
 use super::{SimEvent, World};
-use crate::machine::service::{HealthModel, Prober};
+use crate::machine::service::Prober;
 use crate::scenario::CrashPoint;
+use crate::scenario::releases::HealthModel;
 
 /// A slot is filled from local bytes at this speed.
 const BUILD_BYTES_PER_SECOND: u64 = 200_000_000;

@@ -3,20 +3,20 @@
 
 use std::collections::BTreeSet;
 
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::measure::{ONE, Objective};
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
+
 use super::World;
 use super::links::Links;
-use super::queue::Moment;
 use crate::checkers::impossible::Impossible;
 use crate::checkers::progress::WorldView;
 use crate::fleet::Release;
 use crate::machine::Machine;
 use crate::machine::parts::BlobParts;
-use crate::scenario::Lie;
-use crate::scenario::Scenario;
-use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::measure::{ONE, Objective};
-use groundswell_protocol::node::event::Hold;
-use groundswell_protocol::node::record::Ending;
+use crate::scenario::{Lie, Scenario};
+use crate::time::Moment;
 
 /// The partition side of permanently isolated machines.
 const OUTSIDE: u8 = 255;

@@ -5,13 +5,13 @@ use groundswell_protocol::measure::{Measurement, Wanted};
 use groundswell_protocol::node::Input;
 use groundswell_protocol::trust::names::ComponentName;
 
-use super::queue::Moment;
 use super::{SimEvent, World};
 use crate::fleet::Fleet;
 use crate::generator::{Generator, fold};
 use crate::machine::load::{Interval, Load};
 use crate::machine::service::Prober;
 use crate::scenario::{Lie, Scenario};
+use crate::time::Moment;
 
 /// How often a machine that measures nothing asks its core again.
 const ASK_AGAIN_MILLISECONDS: u64 = 1_000;

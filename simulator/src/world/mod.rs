@@ -47,7 +47,7 @@ use groundswell_protocol::trust::pin::Pin;
 
 use crate::checkers::impossible::Impossible;
 use crate::checkers::{Checkers, Property};
-use crate::fleet::{Fleet, Release, ReleaseSpec};
+use crate::fleet::{Fleet, Release};
 use crate::generator::Generator;
 use crate::machine::Machine;
 use crate::machine::effects::EffectBuffer;
@@ -57,7 +57,9 @@ use crate::report::kinds::EventKind;
 use crate::report::narrator::Narrator;
 use crate::report::trace::{Trace, TraceRecorder};
 use crate::report::{KillSpread, Outcome, ReleaseTimes, RunCounters};
+use crate::scenario::releases::ReleaseSpec;
 use crate::scenario::{Act, Group, Lie, Scenario};
+use crate::time::Moment;
 use event::SimEvent;
 use faults::Faults;
 use fetch::Transfers;
@@ -68,7 +70,7 @@ use links::Links;
 use measure::Meter;
 use operator::Submission;
 use overlay::{HEARTBEAT_MILLISECONDS, Overlay};
-use queue::{Moment, Queue, Source, WORLD};
+use queue::{Queue, Source, WORLD};
 
 /// Wake-ups at one moment before a core counts as spinning.
 const WAKES_AT_ONCE_MAX: u32 = 1_000;

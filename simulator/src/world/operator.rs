@@ -4,16 +4,15 @@
 
 use std::collections::BTreeMap;
 
-use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::facts::{Fact, SignedFact, Statement};
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Input;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::command::Instruction;
 
 use super::World;
-use super::queue::Moment;
 use crate::report::trace::OPERATOR;
 use crate::scenario::{Count, Order};
+use crate::time::Moment;
 
 /// A submission counts as acknowledged after this time.
 const ANSWER_MILLISECONDS: u64 = 1_000;

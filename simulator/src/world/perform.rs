@@ -8,7 +8,6 @@ use groundswell_protocol::node::{Event, Input, InputVerdict, Record, Via};
 
 use super::overlay::cache::GossipMessage;
 use super::overlay::{Announcement, HEARTBEAT_MILLISECONDS, HISTORY_HEARTBEATS, MESSAGE_ID_BYTES};
-use super::queue::Moment;
 use super::{SimEvent, World};
 use crate::fleet::Release;
 use crate::generator::StableHasher;
@@ -17,6 +16,7 @@ use crate::machine::effects::Effect;
 use crate::machine::message::Payload;
 use crate::report::kinds::EventKind;
 use crate::scenario::CrashPoint;
+use crate::time::Moment;
 
 /// Shortest and longest time of one commit: 4 ms was measured for an append with fdatasync.
 const COMMIT_MICROS: (u64, u64) = (3_000, 6_000);

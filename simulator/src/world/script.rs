@@ -3,16 +3,17 @@
 use groundswell_protocol::node::record::Ending;
 
 use super::fingerprint::Fingerprint;
-use super::queue::{Moment, WORLD};
+use super::queue::WORLD;
 use super::{SimEvent, World};
 use crate::checkers::Property;
 use crate::checkers::impossible::Impossible;
-use crate::fleet::{Expect, Release};
+use crate::fleet::Release;
 use crate::machine::Machine;
-use crate::machine::service::HealthModel;
 use crate::report::trace::PARTITION;
 use crate::report::{Outcome, ReleaseOutcome, RunCounters};
+use crate::scenario::releases::{Expect, HealthModel};
 use crate::scenario::{Act, Goal, Step, When};
+use crate::time::Moment;
 
 /// How long the run continues after the fleet has settled.
 const QUIET_MILLISECONDS: u64 = 75_000;

@@ -11,10 +11,10 @@ use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::trust::rings::is_any_time;
 
 use super::World;
-use super::queue::Moment;
 use super::settled::active;
 use crate::fleet::SOAK_PLAYED_S;
 use crate::machine::Machine;
+use crate::time::Moment;
 
 /// Beacon periods that are played before and after a jump, so that all agree on the time again.
 const MARGIN_PERIODS: u64 = 5;

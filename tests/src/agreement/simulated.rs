@@ -1,13 +1,13 @@
 //! The simulated side of the comparison.
 
-use groundswell_simulator::fleet::ReleaseSpec;
 use groundswell_simulator::report::trace::{HEALTHY, RolloutHistory, Trace};
 use groundswell_simulator::scenario::catalogue::release;
+use groundswell_simulator::scenario::links::LinkSpec;
 use groundswell_simulator::scenario::notation::Selector;
+use groundswell_simulator::scenario::releases::ReleaseSpec;
 use groundswell_simulator::scenario::{Act, Goal, Scenario, Step, When};
+use groundswell_simulator::time::Moment;
 use groundswell_simulator::world::World;
-use groundswell_simulator::world::links::LinkSpec;
-use groundswell_simulator::world::queue::Moment;
 
 use super::{GossipStats, Timeline, plan};
 

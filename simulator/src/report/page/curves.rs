@@ -7,7 +7,7 @@ use groundswell_units::formatting::bytes;
 use super::html::{Escaped, Tenths, count, px};
 use super::scale::{CountAxis, LEFT, RIGHT, TimeAxis, WIDTH, clusters, label_width, spread};
 use crate::report::trace::{BucketScale, GOSSIP, PARTITION, PAYLOAD, RolloutHistory, SYNC, Series, Trace};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 const TOP: u64 = 40;
 

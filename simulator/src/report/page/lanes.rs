@@ -11,7 +11,7 @@ use super::scale::{LEFT, RIGHT, TimeAxis, WIDTH, clusters, label_width, rows_for
 use crate::report::trace::{
     FAILED, FaultSpan, HEALTHY, HOLDS, OPERATOR, RolloutHistory, Trace, describe_hold,
 };
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 const TOP: u64 = 8;
 /// Height of a row, and of the bar in it.

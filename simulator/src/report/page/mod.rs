@@ -24,7 +24,7 @@ use self::html::{Escaped, count};
 use self::scale::TimeAxis;
 use super::Outcome;
 use super::trace::Trace;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("page.js");

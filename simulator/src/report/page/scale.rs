@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use super::html::{Tenths, count, px};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// Left edge of the plot, shared by all time charts so that they line up.
 pub(super) const LEFT: u64 = 118;

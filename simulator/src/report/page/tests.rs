@@ -9,8 +9,8 @@ use crate::generator::Generator;
 use crate::report::Outcome;
 use crate::report::trace::{SPANS_MAX, Trace};
 use crate::scenario::{Scenario, catalogue};
+use crate::time::Moment;
 use crate::world::World;
-use crate::world::queue::Moment;
 
 /// A page of the largest fleet stays below this.
 const PAGE_BYTES_MAX: usize = 2_000_000;

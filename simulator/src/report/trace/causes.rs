@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 use super::traffic::FrameKind;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// Ring capacity: enough for the last few rounds of a fleet of 100,000.
 const ENTRIES_MAX: usize = 131_072;

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// Spans beyond this limit are only counted.
 pub const SPANS_MAX: usize = 4_096;

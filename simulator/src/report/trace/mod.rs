@@ -25,7 +25,7 @@ use self::names::Names;
 use self::timeline::Coarsen;
 use crate::fleet::{Fleet, Release};
 use crate::scenario::{Scenario, file};
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 pub use causes::{Action, CausalLink, Causation, Chain, LINKS_MAX};
 pub use faults::{FaultSpan, Faults, SPANS_MAX};

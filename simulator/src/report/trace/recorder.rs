@@ -15,7 +15,7 @@ use super::traffic::{FrameKind, gossiped_body, kind};
 use crate::checkers::Violation;
 use crate::generator::fold;
 use crate::machine::effects::Effect;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// The lane for operator actions: publishing and commands.
 pub const OPERATOR: &str = "people";

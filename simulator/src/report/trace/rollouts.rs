@@ -8,7 +8,7 @@ use groundswell_protocol::node::event::Hold;
 
 use super::timeline::{Coarsen, Series, Sums};
 use crate::fleet::Release;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// Limit for each list; a rollout needs a few dozen entries.
 const LIST_MAX: usize = 512;

@@ -2,7 +2,7 @@
 //!
 //! When a run outgrows [`BUCKETS_MAX`] buckets, the width doubles and neighbouring buckets merge.
 
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// About two buckets per pixel of a wide screen.
 pub const BUCKETS_MAX: u32 = 2_000;

@@ -6,7 +6,7 @@ use toml::{Table, Value};
 
 use super::super::calendar::Calendar;
 use super::super::{Scenario, plan};
-use crate::world::links::LinkSpec;
+use crate::scenario::links::LinkSpec;
 
 /// Top-level keys, in output order.
 const HEAD: [&str; 12] = [

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{Links, Reach};
+use super::Links;
+use crate::scenario::links::Reach;
 
 /// Everything that determines a machine's connectivity: side, reach, zone and membership of each cut.
 type ConnectivityKey = (u8, Reach, u16, Vec<(bool, bool)>);
@@ -71,9 +72,10 @@ impl Links {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{ClassName, ClassSpec, LinkSpec, MachineSet};
+    use super::super::MachineSet;
     use super::*;
     use crate::generator::Generator;
+    use crate::scenario::links::{ClassName, ClassSpec, LinkSpec};
 
     fn brute_force_islands(links: &Links, on: &[bool]) -> Vec<u32> {
         let count = u32::try_from(on.len()).expect("small");

@@ -8,15 +8,15 @@
 
 mod islands;
 mod machine_set;
-mod spec;
 #[cfg(test)]
 mod tests;
 
-use super::queue::Moment;
 use crate::generator::{Generator, LazyDraws, mix};
+use crate::report::traffic::LinkStats;
+use crate::scenario::links::{ClassSpec, Impairment, LinkSpec, Reach};
+use crate::time::Moment;
 
 pub use machine_set::MachineSet;
-pub use spec::{Bursts, ClassName, ClassSpec, Distance, LinkSpec, Reach};
 
 /// An uplink with a longer backlog drops new frames.
 const UPLINK_QUEUE_MICROS: u64 = 5_000_000;
@@ -35,17 +35,6 @@ struct Interface {
     up_bytes: u64,
     down_bytes: u64,
     reach: Reach,
-}
-
-/// Temporary impairments added to the link settings. Rates are in permille of frames.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Impairment {
-    pub loss: u32,
-    pub bursts: Option<Bursts>,
-    pub duplicates: u32,
-    pub late: u32,
-    pub damage: u32,
-    pub delay_micros: u64,
 }
 
 /// One direction of traffic between two sets of machines.
@@ -71,22 +60,6 @@ pub struct Arrival {
 
 /// A frame arrives zero, one or two times.
 pub type Arrivals = [Option<Arrival>; 2];
-
-/// Frame counts by outcome.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub struct LinkStats {
-    /// Cut off, or out of reach.
-    pub cut: u64,
-    /// Lost at random or dropped by a full uplink.
-    pub lost: u64,
-    /// Arrived twice.
-    pub doubled: u64,
-    /// Delayed for reordering.
-    pub late: u64,
-    /// Held by a clog.
-    pub clogged: u64,
-    pub damaged: u64,
-}
 
 pub struct Links {
     spec: LinkSpec,

@@ -1,6 +1,7 @@
 //! Tests of the link model: latency, queueing, loss, cuts and reach.
 
 use super::*;
+use crate::scenario::links::{Bursts, ClassName, Distance};
 
 const NODES: usize = 8;
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use super::{ANNOUNCED_HEARTBEATS, HEARTBEAT_MILLISECONDS, IDONTWANT_BYTES};
 use crate::machine::message::Payload;
-use crate::world::queue::Moment;
+use crate::time::Moment;
 
 /// How long a message is remembered: the agent's duplicate cache time.
 const SEEN_MILLISECONDS: u64 = 60_000;

@@ -18,9 +18,9 @@ mod mesh;
 mod tests;
 
 use super::links::Links;
-use super::queue::Moment;
 use crate::generator::{Generator, mix};
 use crate::machine::message::Payload;
+use crate::time::Moment;
 use cache::{GossipMessage, MessageCache};
 
 pub use mesh::MeshChange;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::super::links::LinkSpec;
 use super::*;
 use crate::machine::message::Message;
+use crate::scenario::links::LinkSpec;
 
 fn reachable_count(overlay: &Overlay, of: impl Fn(&Overlay, u32) -> Vec<u32>, start: u32) -> usize {
     let mut reached = BTreeSet::from([start]);
