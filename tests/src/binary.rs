@@ -8,6 +8,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
+use crate::source_tree::{workspace, workspace_members};
+
 /// The binary's path. Builds it on the first call if needed, and panics if that fails.
 pub fn swell() -> &'static Path {
     static SWELL: OnceLock<PathBuf> = OnceLock::new();
@@ -30,10 +32,8 @@ fn binary_path() -> PathBuf {
 
 fn is_older_than_its_sources(binary: &Path) -> bool {
     let Ok(built) = binary.metadata().and_then(|meta| meta.modified()) else { return true };
-    let mut pending: Vec<PathBuf> =
-        ["agent", "agent/daemon", "agent/lab", "agent/release", "protocol", "delta"]
-            .map(|part| workspace().join(part).join("src"))
-            .to_vec();
+    let crates = workspace_members().into_iter().filter(|member| member != "tests");
+    let mut pending: Vec<PathBuf> = crates.map(|member| workspace().join(member).join("src")).collect();
     while let Some(directory) = pending.pop() {
         for entry in std::fs::read_dir(directory).expect("a readable source directory").flatten() {
             let meta = entry.metadata().expect("an entry that was just listed");
@@ -62,9 +62,4 @@ fn build() {
         command.arg("--release");
     }
     assert!(command.status().expect("cargo starts").success(), "cargo could not build swell");
-}
-
-/// The workspace root.
-pub fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this package lies in the workspace")
 }

@@ -10,6 +10,7 @@ pub mod agreement;
 pub mod binary;
 pub mod cluster;
 pub mod corrupt_peer;
+pub mod imports;
 pub mod permit;
 pub mod recordings;
 pub mod source_tree;

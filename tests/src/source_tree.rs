@@ -4,8 +4,6 @@ use std::path::{Path, PathBuf};
 
 use toml::Table;
 
-use crate::binary::workspace;
-
 /// The workspace's packages, by folder.
 pub const PACKAGES: [&str; 5] = ["protocol", "delta", "agent", "simulator", "tests"];
 
@@ -143,6 +141,11 @@ fn mark_tests(sources: &mut [SourceFile]) {
             return;
         }
     }
+}
+
+/// The workspace root.
+pub fn workspace() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this package lies in the workspace")
 }
 
 fn manifest(folder: &str) -> Table {

@@ -1,5 +1,6 @@
-//! Checks on the source tree: crate dependencies, purity of the core, file length, module headers and doc links.
+//! Checks on the source tree: imports, purity of the core, file length, module headers and doc links.
 
+use groundswell_tests::imports::{cycles, imports};
 use groundswell_tests::source_tree::{
     PACKAGES, module_file, pages, sources, workspace_dependencies, workspace_members,
 };
@@ -75,6 +76,16 @@ fn crates_depend_on_each_other_in_one_direction() {
         }
     }
     assert_eq!(workspace_dependencies("agent/release"), ["delta", "protocol", "units"]);
+}
+
+#[test]
+fn no_crate_has_a_cycle_between_its_top_level_modules() {
+    let mut problems = Vec::new();
+    for package in LAYERS {
+        let left = cycles(imports(package));
+        problems.extend(left.iter().map(|(module, used)| format!("{package}: {module} imports {used:?}")));
+    }
+    assert_no_problems(&problems);
 }
 
 #[test]

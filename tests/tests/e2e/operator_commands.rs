@@ -76,10 +76,7 @@ async fn a_command_reports_who_signed_the_release() {
     std::fs::copy(&key, elsewhere.path().join("operator.key")).expect("copied");
     let resumed = run_command(elsewhere.path(), "resume", &["--key", "operator.key"]);
     let stderr = String::from_utf8_lossy(&resumed.stderr);
-    assert!(
-        resumed.status.success() && stderr.lines().count() == 1 && stderr.contains("--dir"),
-        "{stderr}"
-    );
+    assert!(resumed.status.success() && stderr.lines().count() == 1 && stderr.contains("--dir"), "{stderr}");
 
     let other = Command::new(swell())
         .args(["fleet", "init", "--name", "other"])

@@ -16,8 +16,9 @@ use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::fleet::FleetDirectory;
-use groundswell_tests::binary::{swell, workspace};
+use groundswell_tests::binary::swell;
 use groundswell_tests::permit::FleetPermit;
+use groundswell_tests::source_tree::workspace;
 use groundswell_tests::trees;
 
 const TIMEOUT: Duration = Duration::from_secs(90);

@@ -90,10 +90,7 @@ fn what_could_never_finish_is_refused_with_its_line() {
         ),
         ("time_zone = 'UTC'\nblackout = '2027-01-01..2099-01-01'", ["line 2: ", "shorten the blackout"]),
         ("start = '2027-02-06 UTC'\nwindow = 'Tue UTC'", ["line 2: no window opens", "--expires"]),
-        (
-            "start = 2027-03-01T09:00:00+01:00",
-            ["line 1: it starts at 2027-03-01 08:00 UTC", "--expires"],
-        ),
+        ("start = 2027-03-01T09:00:00+01:00", ["line 1: it starts at 2027-03-01 08:00 UTC", "--expires"]),
         ("rings = [\n'staging',\n'prodution']", ["line 3: the fleet has no ring", "\"production\"?"]),
         (
             "window = 'Mon'\n[zone_times]\ntokio = 'Asia/Tokyo'",
