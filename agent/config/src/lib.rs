@@ -111,7 +111,7 @@ pub struct Config {
 #[derive(Clone, Debug)]
 pub struct LogConfig {
     pub format: LogFormat,
-    /// What is logged: `info`, `debug`, or a filter like `info,groundswell_agent::link=debug`.
+    /// What is logged: `info`, `debug`, or a filter like `info,groundswell_network::link=debug`.
     pub level: String,
 }
 

@@ -117,6 +117,10 @@ fn with_current_module_names(filter: &str) -> String {
     let current = |directive: &str| -> Vec<String> {
         let Some(rest) = directive.strip_prefix(FORMER_CRATE) else { return vec![directive.to_owned()] };
         let moved = MOVED.iter().filter_map(|(old, new)| match rest.strip_prefix("::") {
+            // None of this module's parts kept its name, so each stands for the whole.
+            Some(path) if *old == "component" && path.starts_with("component::") => {
+                Some(format!("{new}{}", path.find(['[', '=']).map_or("", |end| &path[end..])))
+            }
             Some(path) => Some(format!("{new}{}", path.strip_prefix(old)?)),
             None => Some(format!("{new}{rest}")),
         });
@@ -215,6 +219,7 @@ mod tests {
             ),
             ("groundswell_agent::link::swarm", "groundswell_network::link::swarm"),
             ("groundswell_agent::driver::manager=off", "groundswell_running::notify=off"),
+            ("groundswell_agent::component::worker=debug", "groundswell_components=debug"),
             ("groundswell=debug,libp2p_core=info", "groundswell=debug,libp2p_core=info"),
         ] {
             assert_eq!(with_current_module_names(old), new);

@@ -107,10 +107,10 @@ impl TransferConfig {
             }
         };
         let metered = file.metered;
-        Self::check_caps(file).map(|caps| Self { yields, metered, ..caps })
+        Self::check_caps(&file).map(|caps| Self { yields, metered, ..caps })
     }
 
-    fn check_caps(file: TransferFile) -> Result<Self, String> {
+    fn check_caps(file: &TransferFile) -> Result<Self, String> {
         let usual = Caps {
             upload_bytes_per_second: file.upload.and_then(|rate| rate.0),
             download_bytes_per_second: file.download.and_then(|rate| rate.0),

@@ -209,7 +209,7 @@ impl Attempt<'_> {
             ..Program::default()
         };
         program.environment.insert("SWELL_JOB".to_owned(), name.clone());
-        if let Some(wanted) = super::requirements::run_as(&self.job) {
+        if let Some(wanted) = super::requirements::run_as(self.job) {
             program.account = Some(wanted.look_up().await.map_err(|error| error.to_string())?);
         }
         let runner: Box<dyn Runner> = match uses_systemd(self.job) {
