@@ -414,7 +414,7 @@ fn check_caps(
         diagnostics.add_error(Some(rate.span()), what);
     }
     let span = section.span();
-    TransferConfig::check(section.into_inner()).unwrap_or_else(|why| {
+    TransferConfig::check(section.get_ref()).unwrap_or_else(|why| {
         diagnostics.add_error(Some(span), why);
         TransferConfig::default()
     })

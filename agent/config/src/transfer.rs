@@ -95,7 +95,7 @@ impl TransferConfig {
         self.metered
     }
 
-    pub(super) fn check(file: TransferFile) -> Result<Self, String> {
+    pub(super) fn check(file: &TransferFile) -> Result<Self, String> {
         let yields = match (file.yield_to_others, file.interface.clone()) {
             (true, interface) => Some(YieldConfig { interface }),
             (false, None) => None,
@@ -107,7 +107,7 @@ impl TransferConfig {
             }
         };
         let metered = file.metered;
-        Self::check_caps(&file).map(|caps| Self { yields, metered, ..caps })
+        Self::check_caps(file).map(|caps| Self { yields, metered, ..caps })
     }
 
     fn check_caps(file: &TransferFile) -> Result<Self, String> {
@@ -242,7 +242,7 @@ mod tests {
 
     fn read(text: &str) -> Result<TransferConfig, String> {
         let file: TransferFile = toml::from_str(text).map_err(|error| error.message().to_owned())?;
-        TransferConfig::check(file)
+        TransferConfig::check(&file)
     }
 
     /// A moment of the week that began on Monday, 1 January 2024, in UTC.

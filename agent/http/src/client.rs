@@ -137,8 +137,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_early_answer_that_is_passed_on_lets_the_request_finish() {
-        let (answer, far) = ask("HTTP/1.1 204 Early\r\n\r\n").await;
+        let (answer, mut far) = ask("HTTP/1.1 204 Early\r\n\r\n").await;
         drop(answer.unwrap().into_response());
-        assert!(bytes_until_closed(far).await > UPLOAD);
+        let mut rest = vec![0; UPLOAD];
+        timeout(PATIENCE, far.read_exact(&mut rest)).await.expect("it goes on").expect("all of it");
     }
 }

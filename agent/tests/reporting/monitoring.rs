@@ -69,7 +69,7 @@ async fn a_rollout_is_a_trace_with_a_span_for_each_machine_and_its_id_is_in_the_
         story.fleet.client(0).metrics().await.ok().filter(|text| text.contains("receiver=\"command\""))
     })
     .await;
-    let sources = Path::new(DEPLOY).join("../../agent/daemon/src/telemetry");
+    let sources = Path::new(DEPLOY).join("../../agent/reporting/src/telemetry");
     let sources: String =
         std::fs::read_dir(sources).expect("sources").flatten().map(|file| read(file.path())).collect();
     let used = ["alerts.yaml", "dashboard.json"].map(|name| read(Path::new(DEPLOY).join(name))).concat();
