@@ -6,7 +6,7 @@
 //! | `GET /v1/rollouts` | [`RolloutsAnswer`](crate::rollouts::RolloutsAnswer): what this agent recorded |
 //! | `GET /v1/rollouts/{64 hex digits}` | its signed manifest and the census that it pins, in the codec's form, or 404 |
 //! | `GET /v1/rollouts/{64 hex digits}/timeline?skip=N` | a list of [`Step`](crate::timeline::Step)s |
-//! | `GET /v1/history?last=N` | the [audit log](groundswell_history::audit::line), or its last lines |
+//! | `GET /v1/history?last=N` | the audit log, or its last lines |
 //! | `POST /v1/receivers/{name}/test` | `null` once a test message is delivered; 502 if that failed |
 //! | `GET /v1/events?after=N` | one [`StreamLine`] a line: what is still kept after `N`, then live |
 //! | `POST /v1/facts` with a signed fact in the codec's form | [`Submission`], or 409 with an [`ErrorAnswer`] |

@@ -1,7 +1,7 @@
 //! What this machine has of one component: its section of `agent.toml`, its slots, and its record.
 //!
 //! Nothing here starts or stops a process. The record is changed only through these methods, and written by
-//! [`Installation::save`].
+//! `Installation::save`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 use std::ops::Deref;
 
 use groundswell_config::ComponentConfig;
-use groundswell_config::allow::own_user;
+use groundswell_config::own_user;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::definition::{Definition, Privilege};

@@ -4,7 +4,6 @@
 //! and all errors are reported together. Nothing here opens a socket or creates a directory.
 
 pub mod addresses;
-pub mod allow;
 mod component;
 mod hints;
 mod keys;
@@ -32,7 +31,7 @@ use groundswell_release::definition::values::Size;
 use serde::Deserialize;
 use toml::Spanned;
 
-pub use component::{ComponentConfig, ReadyConfig};
+pub use component::{ComponentConfig, ReadyConfig, own_user};
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
 pub use keys::LogReader;

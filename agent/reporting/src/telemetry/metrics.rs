@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use groundswell_api::messages::Counters;
@@ -28,14 +27,8 @@ use super::gates::GateMetrics;
 use super::maintenance::MaintenanceMetrics;
 use super::measured::MeasuredMetrics;
 use super::outputs::OutputMetrics;
-
-/// Values come from fixed lists, which bounds cardinality.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct CaseLabel {
-    case: &'static str,
-}
-
-type CaseCounters = Family<CaseLabel, Counter>;
+use super::series::{CaseCounters, CaseLabel};
+use super::usage::UsageMetrics;
 
 /// Values are configured components, which bounds cardinality.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -106,23 +99,6 @@ struct EventMetrics {
     policy_expires: Gauge,
 }
 
-#[derive(Clone, Default)]
-struct UsageMetrics {
-    uploaded: Counter,
-    downloaded: Counter,
-    site: Counter,
-    link_sent: Counter,
-    link_received: Counter,
-    corrupt_pieces: Counter,
-    egress_sent: Counter,
-    egress_beyond: Counter,
-    egress_left: Gauge,
-    offences: CaseCounters,
-    links: Gauge,
-    resident: Gauge,
-    cpu: Counter<f64, std::sync::atomic::AtomicU64>,
-}
-
 impl Metrics {
     /// All metrics at zero.
     pub fn new() -> Self {
@@ -182,10 +158,7 @@ impl Metrics {
 
     /// Copies the counts of piece protocol violations.
     pub fn set_offences(&self, count_of: impl Fn(Offence) -> u64) {
-        for offence in Offence::ALL {
-            let case = CaseLabel { case: offence.metric_label() };
-            raise_to(&self.all.usage.offences.get_or_create(&case), count_of(offence));
-        }
+        self.all.usage.set_offences(count_of);
     }
 
     /// All metrics as OpenMetrics text.
@@ -393,66 +366,12 @@ impl EventMetrics {
     }
 }
 
-impl UsageMetrics {
-    fn register(&self, registry: &mut Registry) {
-        for offence in Offence::ALL {
-            drop(self.offences.get_or_create(&CaseLabel { case: offence.metric_label() }));
-        }
-        registry.register("uploaded_bytes", "Payload of pieces sent to peers", self.uploaded.clone());
-        registry.register("downloaded_bytes", "Payload of pieces received", self.downloaded.clone());
-        registry.register(
-            "site_bytes",
-            "Payload of pieces received from the node's own site",
-            self.site.clone(),
-        );
-        registry.register("link_sent_bytes", "Everything sent on links", self.link_sent.clone());
-        registry.register("link_received_bytes", "Everything received on links", self.link_received.clone());
-        registry.register("corrupt_pieces", "Pieces that failed verification", self.corrupt_pieces.clone());
-        registry.register(
-            "egress_sent_bytes",
-            "Payload sent of releases with a budget",
-            self.egress_sent.clone(),
-        );
-        registry.register(
-            "egress_beyond_bytes",
-            "Payload sent beyond a budget, because nobody else could be asked for it",
-            self.egress_beyond.clone(),
-        );
-        registry.register("egress_left_bytes", "Remaining egress budget", self.egress_left.clone());
-        registry.register("piece_offences", "Piece protocol violations by peers", self.offences.clone());
-        registry.register("links", "Links to peers that are up", self.links.clone());
-        registry.register("resident_bytes", "Memory of the agent's process", self.resident.clone());
-        registry.register("cpu_seconds", "Processor time of the agent's process", self.cpu.clone());
-    }
-
-    fn set(&self, counters: &Counters) {
-        raise_to(&self.uploaded, counters.uploaded_bytes);
-        raise_to(&self.downloaded, counters.downloaded_bytes);
-        raise_to(&self.site, counters.site_bytes);
-        raise_to(&self.link_sent, counters.link_sent_bytes);
-        raise_to(&self.link_received, counters.link_received_bytes);
-        raise_to(&self.corrupt_pieces, counters.corrupt_pieces);
-        raise_to(&self.egress_sent, counters.egress_sent_bytes);
-        raise_to(&self.egress_beyond, counters.egress_beyond_bytes);
-        self.egress_left.set(i64::try_from(counters.egress_left_bytes).unwrap_or(i64::MAX));
-        self.links.set(i64::try_from(counters.links).unwrap_or(i64::MAX));
-        self.resident.set(i64::try_from(counters.resident_bytes).unwrap_or(i64::MAX));
-        let seconds = counters.cpu_ms as f64 / 1_000.0;
-        self.cpu.inner().store(seconds.to_bits(), Ordering::Relaxed);
-    }
-}
-
 fn count(counter: &Counter) {
     counter.inc();
 }
 
 fn count_case(cases: &CaseCounters, case: &'static str) {
     cases.get_or_create(&CaseLabel { case }).inc();
-}
-
-/// Totals are kept elsewhere and copied; a late copy never lowers one.
-fn raise_to(counter: &Counter, total: u64) {
-    counter.inner().fetch_max(total, Ordering::Relaxed);
 }
 
 fn vote_case(state: VoteState) -> &'static str {

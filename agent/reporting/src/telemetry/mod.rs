@@ -1,8 +1,7 @@
 //! The agent's logs, metrics and traces, all derived from its event stream.
 //!
-//! [`logs`] writes a line per event, [`metrics`] counts events, [`traces`] sends spans,
-//! [`describe`] turns them into text, and [`process`] measures memory and CPU time. Nothing here
-//! affects the agent's behaviour.
+//! [`logs`] writes a line per event, [`metrics`] counts events, and [`traces`] sends spans. Nothing here affects the
+//! agent's behaviour.
 
 mod behind;
 mod gates;
@@ -13,3 +12,4 @@ pub mod metrics;
 mod outputs;
 mod series;
 pub mod traces;
+mod usage;

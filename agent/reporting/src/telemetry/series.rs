@@ -1,12 +1,22 @@
-//! Gauges whose series come and go with the node's status.
+//! Families of series: counters by case, and gauges whose series come and go with the node's status.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, PoisonError};
 
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+
+/// Values come from fixed lists, which bounds cardinality.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub(super) struct CaseLabel {
+    pub(super) case: &'static str,
+}
+
+pub(super) type CaseCounters = Family<CaseLabel, Counter>;
 
 pub(super) type Labels = Vec<(&'static str, String)>;
 /// Values by metric and labels.

@@ -8,7 +8,7 @@ use groundswell_release::definition::{Definition, Privilege};
 use groundswell_release::limits::runs_programs;
 use serde::Deserialize;
 
-use crate::ComponentConfig;
+use super::ComponentConfig;
 
 /// Ports and users are free unless they are listed. The rest amounts to being root, and must be allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

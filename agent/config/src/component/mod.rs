@@ -1,10 +1,13 @@
 //! The `[[component]]` section of the configuration.
 
+mod allow;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use groundswell_api::components::RunnerKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::ProbeAction;
 use groundswell_release::definition::values::{
@@ -15,8 +18,8 @@ use groundswell_release::definition::{
 };
 use serde::{Deserialize, Deserializer};
 
-use crate::allow::Allow;
-use groundswell_api::components::RunnerKind;
+use self::allow::Allow;
+pub use self::allow::own_user;
 
 /// One component on this machine. What is written here overrides a release's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -73,7 +76,7 @@ pub struct ComponentConfig {
     #[serde(default)]
     pub boot: BootConfig,
     #[serde(default)]
-    pub(super) allow: Allow,
+    allow: Allow,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
