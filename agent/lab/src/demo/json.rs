@@ -63,6 +63,8 @@ pub(super) struct DemoReport {
     pub(super) agent_rss_bytes_max: u64,
     /// Peak resident memory of any agent before the first release.
     pub(super) agent_idle_rss_bytes_max: u64,
+    /// The same moment, without the program's code.
+    pub(super) agent_idle_private_bytes_max: u64,
     /// Total duration.
     pub(super) seconds: f64,
     pub(super) promises: Vec<Promise>,

@@ -189,6 +189,7 @@ async fn set_up_and_run(
     narrator.line("all agents run, know each other and may sign");
     testbed.snapshot().await;
     report.agent_idle_rss_bytes_max = testbed.peak_bytes();
+    report.agent_idle_private_bytes_max = testbed.private_bytes();
     narrator.line("the publisher builds four releases and signs them");
     let releases = building.await.map_err(|panic| {
         Problem::local("the releases were not built", format!("BUG: {panic}"), "report this, with the output")

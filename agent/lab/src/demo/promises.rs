@@ -19,8 +19,8 @@ const REVERT_SECONDS_MAX: f64 = 1.0;
 const ROLLBACK_SECONDS_MAX: f64 = 8.0;
 /// From killing the leader to the next leader's proposal.
 const FAILOVER_SECONDS_MAX: f64 = 5.0;
-/// Memory of an agent without a live rollout.
-const IDLE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// Private memory of an agent without a live rollout.
+const IDLE_BYTES_MAX: u64 = 32_000_000;
 const DEMO_SECONDS_MAX: f64 = 90.0;
 
 /// A pass criterion and its result.
@@ -67,10 +67,10 @@ pub(super) fn evaluate(report: &DemoReport, conditions: RunConditions) -> Vec<Pr
         promises.push(time_promise("a killed leader is replaced", FAILOVER_SECONDS_MAX, seconds));
     }
     promises.push(Promise {
-        what: "memory of an idle agent".to_owned(),
+        what: "memory of an idle agent, without its shared code".to_owned(),
         promised: format!("under {}", bytes(IDLE_BYTES_MAX)),
-        measured: bytes(report.agent_idle_rss_bytes_max),
-        kept: (1..IDLE_BYTES_MAX).contains(&report.agent_idle_rss_bytes_max),
+        measured: bytes(report.agent_idle_private_bytes_max),
+        kept: (1..IDLE_BYTES_MAX).contains(&report.agent_idle_private_bytes_max),
     });
     if timed {
         promises.push(time_promise("the whole demo", DEMO_SECONDS_MAX, Some(report.seconds)));
@@ -190,7 +190,7 @@ mod tests {
                 release("4.0", ReleaseOutcome::Completed),
             ],
             leader_failover_seconds: Some(3.5),
-            agent_idle_rss_bytes_max: 30_000_000,
+            agent_idle_private_bytes_max: 10_000_000,
             seconds: 60.0,
             ..DemoReport::default()
         }
@@ -225,7 +225,7 @@ mod tests {
             (|r| r.releases[1].rollback_seconds = Some(8.1), "stopped"),
             (|r| r.releases[1].requests_failed_elsewhere = 1, "never ran"),
             (|r| r.leader_failover_seconds = None, "leader"),
-            (|r| r.agent_idle_rss_bytes_max = IDLE_BYTES_MAX, "memory"),
+            (|r| r.agent_idle_private_bytes_max = IDLE_BYTES_MAX, "memory"),
         ];
         for (damage, word) in breaks {
             let mut report = good();

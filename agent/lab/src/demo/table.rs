@@ -37,7 +37,11 @@ pub(super) fn render(report: &DemoReport, style: Style) -> String {
             report.requests_total, report.requests_failed
         );
     }
-    let _ = writeln!(text, "agent memory   {} at most", bytes(report.agent_rss_bytes_max));
+    let _ = writeln!(
+        text,
+        "agent memory   {} at most, with the code that all share",
+        bytes(report.agent_rss_bytes_max)
+    );
     text.push('\n');
     let mut rows = vec![["", "promise", "promised", "measured"].map(str::to_owned)];
     for promise in &report.promises {

@@ -13,7 +13,7 @@ use super::fleet::Fleet;
 use super::load::{Load, Requests};
 use super::machine::{ComponentSection, Machine, ReadySection};
 use super::plans;
-use super::process::peak_resident_bytes;
+use super::process::{peak_resident_bytes, private_bytes};
 use super::publisher::{Draft, blocking, build_and_sign};
 use super::service::DEMO_SERVICE_COMMAND;
 use super::tree::{self, Trees};
@@ -115,6 +115,11 @@ impl Testbed {
         drop((load, chronicle));
         // Nothing useful can be done about a panic during shutdown.
         let _ = tokio::task::spawn_blocking(move || drop(fleet)).await;
+    }
+
+    /// The most private memory that any agent has now.
+    pub(super) fn private_bytes(&self) -> u64 {
+        self.fleet.machines().iter().filter_map(|machine| private_bytes(machine.pid()?)).max().unwrap_or(0)
     }
 
     /// Peak resident memory of any agent, as of the last snapshot.
