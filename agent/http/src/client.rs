@@ -5,6 +5,8 @@
 
 use std::error::Error;
 use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
@@ -13,9 +15,13 @@ use hyper::client::conn::http1;
 use hyper::header::HeaderName;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{Body, Stream};
+
+/// hyper takes only 100 by itself.
+const HEADERS_MAX: usize = 512;
 
 /// Returns when the answer's head is there. `buffer_max` bounds that head, and what is read or written at once.
 pub fn send(
@@ -26,11 +32,46 @@ pub fn send(
     Box::pin(async move {
         let mut builder = http1::Builder::new();
         // Some small servers know a header only in its usual spelling.
-        builder.title_case_headers(true).max_buf_size(buffer_max);
+        builder.title_case_headers(true).max_buf_size(buffer_max).max_headers(HEADERS_MAX);
+        let stream = RequestFirst { stream, has_written: false };
         let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(with_cause)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
         Ok(Answer { response: sender.send_request(request).await.map_err(with_cause)?, connection })
     })
+}
+
+/// Reads nothing before the request has begun. hyper refuses an answer that is there first, as that of `nc` may be.
+struct RequestFirst {
+    stream: Box<dyn Stream>,
+    has_written: bool,
+}
+
+impl AsyncRead for RequestFirst {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        task: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.has_written { Pin::new(&mut self.stream).poll_read(task, into) } else { Poll::Pending }
+    }
+}
+
+impl AsyncWrite for RequestFirst {
+    fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        // One task reads and writes.
+        if !std::mem::replace(&mut self.has_written, true) {
+            task.waker().wake_by_ref();
+        }
+        Pin::new(&mut self.stream).poll_write(task, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(task)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(task)
+    }
 }
 
 /// A response whose body is yet to be read.
@@ -117,6 +158,16 @@ mod tests {
         assert!(answer.is_err_and(|error| error.to_string().contains("too large")));
         let (answer, _far) = ask(&format!("HTTP/1.0 200 OK\n\n{filler}")).await;
         assert!((11..=10 + 2 * BUFFER_MAX).contains(&answer.unwrap().read(10).await.unwrap().len()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_may_precede_the_request_and_have_many_headers() {
+        let (near, mut far) = tokio::io::duplex(BUFFER_MAX);
+        far.write_all(format!("HTTP/1.1 204 Early\r\n{}\r\n", "A: b\r\n".repeat(120)).as_bytes())
+            .await
+            .unwrap();
+        let answer = timeout(PATIENCE, send(Box::new(near), Request::new(Body::empty()), BUFFER_MAX)).await;
+        assert_eq!(answer.unwrap().unwrap().status(), 204);
     }
 
     #[tokio::test(start_paused = true)]

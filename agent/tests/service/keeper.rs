@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use groundswell_lab::demo::process::kill_services;
 use groundswell_running::service::{Service, ServiceError};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::fixture::{DEADLINE, Fixture, is_running, read_when_there, switch, until, until_gone};
 
@@ -47,6 +48,20 @@ async fn background_processes_stop_with_their_version() {
     supervisor.stop().await;
     assert!(!is_running(daemons[1]), "a stop returns when all are gone");
     assert_eq!(fixture.records(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn workers_end_when_their_keeper_is_killed() {
+    let fixture = Fixture::with_keepers();
+    let mut supervisor = fixture.open().await;
+    let script = "test -e worker && exec sleep 600; echo $PPID > keeper; sleep 600 & echo $! > new; mv new worker; wait";
+    let service = fixture.script("1", script);
+    switch(&mut supervisor, &service).await.expect("start");
+    let worker = read_pid(&service.program.slot.join("worker")).await;
+    let keeper = read_pid(&service.program.slot.join("keeper")).await;
+    kill_process(Pid::from_raw(keeper.cast_signed()).expect("a pid"), Signal::KILL).expect("killed");
+    supervisor.stop().await;
+    assert!(!is_running(worker));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -101,8 +116,8 @@ async fn a_service_starts_again_after_its_own_folders_were_removed() {
     for folder in ["output", "processes"] {
         std::fs::remove_dir_all(state.join(folder)).expect("it was there");
     }
-    let process = rustix::process::Pid::from_raw(i32::try_from(pid).expect("small")).expect("not 0");
-    rustix::process::kill_process(process, rustix::process::Signal::KILL).expect("killed");
+    let process = Pid::from_raw(i32::try_from(pid).expect("small")).expect("not 0");
+    kill_process(process, Signal::KILL).expect("killed");
     until(&supervisor, "a new process", |status| status.pid.is_some_and(|new| new != pid)).await;
     supervisor.stop().await;
 }

@@ -184,6 +184,12 @@ fn read_limit(metric: &Metric, word: &Word) -> Result<Value, String> {
         Unit::Share => (read_share(word), "a share, like \"1%\" or \"0.5%\""),
         Unit::Seconds => (of_unit(Unit::Seconds), "a time with its unit, like \"250ms\" or \"1.5s\""),
         Unit::Bytes => (of_unit(Unit::Bytes), "a size, like \"512 MiB\" or \"1.5 GB\""),
+        // `512M` would be read as minutes, beside `512K` and `1G` as sizes.
+        Unit::Plain
+            if word.0.trim_end().strip_suffix('M').is_some_and(|rest| rest.trim().parse::<f64>().is_ok()) =>
+        {
+            (None, "which unit is meant, like \"512 MiB\", \"512 MB\" or \"5 min\"")
+        }
         Unit::Plain => {
             (amount.map(|(value, _)| value), "a number from 0.000001 to 9000000000000, like 100 or 0.5")
         }

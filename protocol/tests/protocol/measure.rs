@@ -130,6 +130,13 @@ fn a_plan_reads_back_as_it_is_written() {
 }
 
 #[test]
+fn a_capital_m_is_no_unit_for_a_metric_of_ones_own() {
+    let limited = |limit: &str| plan(&format!("rules = [{{ metric = 'heap_bytes', above = '{limit}' }}]"));
+    assert!(limited("512M").unwrap_err().contains("512 MiB"));
+    assert!(limited("512 MiB").is_ok() && limited("5m").is_ok());
+}
+
+#[test]
 fn amounts_are_shown_to_three_digits() {
     let shown =
         [(12_345, Unit::Share), (38_049, Unit::Seconds), (5 * ONE, Unit::Seconds), (100 * ONE, Unit::Plain)];

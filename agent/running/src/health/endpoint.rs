@@ -17,6 +17,8 @@ pub(super) enum ProbeEndpoint {
 pub(super) fn resolve_endpoint(port: u16, addresses: &[SocketAddr]) -> Result<ProbeEndpoint, String> {
     let known = addresses.iter().copied().find(|address| port == 0 || address.port() == port);
     match known {
+        // A program that opens such a port itself may choose an address, as Node.js does with ::1.
+        Some(address) if address.ip() == Ipv4Addr::UNSPECIFIED => Ok(ProbeEndpoint::Port(address.port())),
         Some(address) => Ok(ProbeEndpoint::Address(connect_address(address))),
         None if port == 0 => {
             Err("the probe asks for the component's own socket, but it listens on none".to_owned())
@@ -66,7 +68,7 @@ mod tests {
         assert_eq!(resolve_endpoint(0, &addresses), at("192.0.2.10:8080"));
         assert_eq!(resolve_endpoint(8080, &addresses), at("192.0.2.10:8080"));
         assert_eq!(resolve_endpoint(81, &addresses), at("[::1]:81"));
-        assert_eq!(resolve_endpoint(82, &addresses), at("127.0.0.1:82"));
+        assert_eq!(resolve_endpoint(82, &addresses), Ok(ProbeEndpoint::Port(82)));
         assert_eq!(resolve_endpoint(83, &addresses), Ok(ProbeEndpoint::Port(83)));
         assert!(resolve_endpoint(0, &[]).is_err());
     }

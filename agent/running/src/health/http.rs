@@ -18,6 +18,9 @@ const HEAD_MAX: usize = 16 * 1024;
 /// Size and time limits for reading the first line of a failed response's body.
 const BODY_MAX: usize = 1_024;
 const BODY_TIME: Duration = Duration::from_millis(100);
+/// The same for the body of a success, which is thrown away.
+const DRAIN_MAX: usize = 64 * 1024;
+const DRAIN_TIME: Duration = Duration::from_secs(1);
 /// Redirects followed per attempt.
 const REDIRECTS_MAX: usize = 10;
 /// Bytes of a body line or URL shown in messages.
@@ -103,10 +106,14 @@ async fn send_request(
         .body(Body::empty())
         .map_err(|error| format!("GET {title} cannot be asked: {error}"))?;
     let answer = client::send(Box::new(stream), request, HEAD_MAX).await;
-    let answer = answer.map_err(|error| format!("GET {title} on {endpoint} broke off: {error}"))?;
+    let mut answer = answer.map_err(|error| format!("GET {title} on {endpoint} broke off: {error}"))?;
     let status = answer.status().as_u16();
     match (status, answer.header(&LOCATION)) {
-        (200..300, _) => return Ok(HttpOutcome::Passes(None)),
+        (200..300, _) => {
+            // The status has decided. Reading on spares the server a broken pipe.
+            tokio::spawn(tokio::time::timeout(DRAIN_TIME, async move { answer.read(DRAIN_MAX).await }));
+            return Ok(HttpOutcome::Passes(None));
+        }
         (301 | 302 | 303 | 307 | 308, Some(location)) => return Ok(HttpOutcome::Redirects(location)),
         (300..400, _) => return Ok(HttpOutcome::Passes(Some(format!("GET {title} answered {status}")))),
         _ => {}

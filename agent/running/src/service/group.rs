@@ -1,7 +1,7 @@
 //! Spawns keepers, and waits for processes and process groups to exit, using pidfds.
 
 use super::proc;
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
@@ -56,6 +56,26 @@ pub(super) fn watch_members(group: Pid) -> Vec<ExitWatch> {
         Some(watch)
     };
     proc::group_members(group).into_iter().filter_map(watch).collect()
+}
+
+pub(super) fn signal_all(members: &[ExitWatch], signal: Signal) {
+    for member in members {
+        let _ = pidfd_send_signal(member.get_ref(), signal);
+    }
+}
+
+/// Kills the members of a process group, and waits until they are gone.
+pub(super) async fn kill_members(group: Pid) {
+    // Repeats to catch processes forked meanwhile.
+    let rounds = async {
+        while let members @ [_, ..] = &watch_members(group)[..] {
+            signal_all(members, Signal::KILL);
+            for member in members {
+                wait_for_exit(member).await;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(KILL_WAIT, rounds).await;
 }
 
 pub(super) async fn wait_for_exit(watch: &ExitWatch) {

@@ -3,7 +3,7 @@
 //! The process need not be this agent's child, so orphans of an earlier agent are handled like any other.
 
 use super::LISTEN_MAX;
-use super::group::{ExitWatch, KILL_WAIT, wait_for_exit, watch_exit, watch_members};
+use super::group::{ExitWatch, KILL_WAIT, signal_all, wait_for_exit, watch_exit, watch_members};
 use super::keeper::KILL_NOW;
 use super::proc;
 use super::record::Records;
@@ -134,11 +134,5 @@ impl ProcessHandle {
             members.extend(watch_members(self.pid));
         }
         signal_all(&members, Signal::KILL);
-    }
-}
-
-fn signal_all(members: &[ExitWatch], signal: Signal) {
-    for member in members {
-        let _ = pidfd_send_signal(member.get_ref(), signal);
     }
 }

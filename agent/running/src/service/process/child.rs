@@ -2,7 +2,7 @@
 
 use super::record::InstanceRecord;
 use crate::service::error::ServiceError;
-use crate::service::group::start_keeper;
+use crate::service::group::{kill_members, start_keeper};
 use crate::service::handle::{FIRST_SOCKET, ProcessHandle};
 use crate::service::keeper::{KeeperReport, KillReason};
 use crate::service::output::{Output, OutputDirectory};
@@ -175,7 +175,13 @@ impl Process {
 
     async fn into_exit(mut self, keeper: Option<i32>) -> ProcessExit {
         let _ = timeout(REPORT_WAIT, self.reported.wait_for(|report| report.ended.is_some())).await;
-        let ReportedState { ended, killed, .. } = *self.reported.borrow();
+        let ReportedState { pid, ended, killed, .. } = *self.reported.borrow();
+        // A keeper that was killed has taken only the main process with it, whose id is that of the group.
+        let is_orderly =
+            ended.is_some() && keeper.is_some_and(|status| ExitStatus::from_raw(status).code().is_some());
+        if let Some(group) = pid.and_then(|pid| Pid::from_raw(pid.try_into().ok()?)).filter(|_| !is_orderly) {
+            kill_members(group).await;
+        }
         let exit = match (killed, ended, keeper) {
             (Some(reason), _, _) => reason.to_string(),
             (_, Some((0, left)), _) if left > 0 => format!(
