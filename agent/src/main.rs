@@ -16,9 +16,10 @@ mod run;
 #[cfg(test)]
 mod spellings;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use groundswell_cli::CliError;
 use groundswell_cli::context::{CommonArgs, Context};
 use rustix::fs::Mode;
@@ -65,7 +66,28 @@ fn parse() -> Cli {
         let overview = help::overview(&command);
         command = command.override_help(overview);
     }
-    Cli::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
+    let words = common_options_last(&command, std::env::args_os());
+    Cli::from_arg_matches(&command.get_matches_from(words)).unwrap_or_else(|error| error.exit())
+}
+
+/// Moves the common options behind the command's name. Of one that stands on both sides, clap would keep only one side.
+fn common_options_last(all: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut words = words.peekable();
+    let (mut names, mut options, mut command) = (Vec::from_iter(words.next()), Vec::new(), all);
+    while let Some(word) = words.peek().map(|word| word.to_string_lossy().into_owned()) {
+        let name = word.split('=').next().and_then(|name| name.strip_prefix("--"));
+        let common = all.get_arguments().find(|arg| name.is_some() && arg.get_long() == name);
+        if let Some(arg) = common.filter(|_| command.has_subcommands()) {
+            let has_value = arg.get_action().takes_values() && !word.contains('=');
+            options.extend(words.by_ref().take(1 + usize::from(has_value)));
+        } else if let Some(inner) = command.find_subcommand(&word) {
+            names.extend(words.next());
+            command = inner;
+        } else {
+            break;
+        }
+    }
+    names.into_iter().chain(options).chain(words).collect()
 }
 
 fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
@@ -92,7 +114,7 @@ mod tests {
 
     #[test]
     fn every_verb_shows_examples() {
-        fn check(command: &clap::Command) {
+        fn check(command: &Command) {
             let verbs: Vec<_> = command.get_subcommands().filter(|verb| !verb.is_hide_set()).collect();
             if verbs.is_empty() {
                 let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();

@@ -66,6 +66,19 @@ fn old_spellings_mean_what_the_new_ones_do() {
     }
 }
 
+#[test]
+fn common_options_count_on_both_sides_of_the_command() {
+    let parse = |line: &str| {
+        let line = format!("swell {line}");
+        let words = crate::common_options_last(&Cli::command(), line.split(' ').map(Into::into));
+        Cli::try_parse_from(words).map(|cli| format!("{cli:?}")).map_err(|error| error.kind())
+    };
+    let behind = parse("release sign r --key a --key b --key c --dir fleet --json");
+    assert!(behind.is_ok());
+    assert_eq!(parse("--key a --dir fleet --json release --key=b sign r --key c"), behind);
+    assert_eq!(parse("--agent a status --agent b"), Err(clap::error::ErrorKind::ArgumentConflict));
+}
+
 fn visit(command: &Command, each: &mut impl FnMut(&Command, &Arg)) {
     for subcommand in command.get_subcommands() {
         subcommand.get_arguments().for_each(|arg| each(subcommand, arg));

@@ -348,13 +348,21 @@ impl Client {
 
     fn unreachable(socket: &Path, error: &std::io::Error) -> ClientError {
         use std::io::ErrorKind;
+        use std::os::unix::fs::FileTypeExt;
+        let is_other_file = socket.metadata().is_ok_and(|found| !found.file_type().is_socket());
         let socket = socket.display();
         match error.kind() {
+            _ if is_other_file => ClientError::new(
+                ClientErrorKind::NotRunning,
+                "the agent cannot be reached",
+                format!("{socket} is not a socket"),
+                "name the file agent.sock in the agent's data folder",
+            ),
             ErrorKind::NotFound => ClientError::new(
                 ClientErrorKind::NotRunning,
                 "no agent is running here",
                 format!("there is no socket {socket}"),
-                "start it with `swell join` or `swell agent --config agent.toml`, or name its socket with --socket, or another machine with --agent ssh://HOST",
+                "name your fleet's directory with --dir, a socket with --socket, or a machine with --agent ssh://HOST; `swell join` or `swell agent --config agent.toml` starts an agent here",
             ),
             ErrorKind::ConnectionRefused => ClientError::new(
                 ClientErrorKind::NotRunning,

@@ -83,16 +83,18 @@ pub(crate) fn find_nodes(
     bundle: &FleetBundle,
     directory: &FleetDirectory,
 ) -> Result<Vec<NodeId>, Problem> {
-    let member = |text: &str, expected: String| {
+    let member = |text: &str| {
         let admitted = Admitted::read(directory)?;
         let members = bundle
             .census()
             .into_iter()
             .flat_map(|census| &census.members)
             .map(|member| Named::of(member.node, &admitted));
-        find(text, members, "member")
-            .map(|found| found.node)
-            .map_err(|problem| Problem::usage(problem.what, problem.why, expected))
+        find(text, members, "member").map(|found| found.node).map_err(|problem| {
+            let todo =
+                format!("{}; for a new machine, all that `swell identity` prints as its id", problem.todo);
+            Problem::usage(problem.what, problem.why, todo)
+        })
     };
-    texts.iter().map(|text| parse_node(text).or_else(|expected| member(text, expected))).collect()
+    texts.iter().map(|text| parse_node(text).or_else(|_| member(text))).collect()
 }

@@ -5,7 +5,7 @@ use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::pin::{Machines, Pin};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::clock::unix_seconds;
-use groundswell_units::formatting::{truncated_list, when};
+use groundswell_units::formatting::{shell_word, truncated_list, when};
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
@@ -79,16 +79,13 @@ impl Wording {
 
 /// The command that lifts a pin, in backticks.
 pub fn unpin_command(pin: &Pin, wording: &Wording) -> String {
-    let is_plain =
-        |word: &str| word.chars().all(|letter| letter.is_alphanumeric() || "-_./".contains(letter));
     let component = pin.component.as_ref().map(|component| format!(" {component}")).unwrap_or_default();
     let machines = match &pin.machines {
         Machines::One(node) => {
-            let name = wording.names.name(node).filter(|name| is_plain(name));
+            let name = wording.names.name(node).filter(|name| shell_word(name) == *name);
             format!(" --machine {}", name.map_or_else(|| node.short(), str::to_owned))
         }
-        Machines::Ring(ring) if is_plain(ring) => format!(" --ring {ring}"),
-        Machines::Ring(ring) => format!(" --ring '{}'", ring.replace('\'', r"'\''")),
+        Machines::Ring(ring) => format!(" --ring {}", shell_word(ring)),
         Machines::All => String::new(),
     };
     format!("`swell unpin{component}{machines}`")

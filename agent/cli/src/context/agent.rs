@@ -21,10 +21,11 @@ const AGENT_VARIABLE: &str = "SWELL_AGENT";
 const DATA_SOCKET: &str = "data/agent.sock";
 const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
 /// The value of `--agent` with which no agent is asked.
-const NO_AGENT: &str = "none";
+pub(super) const NO_AGENT: &str = "none";
 /// In the fleet directory: one line, as for `--agent`.
 const ADDRESS_FILE: &str = "agent.address";
 const ADDRESS_BYTES_MAX: usize = 4_096;
+const OTHER_MEMBER: &str = "--agent names another member, and `swell fleet agent AGENT` remembers it";
 
 /// Where the choice of an agent came from, from the least deliberate to the most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,13 +67,16 @@ impl Address {
         }
     }
 
+    fn socket(&self) -> Option<&Path> {
+        match self {
+            Self::Socket(path) => Some(path),
+            Self::Written(agent) => (agent.contains('/') && !agent.contains("://")).then(|| Path::new(agent)),
+        }
+    }
+
     /// The text that means this agent from any working directory. `None` if that would be too long for a socket.
     fn absolute(&self) -> Option<String> {
-        let path = match self {
-            Self::Socket(path) => path,
-            Self::Written(agent) if agent.contains('/') && !agent.contains("://") => Path::new(agent),
-            Self::Written(agent) => return Some(agent.trim().to_owned()),
-        };
+        let Some(path) = self.socket() else { return Some(self.to_string().trim().to_owned()) };
         let path = std::path::absolute(path).ok().filter(|path| SocketAddr::from_pathname(path).is_ok())?;
         path.into_os_string().into_string().ok()
     }
@@ -96,6 +100,13 @@ fn usual_socket() -> PathBuf {
 pub fn local_socket(context: &Context) -> PathBuf {
     let named = context.args.socket.clone().or_else(|| variable(SOCKET_VARIABLE).map(PathBuf::from));
     named.unwrap_or_else(usual_socket)
+}
+
+/// The error for an agent that does not go with the fleet directory.
+pub(crate) fn other_fleet() -> CliError {
+    let why = "it belongs to another fleet than the fleet directory";
+    let todo = "name another --agent or --dir; $SWELL_SOCKET and $SWELL_AGENT choose an agent too";
+    CliError::new(Code::Refused, "cannot use this agent", why, todo)
 }
 
 impl Context {
@@ -140,19 +151,45 @@ impl Context {
             (address, AgentSource::Remembered) if self.client.get().is_none() => {
                 let client = self.connect_to_member(&address).map_err(|error| CliError {
                     what: format!(
-                        "cannot use {address}, which {} remembers",
+                        "cannot use {address}, which the directory {} remembers",
                         self.directory.path().display()
                     ),
-                    todo: format!(
-                        "{}; --agent names another member, and `swell fleet agent AGENT` remembers it",
-                        error.todo
-                    ),
+                    todo: match address.socket().is_some() && error.code == Code::Unreachable {
+                        true => format!("start that agent, or run this as its user; {OTHER_MEMBER}"),
+                        false => format!("{}; {OTHER_MEMBER}", error.todo),
+                    },
                     ..error
                 })?;
                 Ok(self.client.get_or_init(|| client).clone())
             }
+            (address, AgentSource::ThisMachine) => {
+                self.refuse_missing_directory()?;
+                self.connect_once(&address)
+            }
             (address, _) => self.connect_once(&address),
         }
+    }
+
+    /// For a command that makes the fleet directory if it is not there.
+    pub fn daemon_for_new_directory(&self) -> Result<Daemon, CliError> {
+        match self.directory.path().exists() {
+            true => self.daemon(),
+            false => Daemon::new(self.connect_once(&self.find_agent(Scope::Fleet)?.0)?),
+        }
+    }
+
+    /// After a mistyped `--dir`, the agent of this machine would answer in place of the remembered one.
+    fn refuse_missing_directory(&self) -> Result<(), CliError> {
+        if !self.is_directory_named() || self.directory.path().exists() {
+            return Ok(());
+        }
+        let why = format!("{} does not exist", self.directory.path().display());
+        Err(CliError::new(
+            Code::NotFound,
+            "cannot use the fleet directory",
+            why,
+            "check the path after --dir",
+        ))
     }
 
     /// The agent for a command about one machine. That is never the remembered one, which may be anywhere.
@@ -204,6 +241,10 @@ impl Context {
         Ok(self.find_agent(Scope::Fleet)?.1 != AgentSource::ThisMachine || usual_socket().exists())
     }
 
+    pub fn uses_remembered_agent(&self) -> bool {
+        matches!(self.find_agent(Scope::Fleet), Ok((_, AgentSource::Remembered)))
+    }
+
     /// A function that logs in anew, as after ssh has ended.
     pub fn reconnector(&self) -> impl Fn() -> Option<Client> + Send + Sync + use<> {
         let address = self.find_agent(Scope::Fleet).ok().map(|(address, _)| address);
@@ -240,8 +281,7 @@ impl Context {
         if !self.directory.bundle_path().exists() || self.directory.read_bundle()?.fleet() == agent.fleet {
             return Ok(());
         }
-        let why = "it belongs to another fleet than the fleet directory";
-        Err(CliError::new(Code::Refused, "cannot use this agent", why, "name another --agent or --dir"))
+        Err(other_fleet())
     }
 
     fn address_file(&self) -> PathBuf {

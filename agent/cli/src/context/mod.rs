@@ -12,7 +12,9 @@ use groundswell_explain::Wording;
 use groundswell_protocol::node::status::Status;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_units::formatting::shell_word;
 
+pub(crate) use self::agent::other_fleet;
 pub use self::agent::{AgentSource, local_socket};
 pub use self::keys::read_passphrase;
 use crate::failure::{CliError, Code};
@@ -89,6 +91,21 @@ impl Context {
         self.args.dir.is_some()
     }
 
+    /// The line that suggests `swell COMMAND`, with the options that keep it on this fleet and this agent.
+    pub fn next(&self, command: &str) -> String {
+        let CommonArgs { agent, socket, .. } = &self.args;
+        let agent =
+            agent.as_deref().filter(|agent| *agent != agent::NO_AGENT).map(|agent| option("--agent", agent));
+        let socket = socket.as_ref().map(|path| option("--socket", path));
+        let agent = agent.or(socket).unwrap_or_default();
+        self.screen.faint(&format!("next: swell {command}{}{agent}", self.directory_option())) + "\n"
+    }
+
+    /// ` --dir DIR`, if it was given.
+    pub fn directory_option(&self) -> String {
+        self.args.dir.as_ref().map(|path| option("--dir", path)).unwrap_or_default()
+    }
+
     /// The names of machines, as far as the fleet directory has them.
     pub fn names(&self) -> Admitted {
         Admitted::read(&self.directory).unwrap_or_default()
@@ -112,6 +129,16 @@ impl Context {
         let why = "this command sets up the machine that it runs on";
         Err(CliError::new(Code::Usage, format!("cannot use {option}"), why, todo))
     }
+}
+
+/// ` NAME VALUE`, for a command line that is suggested.
+pub(crate) fn option(name: &str, value: impl AsRef<Path>) -> String {
+    format!(" {name} {}", path_word(value))
+}
+
+/// A path as one word of such a line.
+pub(crate) fn path_word(path: impl AsRef<Path>) -> String {
+    shell_word(&path.as_ref().to_string_lossy())
 }
 
 /// An empty variable counts as unset.

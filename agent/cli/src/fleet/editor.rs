@@ -19,7 +19,7 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
 use super::handover;
-use crate::context::Context;
+use crate::context::{Context, other_fleet};
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::members::Named;
@@ -61,10 +61,7 @@ impl Editor {
         let (mut bundle, status) = (directory.read_bundle()?, daemon.status()?);
         let refuse = |why, todo| Err(CliError::new(Code::Refused, "cannot use this agent", why, todo));
         if status.node.fleet != bundle.fleet() {
-            return refuse(
-                "it belongs to another fleet than the fleet directory",
-                "name another --agent or --dir",
-            );
+            return Err(other_fleet());
         }
         if status
             .membership
@@ -128,10 +125,13 @@ impl Editor {
     /// Counts the machine against its token. Nothing is written before [`Self::change`].
     pub(super) fn use_token(&mut self, applicant: &Applicant) -> Result<(), Problem> {
         if let Some(why) = applicant.problem.or(self.admitted.check(&applicant.request).err()) {
-            let todo = format!(
-                "nobody was admitted; its token is good for {} in all: admit fewer by name, or let the rest join with a new one from `swell fleet token`",
-                count(applicant.request.invitation.machines, "machine")
-            );
+            let todo = match why {
+                BadToken::UsedUp => format!(
+                    "nobody was admitted; its token is good for {} in all: admit fewer by name, or let the rest join with a new one from `swell fleet token`",
+                    count(applicant.request.invitation.machines, "machine")
+                ),
+                _ => "nobody was admitted; let it join with a new token from `swell fleet token`".to_owned(),
+            };
             return Err(Problem::refused(
                 format!("cannot admit {}", applicant.named()),
                 why.to_string(),

@@ -3,7 +3,7 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_release::bundle::FleetBundle;
 
-use crate::context::{AgentSource, Context};
+use crate::context::{AgentSource, Context, other_fleet};
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 
@@ -39,7 +39,11 @@ impl Handover {
 }
 
 pub(super) fn newest(daemon: &Daemon, bundle: FleetBundle) -> Result<FleetBundle, CliError> {
-    bundle.newer_of(&daemon.bundle()?).map_err(|why| {
+    let theirs = daemon.bundle()?;
+    if theirs.fleet() != bundle.fleet() {
+        return Err(other_fleet());
+    }
+    bundle.newer_of(&theirs).map_err(|why| {
             CliError::new(
                 Code::Refused,
                 "the fleet directory and the agent disagree",
@@ -65,11 +69,10 @@ pub(super) fn describe(is_handed_over: bool, context: &Context) -> String {
     if is_handed_over {
         return "the agent has it and spreads it\n".to_owned();
     }
-    let named =
-        context.is_directory_named().then(|| format!(" --dir {}", context.directory.path().display()));
+    let agent = if matches!(context.remembered_agent(), Ok(Some(_))) { "" } else { " --agent AGENT" };
     format!(
-        "only {} has it, and no agent: send it with `swell fleet sync{} --agent AGENT`\n",
+        "only {} has it, and no agent: send it with `swell fleet sync{}{agent}`\n",
         context.directory.bundle_path().display(),
-        named.unwrap_or_default()
+        context.directory_option()
     )
 }

@@ -109,16 +109,20 @@ pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     for key in report.keys.iter().chain([&report.recovery_key]) {
         let _ = writeln!(text, "key     {}", key.display());
     }
+    let dir = context.directory_option();
     text += &match token {
         Ok(token) => format!(
             "\n{}\n\nswell join {token}\n\n{}\n",
             describe(&token),
-            screen.faint(
-                "next: swell fleet admit --agent ssh://HOST; back up the keys, and keep root.key offline"
-            )
+            screen.faint(&format!(
+                "next: swell fleet admit{dir} --agent ssh://HOST; back up the keys, and keep root.key offline"
+            ))
         ),
         Err(problem) => {
-            format!("no token was made: {}\nnext: swell fleet token; keep root.key offline\n", problem.why)
+            format!(
+                "no token was made: {}\nnext: swell fleet token{dir}; keep root.key offline\n",
+                problem.why
+            )
         }
     };
     Ok(CommandOutput::new(text, &report))

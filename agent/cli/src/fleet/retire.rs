@@ -10,6 +10,7 @@ use super::min_agent::MinAgentArgs;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::members::find_nodes;
+use crate::prompt::print_note;
 use crate::screen::CommandOutput;
 
 /// Retires nodes: links to them are refused from then on
@@ -37,5 +38,12 @@ pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput,
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
     let needs = args.least_agent.resolve(before, &handover, &nodes, &context.names())?;
     let change = retire(&mut bundle, &nodes, needs, &keys)?;
-    finish(&bundle, change, &handover, context)
+    let retires_agent = handover.status()?.is_some_and(|agent| nodes.contains(&agent.node.node));
+    let output = finish(&bundle, change, &handover, context)?;
+    if retires_agent && context.uses_remembered_agent() && !context.screen.json {
+        print_note(
+            "note: this retires the machine of the remembered agent: choose another with `swell fleet agent AGENT`",
+        );
+    }
+    Ok(output)
 }

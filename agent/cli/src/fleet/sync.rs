@@ -33,7 +33,7 @@ struct SyncReport {
 
 pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
-    let daemon = context.daemon()?;
+    let daemon = context.daemon_for_new_directory()?;
     let is_first = args.trust_agent && !directory.bundle_path().exists();
     if is_first {
         let bundle = daemon.bundle()?;

@@ -19,7 +19,6 @@ use groundswell_history::audit::dora::{Dora, Figures};
 use groundswell_history::audit::verify::{Verification, Verifier};
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::identity::PublicKey;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
@@ -30,7 +29,7 @@ use groundswell_web::page::report::Report;
 use self::filter::Filter;
 use self::log::Log;
 use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen, literal, table};
+use crate::screen::{CommandOutput, literal, table};
 
 const SHOWN: usize = 50;
 
@@ -211,7 +210,7 @@ pub(crate) fn run(args: &HistoryArgs, context: &Context) -> Result<ExitCode, Cli
             }
             let (verification, _, source) = args.verify(trust, &mut args.log(context)?, context)?;
             screen.print(
-                &CommandOutput::new(verdict(&verification, &source, screen), &verification)
+                &CommandOutput::new(verdict(&verification, &source, context), &verification)
                     .with_success(verification.ok),
             )
         }
@@ -262,6 +261,7 @@ fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError
             latest.drain(..latest.len().saturating_sub(args.entries));
         }
     })?;
+    let names = context.names();
     let row = |one: &Entry| {
         let signers = if one.signed_by.is_empty() {
             String::new()
@@ -274,7 +274,7 @@ fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError
             time,
             one.kind.as_str().to_owned(),
             literal(&one.subject()),
-            literal(&one.what) + &signers,
+            literal(&names.add_names(&one.what)) + &signers,
         ]
     };
     let mut text = table(
@@ -294,7 +294,8 @@ fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError
     Ok(CommandOutput::new(text, &serde_json::json!({ "entries": latest })))
 }
 
-fn verdict(verification: &Verification, source: &str, screen: Screen) -> String {
+fn verdict(verification: &Verification, source: &str, context: &Context) -> String {
+    let (screen, names) = (context.screen, context.names());
     let Verification { entries, documents, head, machines, fault, notes, .. } = verification;
     let mut text = match fault {
         Some(fault) => format!("{} line {}: {}\n", screen.bad("NOT INTACT"), fault.line, fault.why),
@@ -302,7 +303,7 @@ fn verdict(verification: &Verification, source: &str, screen: Screen) -> String 
             "{} {entries} {} by {}, with {} verified against {source}\nhead   {}\n",
             screen.good("intact"),
             if *entries == 1 { "entry" } else { "entries" },
-            machines.iter().map(PublicKey::short).collect::<Vec<_>>().join(", "),
+            machines.iter().map(|node| names.describe(node)).collect::<Vec<_>>().join(", "),
             count(*documents, "signed document"),
             head.map(|head| head.to_string()).unwrap_or_default()
         ),
@@ -337,6 +338,7 @@ fn report(
         bundle: &bundle,
         bundle_source: &source,
         verification: &verification,
+        names: &context.names(),
         scope: &args.filter.describe(),
         entries: &entries,
         dora: &args.dora(&mut log)?,
@@ -344,7 +346,7 @@ fn report(
     };
     out.write(|out| out.write_all(report.html().as_bytes()))?;
     if out.out.as_deref().is_some_and(|path| path != Path::new("-")) {
-        screen.print(&CommandOutput::new(verdict(&verification, &source, screen), &verification))?;
+        screen.print(&CommandOutput::new(verdict(&verification, &source, context), &verification))?;
     }
     Ok(if verification.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -32,6 +32,7 @@ use serde::Serialize;
 
 use crate::agents::{OutdatedAgents, describe_members};
 use crate::clock;
+use crate::context::path_word;
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
@@ -466,8 +467,7 @@ fn build_output(
         text.push_str(&describe_min_agent(answer.needs_agent, answer.left_out, agents, context));
     }
     let emergency = if lane == Lane::Critical { " --key FILE --key EMERGENCY_KEY_FILE" } else { "" };
-    let next = format!("next: swell release sign {}{emergency}", out.display());
-    let _ = writeln!(text, "{}", screen.faint(&next));
+    text += &context.next(&format!("release sign {}{emergency}", path_word(out)));
     CommandOutput::new(text, &answer)
 }
 

@@ -20,7 +20,7 @@ use super::build::{check_jury, describe_min_agent, find_left_out};
 use super::surroundings::Surroundings;
 use super::{known_releases, render_warnings};
 use crate::agents::OutdatedAgents;
-use crate::context::{AgentSource, Context};
+use crate::context::{AgentSource, Context, path_word};
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::screen::CommandOutput;
@@ -126,7 +126,7 @@ pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput,
     if report.left_out > 0 {
         text += &describe_min_agent(needs_agent, report.left_out, agents.as_ref(), context);
     }
-    let _ = writeln!(text, "{}", screen.faint(&format!("next: swell release sign {path}")));
+    text += &context.next(&format!("release sign {}", path_word(&report.directory)));
     Ok(CommandOutput::new(text, &report))
 }
 

@@ -130,8 +130,8 @@ pub(crate) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput
         let pins = obstacles::blocking_pins(&status.node, manifest).into_iter().cloned().collect();
         reports.push(PublishReport { rollout: release.rollout(), published, pins, unwatched, warnings });
     }
-    let next = format!("next: swell rollout explain {}", set.releases()[0].rollout().0.short());
-    Ok(output(format!("{text}{}\n", screen.faint(&next)), &set, &reports))
+    text += &context.next(&format!("rollout explain {}", set.releases()[0].rollout().0.short()));
+    Ok(output(text, &set, &reports))
 }
 
 pub(crate) fn render_unwatched(lines: &[String], screen: Screen) -> String {

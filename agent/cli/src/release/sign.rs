@@ -1,6 +1,5 @@
 //! `swell release sign`: signs a release and prints its review.
 
-use std::fmt::Write;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -14,6 +13,7 @@ use serde::Serialize;
 use super::review::{Inspection, output, render_reviews};
 use super::surroundings::refuse_fatal;
 use crate::context::Context;
+use crate::context::path_word;
 use crate::failure::CliError;
 use crate::screen::CommandOutput;
 
@@ -61,16 +61,15 @@ pub(super) fn run(args: &SignArgs, context: &Context) -> Result<CommandOutput, C
     }
     let reviews = inspection.reviews(&set)?;
     let mut text = render_reviews(&set, &reviews, context.screen, &context.names());
-    let next =
-        match reviews.iter().map(|review| &review.signatures).find(|signatures| !signatures.is_enough()) {
-            None => format!("next: swell release publish {}", args.release.display()),
-            Some(signatures) => format!(
-                "it has {}\nnext: another signer runs {}",
-                signatures.missing().join(", and "),
-                signatures.next_command(&args.release)
-            ),
-        };
-    let _ = writeln!(text, "{}", context.screen.faint(&next));
+    text += &match reviews.iter().map(|review| &review.signatures).find(|signatures| !signatures.is_enough())
+    {
+        None => context.next(&format!("release publish {}", path_word(&args.release))),
+        Some(signatures) => format!(
+            "it has {}\nnext: another signer runs {}\n",
+            signatures.missing().join(", and "),
+            signatures.next_command(&args.release)
+        ),
+    };
     let report =
         |(added, review): (_, Review)| SignReport { added, enough: review.signatures.is_enough(), review };
     let reports: Vec<_> = added.into_iter().zip(reviews).map(report).collect();

@@ -28,7 +28,7 @@ use serde::Serialize;
 
 use self::bundled::LeftBundle;
 use self::component::Component;
-use crate::context::Context;
+use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
 use crate::failure::CliError;
 use crate::options::AudienceArgs;
@@ -323,7 +323,7 @@ impl Fleet {
             (format!("the rollback to {}", set.name()), set.releases()[0].rollout().0.short());
         let default = || format!("{}-rollback-{first}.release", args.component).into();
         let directory: PathBuf = args.out.clone().unwrap_or_else(default);
-        let path = directory.display();
+        let path = path_word(&directory);
         if review.signatures.is_enough() && args.out.is_none() {
             // The prompts may have taken long, and two releases of one sequence stop each other.
             let node = daemon.status()?.node;
@@ -343,15 +343,20 @@ impl Fleet {
             let published: Vec<_> =
                 set.releases().iter().map(|one| (one.rollout(), one.manifest().as_ref())).collect();
             watch_for_twin(daemon, &published)?;
-            let text = format!("{name} is published\nnext: swell rollout explain {first}\n");
+            let text =
+                format!("{name} is published\n") + &self.context.next(&format!("rollout explain {first}"));
             return Ok((text, Outcome::Published { review }));
         }
         set.copy_to(&directory)?;
         let first = match review.signatures.is_enough() {
             true => String::new(),
-            false => format!("it needs more signatures: swell release sign {path} --key FILE\n"),
+            false => format!(
+                "it needs more signatures: swell release sign {path} --key FILE{}\n",
+                self.context.directory_option()
+            ),
         };
-        let text = format!("{name} is saved, not published\n{first}next: swell release publish {path}\n");
+        let text = format!("{name} is saved, not published\n{first}")
+            + &self.context.next(&format!("release publish {path}"));
         Ok((text, Outcome::Saved { directory, review }))
     }
 }

@@ -130,7 +130,7 @@ pub(crate) fn run(verb: ConfigVerb, context: &Context) -> Result<CommandOutput, 
         ConfigVerb::Publish(args) => {
             let WholeArgs { folder, audience, mut how } = *args;
             how.audience = audience.select();
-            Ok(how.publish(&folder.lock(context)?, None)?.output(screen))
+            Ok(how.publish(&folder.lock(context)?, None)?.output(context))
         }
     }
 }
@@ -313,7 +313,7 @@ fn change(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> 
         shown(change.before.as_ref()),
         shown(Some(&change.after))
     );
-    let lines = vec![line + &exceptions(&change.overriding)];
+    let lines = vec![line + &exceptions(&change.overriding, &settings.context)];
     let edit = Edit { files: vec![(overlay, name, change.file)], lines, may_undo: true };
     args.save.save(settings, &edit, context.screen)
 }

@@ -213,7 +213,7 @@ fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let own = |field| overriding(&folder, &overlay, &name, &["flags", key, field]);
     let others: std::collections::BTreeSet<String> =
         ["targeting", "defaultVariant", "state"].into_iter().flat_map(own).collect();
-    let except = exceptions(&Vec::from_iter(others));
+    let except = exceptions(&Vec::from_iter(others), &settings.context);
     let place = if overlay == Overlay::Base { String::new() } else { format!(" in {overlay}") };
     args.save.save(
         settings,

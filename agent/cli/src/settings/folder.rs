@@ -17,6 +17,7 @@ use groundswell_settings::folder::{self, Folder, PUBLISHED_FILE};
 use groundswell_settings::overlay::Overlay;
 
 use crate::context::Context;
+use crate::context::option;
 use crate::failure::{CliError, Code};
 use crate::members::find_nodes;
 use crate::prompt;
@@ -199,6 +200,12 @@ impl FolderArgs {
 impl Settings {
     pub(super) fn published_path(&self) -> PathBuf {
         self.path.join(PUBLISHED_FILE)
+    }
+
+    /// The command that publishes this folder.
+    pub(super) fn publish_command(&self) -> String {
+        let is_found = find_folder().is_ok_and(|found| found == self.path);
+        format!("config publish{}", if is_found { String::new() } else { option("--tree", &self.path) })
     }
 
     pub(super) fn component(&self) -> Result<ComponentName, CliError> {

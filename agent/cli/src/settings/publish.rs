@@ -33,6 +33,7 @@ use serde::{Deserialize, Serialize};
 use super::folder::Settings;
 use super::waiting::{Outcome, wait_for_end};
 use crate::context::Context;
+use crate::context::path_word;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::options::{AudienceArgs, parse_note};
@@ -172,11 +173,14 @@ impl Edit {
 }
 
 /// Goes on a line about a change that these overlays override.
-pub(super) fn exceptions(overlays: &[String]) -> String {
+pub(super) fn exceptions(overlays: &[String], context: &Context) -> String {
     if overlays.is_empty() {
         String::new()
     } else {
-        format!(", EXCEPT where an overlay has its own: {}", truncated_list(overlays, 8))
+        format!(
+            ", EXCEPT where an overlay has its own: {}",
+            context.names().add_names(&truncated_list(overlays, 8))
+        )
     }
 }
 
@@ -195,6 +199,7 @@ impl SaveArgs {
         edit: &Edit,
         screen: Screen,
     ) -> Result<CommandOutput, CliError> {
+        let (context, publish) = (settings.context.clone(), settings.publish_command());
         let before = settings.check();
         let mut old = Vec::new();
         for (overlay, name, file) in &edit.files {
@@ -230,14 +235,8 @@ impl SaveArgs {
         let published =
             published.map_err(|error| CliError { todo: format!("{}; {fate}", error.todo), ..error })?;
         match &published {
-            Some(report) => text += &report.render(screen),
-            None => {
-                text += &format!(
-                    "{}{}\n",
-                    render_warnings(&warnings, screen),
-                    screen.faint("next: swell config publish")
-                );
-            }
+            Some(report) => text += &report.render(&context),
+            None => text += &(render_warnings(&warnings, screen) + &context.next(&publish)),
         }
         text.extend(has_failed.then(|| format!("{fate}\n")));
         let json = serde_json::json!({ "changes": edit.lines, "warnings": warnings, "published": published });
@@ -246,28 +245,29 @@ impl SaveArgs {
 }
 
 impl PublishReport {
-    pub(super) fn output(&self, screen: Screen) -> CommandOutput {
-        CommandOutput::new(self.render(screen), self).with_success(self.is_success())
+    pub(super) fn output(&self, context: &Context) -> CommandOutput {
+        CommandOutput::new(self.render(context), self).with_success(self.is_success())
     }
 
     fn is_success(&self) -> bool {
         self.stopped_why.is_none() && (!self.has_waited || self.ending.is_some())
     }
 
-    fn render(&self, screen: Screen) -> String {
+    fn render(&self, context: &Context) -> String {
+        let screen = context.screen;
         let Published { component, version, rollout, select, .. } = &self.release;
-        let explain = format!("swell rollout explain {}", rollout.0.short());
+        let explain = format!("rollout explain {}", rollout.0.short());
         let (state, next) = match (&self.unsigned, &self.stopped_why, self.ending) {
             (Some(path), ..) => (
                 "needs more signatures".to_owned(),
-                Some(format!("swell release sign {} --key FILE", path.display())),
+                Some(format!("release sign {} --key FILE", path_word(path))),
             ),
             (_, Some(why), _) => (screen.bad(&format!("was stopped: {why}")), Some(explain)),
             (.., Some(Ending::Done)) => (screen.good("is done"), None),
             (.., Some(_)) => ("was overtaken by a later release".to_owned(), None),
             _ => ("published".to_owned(), Some(explain)),
         };
-        let next = next.map(|next| screen.faint(&format!("next: {next}")) + "\n").unwrap_or_default();
+        let next = next.map(|next| context.next(&next)).unwrap_or_default();
         format!(
             "{}{} {state}\n{next}",
             render_warnings(&self.warnings, screen) + &render_unwatched(&self.unwatched, screen),

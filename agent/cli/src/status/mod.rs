@@ -82,8 +82,27 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
         true => daemon.request(async |client| client.rollouts().await).unwrap_or_default(),
         false => Vec::new(),
     };
-    let text = render(&status, &history, &context.wording(&status.node), args.all, screen);
+    let mut text = render(&status, &history, &context.wording(&status.node), args.all, screen);
+    text.extend(
+        differing_directory(&status.node, context).map(|why| format!("{} {why}\n", screen.warn("warning:"))),
+    );
     Ok(CommandOutput::new(text, &status))
+}
+
+/// Says so if the fleet directory is of another fleet, or has a change that this agent lacks.
+fn differing_directory(agent: &Status, context: &Context) -> Option<String> {
+    let (bundle, path) = (context.directory.read_bundle().ok()?, context.directory.path().display());
+    if bundle.fleet() != agent.fleet {
+        return Some(format!("the directory {path} is of another fleet than this agent"));
+    }
+    let (policy, census) =
+        (bundle.newest_policy().version, bundle.census().map_or(0, |census| census.version));
+    (agent.policy > 0 && (policy > agent.policy || census > agent.census)).then(|| {
+        let sync = format!("swell fleet sync{}", context.directory_option());
+        format!(
+            "the directory {path} is ahead, with policy {policy} and census {census}: `{sync}` sends them"
+        )
+    })
 }
 
 fn render(

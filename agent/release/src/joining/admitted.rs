@@ -47,6 +47,25 @@ impl Admitted {
         self.name(node).map_or_else(|| node.short(), str::to_owned)
     }
 
+    /// Adds names to the short ids in a sentence that was written without them, as those of the history are.
+    pub fn add_names(&self, text: &str) -> String {
+        let describe = |word: &str| {
+            let mut bounds = [[0; 32], [0xff; 32]];
+            let start: [u8; 4] =
+                u32::from_str_radix(word, 16).ok().filter(|_| word.len() == 8)?.to_be_bytes();
+            bounds.iter_mut().for_each(|bound| bound[..4].copy_from_slice(&start));
+            let mut found = self.0.range(PublicKey(bounds[0])..=PublicKey(bounds[1]));
+            let (node, _) = found.next()?;
+            found.next().is_none().then(|| self.describe(node))
+        };
+        let is_gap = |letter: char| !letter.is_alphanumeric();
+        let name = |part: &str| {
+            let (word, gap) = part.split_at(part.trim_end_matches(is_gap).len());
+            describe(word).map_or_else(|| part.to_owned(), |name| name + gap)
+        };
+        text.split_inclusive(is_gap).map(name).collect()
+    }
+
     /// Whether the token is still good for this machine, which is not a member.
     pub fn check(&self, Request { machine, invitation, .. }: &Request) -> Result<(), BadToken> {
         let uses_it = |entry: &&Entry| entry.token == invitation.key;
@@ -80,5 +99,25 @@ impl Admitted {
         for (node, entry) in &other.0 {
             self.0.entry(*node).or_insert_with(|| entry.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_and_unambiguous_short_ids_get_a_name() {
+        let mut twin = [0xcd; 32];
+        twin[31] = 0;
+        let entry = |name: &str| Entry { name: name.to_owned(), token: PublicKey([0; 32]), replaces: None };
+        let all = [([0xab; 32], "web-1"), ([0xcd; 32], "db-1"), (twin, "db-2")];
+        let names = Admitted(all.map(|(key, name)| (PublicKey(key), entry(name))).into());
+        assert_eq!(
+            names.add_names("Failed on abababab: é abababab"),
+            "Failed on web-1 (abababab): é web-1 (abababab)"
+        );
+        let unchanged = "ababababab, xabababab, cdcdcdcd, 01234567.";
+        assert_eq!(names.add_names(unchanged), unchanged);
     }
 }

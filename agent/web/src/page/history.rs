@@ -27,7 +27,7 @@ pub(super) fn sections(view: &View<'_>) -> Sections {
             badge(Tone::of_state(state), state),
             cell(one.began_unix_ms.map(|began| view.time(began)).unwrap_or_default()),
             cell(took.filter(|ms| *ms > 0).map(span).unwrap_or_default()),
-            cell(one.stopped_why.as_deref().unwrap_or(&one.note)),
+            cell(view.wording.names.add_names(one.stopped_why.as_deref().unwrap_or(&one.note))),
         ]
     };
     let rollouts = titled(
@@ -50,7 +50,7 @@ pub(super) fn entry_table<'a>(
     let row = |one: &Entry| {
         let subject =
             one.rollout.map_or_else(|| cell(one.subject()), |id| view.rollout_link(id, one.subject()));
-        let what = html! { (one.what) @if !one.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&one.signed_by)) "." } } };
+        let what = html! { (view.wording.names.add_names(&one.what)) @if !one.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&one.signed_by)) "." } } };
         [
             html! { @if one.late { "by " } (view.time(one.unix_ms)) },
             if one.component.is_some() { subject } else { cell("") },

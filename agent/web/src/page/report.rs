@@ -10,6 +10,7 @@ use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::joining::admitted::Admitted;
 use maud::{Markup, html};
 
 use super::parts::{Tone, badge, cell, document, figures, notice, titled};
@@ -22,6 +23,7 @@ pub struct Report<'a> {
     pub verification: &'a Verification,
     /// Which entries were chosen, in words.
     pub scope: &'a str,
+    pub names: &'a Admitted,
     pub entries: &'a [Entry],
     pub dora: &'a [Figures],
     pub made_unix_s: u64,
@@ -31,8 +33,8 @@ fn time(entry: &Entry) -> String {
     format!("{}{}", if entry.late { "by " } else { "" }, utc(entry.unix_ms / 1000))
 }
 
-fn signed(entry: &Entry) -> Markup {
-    html! { (entry.what) @if !entry.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&entry.signed_by)) "." } } }
+fn signed(entry: &Entry, names: &Admitted) -> Markup {
+    html! { (names.add_names(&entry.what)) @if !entry.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&entry.signed_by)) "." } } }
 }
 
 impl Report<'_> {
@@ -53,7 +55,7 @@ impl Report<'_> {
             titled(
                 title,
                 &["Time", "Entry", "What"],
-                entries.map(|entry| [cell(time(entry)), cell(entry.number), signed(entry)]),
+                entries.map(|entry| [cell(time(entry)), cell(entry.number), signed(entry, self.names)]),
             )
         };
         let body = html! {
@@ -69,7 +71,7 @@ impl Report<'_> {
                 }
                 @for note in &checked.notes { (notice(Tone::Warn, note)) }
                 p {
-                    "It was written by " @for node in &checked.machines { code { (node.short()) } " " }
+                    "It was written by " @for node in &checked.machines { code { (self.names.describe(node)) } " " }
                     "and ends with the hash " code { (checked.head.map(|head| head.to_string()).unwrap_or_default()) }
                     ". This page proves nothing by itself: keep the export with it, and run " code { "swell history verify --head HASH" } "."
                 }
@@ -119,7 +121,7 @@ impl Report<'_> {
                 } else {
                     badge(Tone::of_state(result), result)
                 },
-                html! { @for entry in entries { div { span.soft { "#" (entry.number) " " } (signed(entry)) } } },
+                html! { @for entry in entries { div { span.soft { "#" (entry.number) " " } (signed(entry, self.names)) } } },
             ]
         };
         all.into_iter().map(row).collect()

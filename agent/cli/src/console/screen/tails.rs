@@ -208,7 +208,7 @@ fn summarise_event(event: &Event, model: &Model) -> String {
         }
         Event::Vote { .. } => String::new(),
         _ => {
-            let sentence = describe_event(event);
+            let sentence = model.names.add_names(&describe_event(event));
             let sentence = sentence.trim_end_matches('.');
             if name.is_empty() { sentence.to_owned() } else { format!("{name}: {sentence}") }
         }

@@ -70,7 +70,11 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
         Some((folder, contents)) => {
             restore_directory(directory, &folder.bundle(contents)?, &contents.machines)?;
         }
-        None => restore_directory(directory, &context.daemon()?.bundle()?, &Admitted::default())?,
+        None => restore_directory(
+            directory,
+            &context.daemon_for_new_directory()?.bundle()?,
+            &Admitted::default(),
+        )?,
     }
     if was_lost || !context.has_agent()? {
         return Ok(first_step_done(directory)?);
