@@ -38,7 +38,7 @@ fn commands_find_the_agent_the_keys_and_the_names_in_the_fleet_directory() {
 fn a_change_waits_in_the_bundle_while_the_agent_is_off() {
     let mut fleet = Fleet::of(&["a"]);
     fleet.signal("a", Signal::TERM);
-    fleet.fails("status", 5, "which fleet remembers");
+    fleet.fails("status", 5, "which the directory fleet remembers");
     fleet.fails("fleet rotate @a", 5, "agent.sock");
     let says_how = |text: String| {
         text.lines().last().is_some_and(|line| line.contains("send it with `swell fleet sync"))
