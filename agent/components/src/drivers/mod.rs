@@ -1,7 +1,7 @@
 //! A driver for each kind of component, each in its own folder, and the list from which they are picked.
 //!
-//! A version has one driver for what it installs, and one for what it runs, if it runs anything. A driver sees its
-//! component through a [`Site`], and can neither start nor stop its processes.
+//! A version has every driver that `handles` it: for its files, for what else it installs, and for what it runs.
+//! A driver sees its component through a [`Site`], and can neither start nor stop its processes.
 
 mod agent;
 mod boot;

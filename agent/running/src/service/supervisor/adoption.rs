@@ -74,6 +74,7 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Takes over what the record names. What else an earlier agent has left is stopped or closed.
     pub(super) async fn adopt(&mut self) {
         let record = fs::read(self.directory.join(FILE))
             .ok()
