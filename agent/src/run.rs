@@ -202,10 +202,9 @@ pub(crate) fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> Exi
     ExitCode::from(NOT_EXECUTED)
 }
 
-pub(crate) fn model_proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
+pub(crate) fn proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
     let server: Vec<String> = server.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let ended =
-        groundswell_running::model::proxy::run(&server).inspect_err(|error| service::print_error(error));
+    let ended = groundswell_proxy::process::run(&server).inspect_err(|error| service::print_error(error));
     ExitCode::from(ended.unwrap_or(NOT_EXECUTED))
 }
 

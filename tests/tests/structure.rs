@@ -34,7 +34,7 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 25] = [
+const LAYERS: [&str; 26] = [
     "protocol",
     "delta",
     "agent/units",
@@ -55,6 +55,7 @@ const LAYERS: [&str; 25] = [
     "agent/network",
     "agent/reporting",
     "agent/running",
+    "agent/proxy",
     "agent/measuring",
     "agent/components",
     "agent/lab",

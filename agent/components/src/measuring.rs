@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use groundswell_measuring::{Channels, Demand, Load, Machine, ModelLog, Owner, Subject};
+use groundswell_measuring::{Channels, Demand, Load, Machine, Owner, Subject};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::measure::Measurement;
 use groundswell_protocol::trust::names::ComponentName;
@@ -27,7 +27,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Measuring {
     generation: u64,
     probes: ProbeLog,
-    model: ModelLog,
     subject: watch::Sender<Option<Arc<Subject>>>,
     task: JoinHandle<()>,
 }
@@ -40,7 +39,6 @@ impl Measuring {
         statuses: Arc<Statuses>,
         machine: Arc<Machine>,
         demand: watch::Receiver<Demand>,
-        model: ModelLog,
     ) -> (Self, watch::Receiver<Option<Load>>) {
         let (subject, probes, (load, loads)) =
             (watch::Sender::new(None), ProbeLog::default(), watch::channel(None));
@@ -52,11 +50,10 @@ impl Measuring {
             demand,
             overview: supervisor.overview(),
             probes: probes.clone(),
-            model: model.clone(),
             owner: Box::new(Measured { statuses, outbox: installed.outbox().clone() }),
             load,
         }));
-        (Self { generation: 0, probes, model, subject, task }, loads)
+        (Self { generation: 0, probes, subject, task }, loads)
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -70,7 +67,6 @@ impl Measuring {
     /// Discards the round that is under way, and all baselines. Measuring goes on once the current job is done.
     pub(crate) fn interrupt(&mut self) {
         self.generation += 1;
-        self.model.clear();
         self.subject.send_replace(None);
     }
 
@@ -112,7 +108,7 @@ impl Measuring {
             definition: definition.clone(),
             is_released: version.is_released,
             is_agent: false,
-            has_proxy: false,
+            proxy: None,
             uses_gpus: definition.resources.gpu_memory.is_some(),
             program: version.probe_program(&supervisor.own_ports()),
             container: None,

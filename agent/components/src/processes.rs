@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::decryption::plain_files;
-use crate::drivers::{Drivers, Site};
+use crate::drivers::{Drivers, Site, until_serving};
 use crate::error::{WorkError, blocking};
 use crate::exits::Exits;
 use crate::given::GivenSettings;
@@ -387,26 +387,32 @@ impl Processes {
 }
 
 async fn wait_until_ready(site: &Site<'_>, version: &Version) -> Result<(), ServiceError> {
-    site.supervisor().wait_until_running().await?;
-    let Ready::Probe { probe, within } = &version.definition.ready else { return Ok(()) };
-    let mut probe = ProbeRun::unmeasured(site, version, Probe { failure_threshold: 1, ..probe.clone() });
-    let mut why = "its probe gave no answer".to_owned();
-    let mut alive = std::pin::pin!(site.supervisor().watch_current(*within));
-    loop {
-        tokio::select! {
-            report = probe.next() => match report.health {
-                Health::Healthy => return Ok(()),
+    let (supervisor, definition) = (site.supervisor(), &version.definition);
+    supervisor.wait_until_running().await?;
+    let (within, mut why) = (definition.ready.within(), "its probe gave no answer".to_owned());
+    let ready = async {
+        until_serving(supervisor, definition, &mut why).await;
+        let Ready::Probe { probe, .. } = &definition.ready else { return };
+        let mut probe = ProbeRun::unmeasured(site, version, Probe { failure_threshold: 1, ..probe.clone() });
+        loop {
+            let report = probe.next().await;
+            match report.health {
+                Health::Healthy => return,
                 Health::Unhealthy => why = report.note,
                 Health::Unknown => {}
-            },
-            outcome = &mut alive => break outcome?,
+            }
         }
+    };
+    tokio::select! {
+        biased;
+        () = ready => return Ok(()),
+        outcome = supervisor.watch_current(within) => outcome?,
     }
-    if version.definition.runs.has_proxy() {
+    if definition.runs.has_proxy() {
         why += "; it may still load, not listen on ${SWELL_PORT_…}, or not speak plain HTTP";
     }
     let name = format!("{} {}", site.installed().name(), version.name);
-    Err(ServiceError::NotReady { name, within: *within, why })
+    Err(ServiceError::NotReady { name, within, why })
 }
 
 async fn warn_of_lost_state(installed: &mut Installation, version: &Version) {

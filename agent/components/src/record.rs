@@ -9,9 +9,9 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::census::Labels;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::{Definition, Keep};
 use groundswell_release::disk::write_atomic;
-use groundswell_running::model::distribution::Distribution;
 use serde::{Deserialize, Serialize};
 
 use crate::error::WorkError;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use groundswell_api::components::ActionError;
 use groundswell_config::ComponentConfig;
-use groundswell_measuring::{Demand, Machine, ModelLog};
+use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_running::self_update::channel::Launched;
@@ -118,7 +118,6 @@ impl Task {
             (status.overview, status.service_status) =
                 (Some(supervisor.overview()), Some(supervisor.status()));
         });
-        let model_log = ModelLog::default();
         let drivers = Drivers::new(&drivers::Supplies {
             name: &config.name,
             data: &host.data,
@@ -127,10 +126,9 @@ impl Task {
             launched: launched.as_ref(),
             machine: &machine,
             flags: &flags,
-            model_log: &model_log,
         });
         let (measuring, loads) =
-            Measuring::start(&installed, &supervisor, host.statuses, machine, demand.clone(), model_log);
+            Measuring::start(&installed, &supervisor, host.statuses, machine, demand.clone());
         let probes = Probes::new(measuring, demand.clone(), outbox.clone());
         Self {
             component: Lifecycle::new(installed, drivers, Processes::new(supervisor, shutdown), probes),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-use groundswell_release::definition::{Definition, Hook, Port, Ready, SwitchMode, variable_name};
+use groundswell_release::definition::{Definition, Hook, OpenedBy, Port, Ready, SwitchMode, variable_name};
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::runner::{Program, RunnerKind};
 use groundswell_running::service::{
@@ -181,6 +181,18 @@ impl Version {
 
     pub(crate) fn variables(&self) -> &BTreeMap<String, String> {
         &self.variables
+    }
+
+    /// Without the ports of a proxy, which fills in its own for the program.
+    pub(crate) fn service_variables(&self) -> BTreeMap<String, String> {
+        let mut variables = self.variables.clone();
+        let ports = self.definition.ports.iter().filter(|port| port.opened_by == OpenedBy::Agent);
+        for port in ports.filter(|_| self.definition.has_proxy()) {
+            port_variables(&port.name, port.address)
+                .iter()
+                .for_each(|(name, _)| drop(variables.remove(name)));
+        }
+        variables
     }
 
     pub(crate) fn has_hook(&self, hook: Hook) -> bool {

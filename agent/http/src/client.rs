@@ -16,6 +16,7 @@ use hyper::header::HeaderName;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{Body, Stream};
@@ -30,14 +31,23 @@ pub fn send(
     buffer_max: usize,
 ) -> BoxFuture<'static, io::Result<Answer>> {
     Box::pin(async move {
-        let mut builder = http1::Builder::new();
-        // Some small servers know a header only in its usual spelling.
-        builder.title_case_headers(true).max_buf_size(buffer_max).max_headers(HEADERS_MAX);
-        let stream = RequestFirst { stream, has_written: false };
-        let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(with_cause)?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection.with_upgrades()));
+        let (mut sender, connection) = open_http1(stream, buffer_max).await?;
+        let connection = AbortOnDropHandle::new(connection);
         Ok(Answer { response: sender.send_request(request).await.map_err(with_cause)?, connection })
     })
+}
+
+/// Also returns the task that drives the connection.
+pub(crate) async fn open_http1(
+    stream: Box<dyn Stream>,
+    buffer_max: usize,
+) -> io::Result<(http1::SendRequest<Body>, JoinHandle<hyper::Result<()>>)> {
+    let mut builder = http1::Builder::new();
+    // Some small servers know a header only in its usual spelling.
+    builder.title_case_headers(true).max_buf_size(buffer_max).max_headers(HEADERS_MAX);
+    let stream = RequestFirst { stream, has_written: false };
+    let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(with_cause)?;
+    Ok((sender, tokio::spawn(connection.with_upgrades())))
 }
 
 /// Reads nothing before the request has begun. hyper refuses an answer that is there first, as that of `nc` may be.
@@ -117,7 +127,7 @@ impl Answer {
 
 /// hyper's own words name only the step that failed.
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
-fn with_cause(error: hyper::Error) -> io::Error {
+pub(crate) fn with_cause(error: hyper::Error) -> io::Error {
     io::Error::other(error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")))
 }
 

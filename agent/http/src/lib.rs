@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`client`] | one request over any stream |
+//! | [`connection`] | many requests over one, in HTTP/1 or HTTP/2, for a proxy |
 //! | [`post`], [`tls`], [`secret`] | a request to a configured URL, with its proxy, authorities and secrets |
 //! | [`server`] | accepts connections, answers them within limits, and ends them in order |
 //! | [`budget`] | the memory that a listener may give to requests and answers |
@@ -12,6 +13,7 @@
 
 pub mod budget;
 pub mod client;
+pub mod connection;
 pub mod post;
 pub mod secret;
 pub mod server;

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream, unix};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -29,6 +29,11 @@ use crate::{Body, Stream};
 const GRACE: Duration = Duration::from_secs(2);
 /// After a failed accept, for which usually no file descriptor was left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Requests at once on one connection of HTTP/2.
+const STREAMS_MAX: u32 = 1_000;
+/// A client of HTTP/2 is asked this often whether it is there, and has as long to answer.
+const PING_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -159,6 +164,28 @@ pub fn serve_connection(
             () = closing => connection.as_mut().graceful_shutdown(),
         }
         let _ = connection.await;
+    })
+}
+
+/// The same for a client that begins with HTTP/2. When `closing` ends, it is told to send no further requests.
+pub fn serve_http2(
+    stream: Box<dyn Stream>,
+    limits: Limits,
+    handler: Handler,
+    closing: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let service = service_fn(move |request| handler.answer(request).map(Ok::<_, Infallible>));
+        let mut builder = http2::Builder::new(TokioExecutor::new());
+        builder.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_EVERY);
+        builder.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(limits.buffer);
+        builder.max_header_list_size(u32::try_from(limits.buffer).unwrap_or(u32::MAX));
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        tokio::select! {
+            _ = &mut connection => return,
+            () = closing => connection.as_mut().graceful_shutdown(),
+        }
+        let _ = timeout(limits.head_time, connection).await;
     })
 }
 

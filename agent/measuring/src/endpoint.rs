@@ -197,7 +197,7 @@ mod tests {
             version: String::new(),
             is_released: true,
             is_agent: false,
-            has_proxy: false,
+            proxy: None,
             uses_gpus: false,
             program: Program::default(),
             container: None,

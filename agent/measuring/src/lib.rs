@@ -9,7 +9,7 @@
 //! | `kernel_files` | reads /proc and /sys |
 //! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
 //! | `custom` | commands and PromQL queries |
-//! | `model` | a model's requests, drift and GPUs |
+//! | `proxy` | what a proxy counts; a model's drift and GPUs |
 //! | `served` | requests and errors of the last 90 days, for the error budget |
 
 #![cfg(target_os = "linux")]
@@ -19,7 +19,7 @@ mod custom;
 mod endpoint;
 pub mod kernel_files;
 mod machine;
-mod model;
+mod proxy;
 mod served;
 mod sockets;
 mod source;
@@ -39,7 +39,7 @@ use tokio::time::Instant;
 pub use cgroup::container_memory;
 pub use custom::read_number;
 pub use machine::Machine;
-pub use model::ModelLog;
+pub use proxy::ProxyLog;
 pub use task::{Channels, Owner, run};
 
 /// What the core says about a component.
@@ -70,8 +70,8 @@ pub struct Subject {
     pub definition: Definition,
     pub is_released: bool,
     pub is_agent: bool,
-    /// A proxy counts its requests.
-    pub has_proxy: bool,
+    /// If a proxy counts its requests.
+    pub proxy: Option<ProxyLog>,
     pub uses_gpus: bool,
     /// Folder, user and environment of commands.
     pub program: Program,

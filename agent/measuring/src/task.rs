@@ -19,7 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::custom::{run_command, run_query};
 use crate::endpoint::{EndpointReader, Request};
-use crate::model::{self, ModelLog};
+use crate::proxy::{self, ProxyReader};
 use crate::served::ServedLog;
 use crate::source::{Findings, Outcome, Source, failure};
 use crate::usage::{self, Usage, share};
@@ -52,7 +52,6 @@ pub struct Channels {
     pub demand: watch::Receiver<Demand>,
     pub overview: watch::Receiver<Overview>,
     pub probes: ProbeLog,
-    pub model: ModelLog,
     pub owner: Box<dyn Owner>,
     pub load: watch::Sender<Option<Load>>,
 }
@@ -104,6 +103,7 @@ struct Session {
     disk: Source<()>,
     gpus: Source<()>,
     endpoint: Source<EndpointReader>,
+    proxy: ProxyReader,
     custom: BTreeMap<Metric, Source<()>>,
     /// When the last round was due, and what it measured.
     last: Option<(Instant, BTreeSet<Metric>)>,
@@ -182,6 +182,7 @@ impl Session {
             disk: Source::default(),
             gpus: Source::default(),
             endpoint: Source::default(),
+            proxy: ProxyReader::default(),
             custom: BTreeMap::new(),
             last: None,
             stop: (stop.clone(), stop.drop_guard()),
@@ -233,12 +234,12 @@ impl Session {
             })
         }));
         let gpus = async {
-            let read = |()| async { ((), model::read_gpus().await) };
+            let read = |()| async { ((), proxy::read_gpus().await) };
             if subject.uses_gpus { self.gpus.sample(patience, read).await } else { Findings::default() }
         };
         let (mut all, disk, endpoint, custom, gpus) = tokio::join!(usage, disk, endpoint, custom, gpus);
-        let of_model = subject.has_proxy.then(|| channels.model.take(&needs.metrics));
-        let more = [disk, endpoint, gpus].into_iter().chain(custom).chain(of_model);
+        let of_proxy = subject.proxy.as_ref().map(|log| self.proxy.read(log, &needs.metrics));
+        let more = [disk, endpoint, gpus].into_iter().chain(custom).chain(of_proxy);
         all.samples.extend(more.flat_map(|findings| findings.samples));
         let restarts = match subject.definition.has_process() {
             true => Ok(Sample::Level(share(restarts.into(), 1))),
@@ -257,7 +258,9 @@ async fn read_endpoint(
     overview: &Overview,
     patience: Duration,
 ) -> Findings {
-    let is_read = |metric: &&Metric| metric.is_from_endpoint() && !model::supplies(subject, metric);
+    let is_read = |metric: &&Metric| {
+        metric.is_from_endpoint() && !proxy::supplies(subject.proxy.as_ref(), subject.uses_gpus, metric)
+    };
     let metrics: Vec<Metric> = needs.metrics.iter().filter(is_read).cloned().collect();
     if metrics.is_empty() {
         *source = Source::default();

@@ -215,9 +215,10 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         plan: request.plan.clone(),
         expires: request.expires,
         note: request.note.clone(),
-        needs_agent: request.needs_agent.max(min_agent_version(
-            new.has_private() || request.definition.is_some() || needs_extensions(&request.plan),
-        )),
+        needs_agent: request
+            .needs_agent
+            .max(min_agent_version(new.has_private()))
+            .max(min_agent_for(definition, &request.plan)),
         left_out,
         definition: request.definition.map(|source| source.text.clone()),
         rolls_back: false,
@@ -291,6 +292,11 @@ fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
 pub fn needs_extensions(plan: &Plan) -> bool {
     let has_gates = !(plan.schedule.is_empty() && plan.rings.is_empty() && plan.unavailable.is_empty());
     !plan.traffic.is_empty() || plan.is_measured() || has_gates || !plan.lane.is_normal()
+}
+
+/// The oldest agent version that can read both.
+pub fn min_agent_for(definition: Option<&Definition>, plan: &Plan) -> AgentVersion {
+    definition.map(Definition::min_agent).unwrap_or_default().max(min_agent_version(needs_extensions(plan)))
 }
 
 /// The oldest agent version that can read the tree.

@@ -73,7 +73,7 @@ fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<Strin
     }
     let has_http = plan.probes.iter().any(|probe| matches!(probe.action, ProbeAction::Http { .. }));
     let why = match definition.filter(|_| !is_settings) {
-        Some(one) if one.runs.has_proxy() => return lines,
+        Some(one) if one.is_counted() => return lines,
         Some(one) if one.ports.is_empty() && !has_http => {
             "the definition has no port: add [ports] and [metrics]"
         }

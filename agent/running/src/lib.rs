@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`service`] | a component's processes and sockets, under systemd or under keepers |
 //! | [`health`] | probes |
-//! | [`model`], [`gpu`] | the proxy before a model's server, and its validation; GPUs |
+//! | [`gpu`] | GPUs |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`notify`], [`own_usage`] | the agent's own process: its service manager, its memory and CPU |
 
@@ -12,7 +12,6 @@
 
 pub mod gpu;
 pub mod health;
-pub mod model;
 pub mod notify;
 pub mod own_usage;
 pub mod self_update;

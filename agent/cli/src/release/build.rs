@@ -16,7 +16,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::members_of;
 use groundswell_release::build::{
-    BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for_tree, needs_extensions,
+    BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for, min_agent_for_tree,
 };
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::contents::name_some;
@@ -135,8 +135,7 @@ pub(crate) fn build_release(
     let required = node.as_ref().map(|node| min_agent_for_requirements(node, &requires)).unwrap_or_default();
     let mut asked = written.as_ref().map(|file| file.plan.clone()).unwrap_or_default();
     asked.lane = args.lane.unwrap_or(asked.lane);
-    let extended = (definition.is_some() || args.encrypt || needs_extensions(&asked))
-        .then_some(AgentVersion::EXTENSIBLE);
+    let extended = Some(min_agent_for(defined, &asked)).max(args.encrypt.then_some(AgentVersion::EXTENSIBLE));
     let needs_agent =
         min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
     let leave_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;

@@ -12,6 +12,7 @@ mod interface;
 mod model;
 mod packages;
 mod program;
+mod proxy;
 mod settings;
 mod site;
 mod unit;
@@ -20,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use groundswell_config::ComponentConfig;
-use groundswell_measuring::{Demand, Machine, ModelLog};
+use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::facts::health::HealthReport;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -32,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::exports::Exports;
 pub(crate) use self::interface::{Driver, Flow, Judgement, Observer, Request, TrialSteps};
+pub(crate) use self::proxy::until_serving;
 pub(crate) use self::site::Site;
 use crate::error::WorkError;
 use crate::flags::Flags;
@@ -47,7 +49,6 @@ pub(crate) struct Supplies<'a> {
     pub(crate) launched: Option<&'a Arc<Launched>>,
     pub(crate) machine: &'a Arc<Machine>,
     pub(crate) flags: &'a Arc<Flags>,
-    pub(crate) model_log: &'a ModelLog,
 }
 
 /// A component has all of them for as long as the agent runs, since its next version may be of another kind.
@@ -67,11 +68,9 @@ impl Drivers {
             Box::new(program::PlainProgram),
             Box::new(unit::Unit),
             Box::new(container::Container::new(from.name.clone(), from.data.to_owned())),
-            Box::new(model::ModelServer::new(
-                from.data.to_owned(),
-                from.model_log.clone(),
-                from.shutdown.clone(),
-            )),
+            Box::new(model::ModelServer::new(from.shutdown.clone())),
+            // What stands before that.
+            Box::new(proxy::Proxy::new(from.data.to_owned(), from.demand.clone())),
         ])
     }
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::Hook;
-use groundswell_running::model::distribution::Distribution;
 use groundswell_running::service::Supervisor;
 use groundswell_running::service::runner::Program;
 

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use async_trait::async_trait;
 use groundswell_delta::{Entry, EntryKind, Tree, TreePath};
-use groundswell_measuring::{Machine, ModelLog};
+use groundswell_measuring::Machine;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
@@ -172,14 +172,8 @@ impl Bench {
         let supervisor = Supervisor::open("web", &self.data, Path::new(OWN_BINARY)).await.unwrap();
         let (machine, demand) =
             (Arc::new(Machine::new(String::new(), None)), watch::Sender::default().subscribe());
-        let (measuring, _) = Measuring::start(
-            &installed,
-            &supervisor,
-            Arc::default(),
-            machine,
-            demand.clone(),
-            ModelLog::default(),
-        );
+        let (measuring, _) =
+            Measuring::start(&installed, &supervisor, Arc::default(), machine, demand.clone());
         let processes = Processes::new(supervisor, CancellationToken::new());
         let drivers = Drivers::only(Box::new(self.driver.clone()));
         Lifecycle::new(installed, drivers, processes, Probes::new(measuring, demand, outbox))

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
@@ -17,6 +16,7 @@ use super::kinds::{KindKeys, Settings, default_opener};
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::mistakes::Mistake;
 use super::needs::{HOW_TO_WRITE, least_version};
+use super::proxy::Passing;
 use super::reload::Reload;
 use super::types::*;
 use super::values::{
@@ -68,17 +68,33 @@ pub(super) struct DefinitionFile {
 
 #[derive(Deserialize)]
 #[serde(try_from = "Value")]
-struct PortFile(SocketAddr, Option<OpenedBy>);
+struct PortFile {
+    address: SocketAddr,
+    opened_by: Option<OpenedBy>,
+    passing: Option<Passing>,
+}
 
 impl TryFrom<Value> for PortFile {
     type Error = String;
 
     fn try_from(value: Value) -> Result<Self, String> {
-        let Value::Table(table) = &value else { return Ok(Self(address(&value)?, None)) };
-        check_fields(table, "a port", &["address", "opened_by"])?;
+        let Value::Table(table) = &value else {
+            return Ok(Self { address: address(&value)?, opened_by: None, passing: None });
+        };
+        check_fields(table, "a port", &["address", "opened_by", "protocol", "proxy_protocol"])?;
+        let address = address(table.get("address").ok_or("the port's `address` is missing")?)?;
+        if table.get("opened_by").and_then(Value::as_str) == Some("proxy") {
+            let passing = value
+                .try_into()
+                .map_err(|_| "`protocol` is \"http\" or \"tcp\", and `proxy_protocol` true or false")?;
+            return Ok(Self { address, opened_by: Some(OpenedBy::Agent), passing: Some(passing) });
+        }
         let opened_by = table.get("opened_by").cloned().map(Value::try_into).transpose();
-        let opened_by = opened_by.map_err(|_| "`opened_by` is \"agent\" or \"program\"")?;
-        Ok(Self(address(table.get("address").ok_or("the port's `address` is missing")?)?, opened_by))
+        let opened_by = opened_by.map_err(|_| "`opened_by` is \"proxy\", \"agent\" or \"program\"")?;
+        if table.contains_key("protocol") || table.contains_key("proxy_protocol") {
+            return Err("`protocol` and `proxy_protocol` need opened_by = \"proxy\"".to_owned());
+        }
+        Ok(Self { address, opened_by, passing: None })
     }
 }
 
@@ -228,12 +244,15 @@ impl DefinitionFile {
         let opener = default_opener(&installs, &runs);
         let mut ports: Vec<_> = self.ports.into_iter().collect();
         ports.sort_by_key(|(_, port)| port.span().start);
+        let proxied = ports.iter().filter_map(|(name, port)| Some((name.clone(), port.get_ref().passing?)));
+        let proxied: BTreeMap<_, _> = proxied.collect();
+        let has_proxy = !proxied.is_empty();
         let ports: Vec<Port> = ports
             .into_iter()
             .map(|(name, port)| Port {
                 name,
-                address: port.get_ref().0,
-                opened_by: port.get_ref().1.unwrap_or(opener),
+                address: port.get_ref().address,
+                opened_by: port.get_ref().opened_by.unwrap_or(opener),
             })
             .collect();
         let mut note = |key: &str, why| mistakes.push((key.to_owned(), why));
@@ -264,7 +283,8 @@ impl DefinitionFile {
             },
             ready: self
                 .ready
-                .and_then(|ready| ready.into_ready(&ports).map_err(|why| note("ready", why)).ok())
+                .or_else(|| has_proxy.then(ReadyFile::default))
+                .and_then(|ready| ready.into_ready(&ports, has_proxy).map_err(|why| note("ready", why)).ok())
                 .unwrap_or_default(),
             live: self
                 .live
@@ -274,6 +294,7 @@ impl DefinitionFile {
                 .and_then(|metrics| name_port(metrics, &ports).map_err(|why| note("metrics", why)).ok()),
             scaling: self.scaling,
             ports,
+            proxied,
             watchdog: self.watchdog.map(|time| time.0),
             grace: self.grace.map(|time| time.0),
             switch: self.switch,
@@ -323,12 +344,15 @@ impl HooksFile {
 }
 
 impl ReadyFile {
-    fn into_ready(self, ports: &[Port]) -> Result<Ready, String> {
+    fn into_ready(self, ports: &[Port], has_proxy: bool) -> Result<Ready, String> {
         let Self { settle, notify, http, tcp, exec, port, within, period, timeout } = self;
-        let within = within.map_or(Duration::from_secs(30), |time| time.0);
+        let within = within.map_or(Ready::WITHIN, |time| time.0);
         match (settle, notify, http.is_some() || tcp || exec.is_some()) {
             (Some(time), false, false) => Ok(Ready::Settle(time.0)),
             (None, true, false) => Ok(Ready::Notify { within }),
+            (None, false, _) if has_proxy && http.is_none() && exec.is_none() => {
+                Ok(Ready::Proxy { must_answer: !tcp, within })
+            }
             (None, false, true) => {
                 let probe = ProbeFile { http, tcp, exec, port, period, timeout, delay: None, failures: None };
                 Ok(Ready::Probe { probe: probe.into_probe(ports, 100)?, within })
@@ -344,7 +368,7 @@ impl ProbeFile {
         let action = match (self.http, self.tcp, self.exec) {
             (Some(path), false, None) => ProbeAction::Http { port: port()?.address.port(), path },
             (None, true, None) if port()?.opened_by == OpenedBy::Agent => {
-                return Err("`tcp` always passes on a port that the agent opens: use `http` or `exec`, or opened_by = \"program\"".to_owned());
+                return Err("`tcp` always passes on a port that the agent or its proxy opens: use `http` or `exec`, or opened_by = \"program\"".to_owned());
             }
             (None, true, None) => ProbeAction::Tcp { port: port()?.address.port() },
             (None, false, Some(command)) => ProbeAction::Exec { command },

@@ -67,7 +67,7 @@ impl Definition {
             (
                 self.instances.max > 1 && is_single,
                 "instances",
-                "several instances need ports that the agent opens",
+                "several instances need ports that the agent opens, or opened_by = \"proxy\"",
             ),
             (cpu_max.is_some() && cpu > cpu_max, "resources.cpu", "`cpu` is above `cpu_max`"),
             (
@@ -93,21 +93,22 @@ impl Definition {
             (self.ports.len() > PORTS_MAX, "ports", "there are more than 16 ports"),
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
         ]);
+        found.extend(self.proxy_contradictions());
         found.extend(self.runs.contradictions(self));
         found.extend(self.installs.contradictions(self));
         found
     }
 
-    /// The path of the readiness probe, if that goes to the first port.
+    /// The path of the readiness probe, if that goes to the first port that the agent opens.
     pub fn ready_path(&self) -> Option<&str> {
         let Ready::Probe { probe, .. } = &self.ready else { return None };
         let ProbeAction::Http { port, path } = &probe.action else { return None };
-        (self.ports.first()?.address.port() == *port).then_some(path)
+        (self.ports.iter().find(|port| port.opened_by == OpenedBy::Agent)?.address.port() == *port)
+            .then_some(path)
     }
 
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
-        let (Ready::Settle(ready) | Ready::Notify { within: ready } | Ready::Probe { within: ready, .. }) =
-            self.ready;
+        let ready = if let Ready::Settle(time) = self.ready { time } else { self.ready.within() };
         let mut folders = self.state.iter().flat_map(|state| &state.folders);
         let mut found = broken(&[
             (

@@ -8,9 +8,10 @@ use std::time::Duration;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
+use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
-use super::{Installs, MetricsEndpoint, Reload, Runs, Scaling};
+use super::{Installs, MetricsEndpoint, Passing, Reload, Runs, Scaling};
 use crate::placeholders::secret_names;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub struct Definition {
     pub environment: BTreeMap<String, String>,
     /// In the order of the file, which is the order of the inherited descriptors.
     pub ports: Vec<Port>,
+    /// By name, those of `ports` that the agent opens for a proxy.
+    pub proxied: BTreeMap<String, Passing>,
     pub instances: Instances,
     pub resources: Resources,
     pub user: Option<String>,
@@ -69,7 +72,13 @@ impl Definition {
 
     /// Time between SIGTERM and SIGKILL.
     pub fn grace(&self) -> Duration {
-        self.grace.unwrap_or(self.runs.default_grace(self.state.is_some()))
+        let for_clients = if self.proxied.is_empty() { Duration::ZERO } else { super::proxy::GRACE };
+        self.grace.unwrap_or(self.runs.default_grace(self.state.is_some()).max(for_clients))
+    }
+
+    /// The first agent that reads it. Earlier ones would refuse a key that they do not know.
+    pub fn min_agent(&self) -> AgentVersion {
+        if self.proxied.is_empty() { AgentVersion::EXTENSIBLE } else { AgentVersion::DEPLOY }
     }
 
     /// Includes the components whose files it reads.
@@ -121,7 +130,7 @@ pub struct Port {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OpenedBy {
-    /// The program inherits the socket, as in sd_listen_fds(3).
+    /// The program or its proxy inherits the socket, as in sd_listen_fds(3).
     Agent,
     Program,
 }
@@ -172,6 +181,23 @@ pub enum Ready {
         probe: Probe,
         within: Duration,
     },
+    /// Its proxy finds it listening, and with `must_answer` gets no server error for `GET /`.
+    Proxy {
+        must_answer: bool,
+        within: Duration,
+    },
+}
+
+impl Ready {
+    pub const WITHIN: Duration = Duration::from_secs(30);
+
+    /// How long a start may take.
+    pub fn within(&self) -> Duration {
+        match self {
+            Self::Settle(_) => Self::WITHIN,
+            Self::Notify { within } | Self::Probe { within, .. } | Self::Proxy { within, .. } => *within,
+        }
+    }
 }
 
 impl Default for Ready {

@@ -26,7 +26,8 @@ pub(super) fn describe_owner(address: SocketAddr) -> String {
 }
 
 pub(super) fn find_owner(port: u16) -> Option<Pid> {
-    let targets: Vec<String> = listeners(port).map(|(_, inode)| format!("socket:[{inode}]")).collect();
+    let targets: Vec<String> =
+        listeners().filter(|(at, _)| at.port() == port).map(|(_, target)| target).collect();
     proc::all_processes()
         .flat_map(|pid| descriptors(pid).map(move |target| (pid, target)))
         .take(DESCRIPTORS_MAX)
@@ -35,25 +36,33 @@ pub(super) fn find_owner(port: u16) -> Option<Pid> {
 
 /// The local addresses with a listener on this port.
 pub(crate) fn listening_addresses(port: u16) -> Vec<SocketAddr> {
-    listeners(port).filter_map(|(ip, _)| Some(SocketAddr::new(ip?, port))).collect()
+    listeners().map(|(at, _)| at).filter(|at| at.port() == port).collect()
 }
 
-/// The sockets that listen on the port: address and inode.
-fn listeners(port: u16) -> impl Iterator<Item = (Option<IpAddr>, String)> {
+/// Where the descendants of a process listen.
+pub fn ports_below(ancestor: Pid) -> Vec<SocketAddr> {
+    let inherited: Vec<String> = descriptors(ancestor).collect();
+    let open = proc::descendants(ancestor).into_iter().flat_map(|(pid, _)| descriptors(pid));
+    let open: Vec<String> = open.take(DESCRIPTORS_MAX).filter(|target| !inherited.contains(target)).collect();
+    listeners().filter_map(|(at, target)| open.contains(&target).then_some(at)).collect()
+}
+
+/// The sockets that listen: their address, and what a descriptor of them links to.
+fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
     ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(move |table| {
         let mut text = Vec::new();
         let read = fs::File::open(table).and_then(|file| file.take(TABLE_MAX).read_to_end(&mut text));
         let text = read.map(|_| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default();
-        text.lines().filter_map(|line| parse_listener(line, port)).collect::<Vec<_>>()
+        text.lines().filter_map(parse_listener).collect::<Vec<_>>()
     })
 }
 
-/// Parses a table line; `None` unless that socket listens on `port`.
-fn parse_listener(line: &str, port: u16) -> Option<(Option<IpAddr>, String)> {
+/// Parses a table line; `None` unless that socket listens.
+fn parse_listener(line: &str) -> Option<(SocketAddr, String)> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-    let (ip, own_port) = fields.get(1)?.split_once(':')?;
-    let listens = u16::from_str_radix(own_port, 16).ok()? == port && *fields.get(3)? == LISTEN;
-    listens.then(|| Some((parse_ip(ip), fields.get(9)?.to_string())))?
+    let (ip, port) = fields.get(1).filter(|_| fields.get(3) == Some(&LISTEN))?.split_once(':')?;
+    let address = SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?);
+    Some((address, format!("socket:[{}]", fields.get(9)?)))
 }
 
 /// An address as the tables hold it: words of 32 bits, each in the machine's own byte order.

@@ -5,8 +5,8 @@ use std::time::Instant;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::measure::{ONE, Unit, Value, words};
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::DriftRule;
-use groundswell_running::model::distribution::Distribution;
 
 use super::drift::{BASELINE_ANSWERS_MIN, DriftWatch};
 use crate::drivers::{Request, Site};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::measure::{ONE, Value};
 use groundswell_release::definition::DriftRule;
 
-use groundswell_running::model::distribution::Distribution;
+use groundswell_proxy::distribution::Distribution;
 
 /// Answers are summed in slices, each of at least this many and an eighth of the rule's time.
 const SLICE_ANSWERS: u64 = 50;

@@ -6,26 +6,23 @@
 //! | `steps` | shadow and A/B, which come before the trial's shares of traffic |
 //! | `baseline`, `drift` | what a version's answers are compared with, and how far they have moved |
 //!
-//! The proxy is a process of its own: see [`groundswell_running::model::proxy`].
+//! The proxy is a process of its own: see [`groundswell_proxy`]. Its driver starts it, and this one talks to it.
 
 mod baseline;
 mod drift;
 mod steps;
 mod validation;
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::join_all;
-use groundswell_measuring::{ModelLog, Subject};
+use groundswell_measuring::{ProxyLog, Subject};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_proxy::control::{Report, Route, Served, ask_all};
 use groundswell_release::definition::{Definition, Model, Runs};
-use groundswell_running::model::control::{Report, Route, Served, exchange};
-use groundswell_running::model::proxy::{PROXY_COMMAND, SETTINGS_VARIABLE, Settings};
 use groundswell_running::service::runner::Program;
-use groundswell_running::service::{OWN_BINARY, ServiceError, Supervisor, expand, own_copy};
+use groundswell_running::service::{ServiceError, Supervisor};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -42,8 +39,7 @@ const ROUND: Duration = Duration::from_secs(1);
 const UNREAD_TO_SHOW: u64 = 20;
 
 pub(super) struct ModelServer {
-    data: PathBuf,
-    log: ModelLog,
+    log: ProxyLog,
     shutdown: CancellationToken,
     /// When the proxies were last asked.
     asked_at: Option<Instant>,
@@ -62,18 +58,26 @@ struct Unjudged {
     /// Counted until the first request for the model.
     other_posts: u64,
     was_asked: bool,
+    /// Requests in a row that its server has refused.
+    refused: u64,
 }
 
 impl Unjudged {
     fn add(&mut self, round: &Report) {
         let answered = round.served.requests.saturating_sub(round.served.errors);
         self.unread = if round.answers.count() > 0 { 0 } else { self.unread.saturating_add(answered) };
+        self.refused = if round.served.requests > 0 { 0 } else { self.refused.saturating_add(round.refused) };
         self.was_asked |= round.served.requests > 0;
         self.other_posts =
             if self.was_asked { 0 } else { self.other_posts.saturating_add(round.other_posts) };
     }
 
     fn describe(&self, model: &Model) -> Option<&'static str> {
+        if self.refused >= UNREAD_TO_SHOW {
+            return Some(
+                "its server refuses every request with a status from 400 to 499, so no answer is judged",
+            );
+        }
         if self.other_posts >= UNREAD_TO_SHOW {
             return Some("clients post only to other paths than its `path`, so no answer is judged");
         }
@@ -101,11 +105,6 @@ fn can_take_steps(supervisor: &Supervisor) -> bool {
     supervisor.share() == Some(0) && has_old_proxy(supervisor)
 }
 
-async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
-    // One that does not answer is starting or has ended, which its probes show.
-    join_all(pids.into_iter().map(|pid| exchange(pid, route))).await.into_iter().flatten().collect()
-}
-
 /// Gives the old version's proxies their route. Returns what the new ones have counted, and what the old ones served.
 async fn collect(supervisor: &Supervisor, mut route: Route) -> (Report, Served) {
     let ([current, previous], mut all, mut of_old) =
@@ -114,6 +113,7 @@ async fn collect(supervisor: &Supervisor, mut route: Route) -> (Report, Served) 
         all.served.merge(&report.served);
         all.answers.merge(&report.answers);
         all.other_posts = all.other_posts.saturating_add(report.other_posts);
+        all.refused = all.refused.saturating_add(report.refused);
         route.to.extend(report.address);
     }
     for report in ask_all(previous, &route).await {
@@ -124,9 +124,9 @@ async fn collect(supervisor: &Supervisor, mut route: Route) -> (Report, Served) 
 }
 
 impl ModelServer {
-    pub(super) fn new(data: PathBuf, log: ModelLog, shutdown: CancellationToken) -> Self {
+    pub(super) fn new(shutdown: CancellationToken) -> Self {
         let (asked_at, steps, unjudged, baseline, scores) = Default::default();
-        Self { data, log, shutdown, asked_at, steps, unjudged, baseline, scores }
+        Self { log: ProxyLog::of_model(), shutdown, asked_at, steps, unjudged, baseline, scores }
     }
 
     fn step_under_way(&self, supervisor: &Supervisor) -> Option<String> {
@@ -153,31 +153,9 @@ impl Driver for ModelServer {
         Ok(Flow::Continue)
     }
 
-    /// The proxy starts the server, and gives it ports of its own.
-    async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
-        let (definition, mut variables) = (&version.definition, version.variables().clone());
-        let Runs::Model { server, model } = &definition.runs else { return Ok(program) };
-        if !model.proxy {
-            return Ok(Program { command: version.command(server, &variables), ..program });
-        }
-        variables.retain(|name, _| !name.starts_with("SWELL_PORT_") && !name.starts_with("SWELL_ADDRESS_"));
-        let plain = definition.environment.iter().filter(|(name, _)| program.environment.contains_key(*name));
-        let expanded = plain.map(|(name, value)| (name.clone(), expand(value, &variables)));
-        let settings = Settings {
-            ports: definition.ports.iter().map(|port| port.name.clone()).collect(),
-            environment: expanded.filter(|(_, value)| value.contains("${SWELL_")).collect(),
-            ready_path: definition.ready_path().map(str::to_owned),
-            answers: model.answers.clone(),
-            // The server needs some of the grace too.
-            finish_within: program.grace.mul_f64(0.9),
-        };
-        let settings =
-            serde_json::to_string(&settings).map_err(|error| WorkError::Failed(error.to_string()))?;
-        program.environment.insert(SETTINGS_VARIABLE.to_owned(), settings);
-        let proxy = own_copy(Path::new(OWN_BINARY), &self.data).await?;
-        let mut command = vec![proxy.display().to_string(), PROXY_COMMAND.to_owned()];
-        command.extend(version.command(server, &variables));
-        Ok(Program { command, is_proxy: true, ..program })
+    async fn program(&self, version: &Version, program: Program) -> Result<Program, WorkError> {
+        let Runs::Model { server, .. } = &version.definition.runs else { return Ok(program) };
+        Ok(Program { command: version.command(server, &version.service_variables()), ..program })
     }
 
     async fn ready(
@@ -202,7 +180,11 @@ impl Driver for ModelServer {
 #[async_trait]
 impl Observer for ModelServer {
     fn measure(&self, _: &Site<'_>, version: &Version, subject: Subject) -> Option<Subject> {
-        Some(Subject { uses_gpus: true, has_proxy: version.definition.runs.has_proxy(), ..subject })
+        Some(Subject {
+            uses_gpus: true,
+            proxy: version.definition.runs.has_proxy().then(|| self.log.clone()),
+            ..subject
+        })
     }
 
     /// Collects what the proxies have counted, and acts on it.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use groundswell_protocol::measure::{ONE, Unit, Value, words};
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_proxy::control::{Copies, Route, Served};
 use groundswell_release::definition::{Ab, Model, Shadow};
-use groundswell_running::model::control::{Copies, Route, Served};
 use tokio::time::Instant;
 
 use crate::shares::Shares;

@@ -2,10 +2,10 @@
 
 use groundswell_measuring::read_number;
 use groundswell_protocol::measure::{Unit, Value, words};
+use groundswell_proxy::model::validating::{Score, score};
 use groundswell_release::definition::validation::{Case, read_cases};
 use groundswell_release::definition::{Answers, Port, Validation, ValidationBy};
 use groundswell_running::health::{ProbeTarget, note, read_output};
-use groundswell_running::model::validating::{Score, score};
 use groundswell_running::service::{OWN_BINARY, Supervisor, connect_address, port_variables};
 use tokio_util::sync::CancellationToken;
 

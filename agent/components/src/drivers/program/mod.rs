@@ -18,7 +18,7 @@ impl Driver for PlainProgram {
 
     async fn program(&self, version: &Version, program: Program) -> Result<Program, WorkError> {
         let Runs::Program(words) = &version.definition.runs else { return Ok(program) };
-        Ok(Program { command: version.command(words, version.variables()), ..program })
+        Ok(Program { command: version.command(words, &version.service_variables()), ..program })
     }
 }
 

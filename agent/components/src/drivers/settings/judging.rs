@@ -153,8 +153,7 @@ impl ReaderWatch {
         let mut subject = Arc::unwrap_or_clone(status.subject.clone()?);
         let restarts = self.watched.as_ref().and_then(|all| all.get(&name).copied());
         subject.reader = Some((name, restarts.unwrap_or_else(|| status.service().restarts)));
-        // What a reader's proxy counts goes to the reader alone.
-        (subject.definition.scaling, subject.has_proxy) = (None, false);
+        subject.definition.scaling = None;
         // The commands come from the plan of the settings, so they get none of the reader's rights or secrets.
         (subject.program, subject.is_released) = (own.program.clone(), own.is_released);
         let ports = subject.own_ports.iter().flat_map(|port| port_variables(&port.name, port.address));

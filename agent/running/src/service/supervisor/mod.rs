@@ -371,9 +371,11 @@ async fn watch_start(
             .iter()
             .any(|line| line.contains("ddress already in use") || line.contains("EADDRINUSE"));
         if finds_port_taken && service.program.is_proxy {
-            exit.push_str("; a model's server must listen on ${SWELL_PORT_…}, not on a fixed port");
+            exit.push_str("; it opens a fixed port, and must listen on $PORT, or a model on ${SWELL_PORT_…}");
         } else if finds_port_taken && service.inherited_ports().next().is_some() {
-            exit.push_str("; if it opens its own port, write opened_by = \"program\", and no `listen`");
+            exit.push_str(
+                "; if it opens its own port, write opened_by = \"proxy\" or \"program\", and no `listen`",
+            );
         }
         ServiceError::EndedEarly { name, exit, last_lines }
     })

@@ -11,7 +11,7 @@ use hyper::Request;
 use hyper::header::{CONTENT_TYPE, HOST};
 use tokio::time::Instant;
 
-use super::client::fetch;
+use crate::upstream::Upstream;
 
 /// Keeps a request out of what the proxy counts and routes.
 pub(super) const VALIDATION_HEADER: &str = "x-swell-validation";
@@ -63,7 +63,8 @@ async fn ask(to: SocketAddr, case: &Case, answers: &Answers) -> Result<Option<Ou
         .header(VALIDATION_HEADER, "1")
         .body(Body::from(case.request.to_string()));
     let request = request.map_err(|error| error.to_string())?;
-    let (status, body) = fetch(to, request, ANSWER_MAX).await.map_err(|error| error.to_string())?;
+    let (status, body) =
+        Upstream::new(to, None).fetch(request, ANSWER_MAX).await.map_err(|error| error.to_string())?;
     match status.is_success() {
         true => Ok(case.judge(&answers.read(&body), answers)),
         false => Err(format!("POST {path} has status {status}")),

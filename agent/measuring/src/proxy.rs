@@ -1,14 +1,13 @@
-//! The metrics that a model has without an endpoint: what its proxies count, its drift, and its GPUs.
+//! The metrics that a service has without an endpoint: what its proxies count, and a model's drift and GPUs.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use groundswell_protocol::measure::{Metric, Missing, Sample, Value};
+use groundswell_proxy::control::Served;
 use groundswell_running::gpu::{self, Gpu};
-use groundswell_running::model::control::Served;
 
-use crate::Subject;
 use crate::source::{Findings, failure};
 use crate::usage::share;
 
@@ -21,50 +20,71 @@ fn named(name: &str) -> Metric {
 }
 
 /// Whether the metric comes from here, and not from the endpoint.
-pub(super) fn supplies(subject: &Subject, metric: &Metric) -> bool {
+pub(super) fn supplies(proxy: Option<&ProxyLog>, uses_gpus: bool, metric: &Metric) -> bool {
     match metric {
         Metric::Exposed { selector, .. } if selector == GPU_MEMORY || selector == GPU_TEMPERATURE => {
-            subject.uses_gpus
+            uses_gpus
         }
-        Metric::Exposed { selector, .. } => selector == DRIFT && subject.has_proxy,
-        _ => metric.is_from_endpoint() && subject.has_proxy,
+        Metric::Exposed { selector, .. } => selector == DRIFT && proxy.is_some_and(|log| log.of_model),
+        _ => metric.is_from_endpoint() && proxy.is_some(),
     }
 }
 
-/// From the model's driver, which talks to the proxies. Clones share it.
+/// From the driver that talks to the proxies. Clones share it. It only grows, so that a service and the settings that
+/// it reads can both be measured by it.
 #[derive(Clone, Debug, Default)]
-pub struct ModelLog(Arc<Mutex<Log>>);
+pub struct ProxyLog {
+    totals: Arc<Mutex<Totals>>,
+    of_model: bool,
+}
 
-#[derive(Debug, Default)]
-struct Log {
+#[derive(Clone, Debug, Default)]
+struct Totals {
     served: Served,
     /// What `served` covers.
     time: Duration,
-    /// In millionths of a request a second.
-    rate: Option<Value>,
     drift: Option<Value>,
 }
 
-impl ModelLog {
-    fn lock(&self) -> MutexGuard<'_, Log> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+impl PartialEq for ProxyLog {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.totals, &other.totals)
+    }
+}
+
+impl Eq for ProxyLog {}
+
+impl ProxyLog {
+    pub fn of_model() -> Self {
+        Self { of_model: true, ..Self::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Totals> {
+        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn add(&self, served: &Served, time: Duration, drift: Option<Value>) {
-        let mut log = self.lock();
-        log.served.merge(served);
-        (log.time, log.drift) = (log.time + time, drift);
+        let mut totals = self.lock();
+        totals.served.merge(served);
+        (totals.time, totals.drift) = (totals.time + time, drift);
     }
+}
 
-    pub fn clear(&self) {
-        *self.lock() = Log::default();
-    }
+/// Takes from a log what has come since its last reading.
+#[derive(Default)]
+pub(super) struct ProxyReader {
+    before: Option<Totals>,
+    /// In millionths of a request a second.
+    rate: Option<Value>,
+}
 
-    pub(super) fn take(&self, needed: &BTreeSet<Metric>) -> Findings {
-        let mut log = self.lock();
-        let (served, time) = (std::mem::take(&mut log.served), std::mem::take(&mut log.time));
+impl ProxyReader {
+    pub(super) fn read(&mut self, log: &ProxyLog, needed: &BTreeSet<Metric>) -> Findings {
+        let now = log.lock().clone();
+        let before = self.before.replace(now.clone()).unwrap_or_else(|| now.clone());
+        let (served, time) = (now.served.since(&before.served), now.time.saturating_sub(before.time));
         if let Ok(milliseconds @ 1..) = u64::try_from(time.as_millis()) {
-            log.rate = Some(share(served.requests.saturating_mul(1000), milliseconds));
+            self.rate = Some(share(served.requests.saturating_mul(1000), milliseconds));
         }
         let level = |value: Option<Value>, why| {
             value.map(Sample::Level).ok_or_else(|| failure(Missing::TooFewRequests, why))
@@ -72,9 +92,12 @@ impl ModelLog {
         let mut samples = vec![
             (Metric::ErrorRatio, Ok(Sample::Share { bad: served.errors, count: served.requests })),
             (Metric::LatencyMean, Ok(Sample::Mean { sum: served.microseconds, count: served.requests })),
-            (Metric::Requests, level(log.rate, "its proxy has not reported yet")),
-            (named(DRIFT), level(log.drift, "it needs more answers with a `label` or `score`")),
+            (Metric::Requests, level(self.rate, "its proxy has not reported yet")),
         ];
+        if log.of_model {
+            let drift = now.drift.filter(|_| now.time > before.time || self.rate.is_some());
+            samples.push((named(DRIFT), level(drift, "it needs more answers with a `label` or `score`")));
+        }
         let quantiles = needed.iter().filter(|metric| matches!(metric, Metric::Latency(_))).cloned();
         let quantiles: BTreeSet<Metric> = quantiles.chain([Metric::Latency(950)]).collect();
         samples.extend(quantiles.into_iter().map(|metric| (metric, Ok(Sample::Histogram(served.latency())))));

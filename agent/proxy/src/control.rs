@@ -5,8 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net as unix;
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use futures::future::join_all;
 use groundswell_protocol::measure::{Histogram, Value};
 use groundswell_release::definition::Ab;
 use serde::de::DeserializeOwned;
@@ -16,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::distribution::Distribution;
+use crate::distribution::Distribution;
 
 const MESSAGE_MAX: u64 = 64 << 10;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const LATENCY_BUCKETS: i32 = 62;
 const LATENCY_FACTOR: f64 = 1.25;
 
-/// What the old version's proxy does for the new version.
+/// What a proxy does while two versions run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Route {
@@ -35,6 +37,8 @@ pub struct Route {
     pub ab: Option<Ab>,
     /// Ends each connection after its answer, so that clients that keep theirs open move too.
     pub closes: bool,
+    /// Another version takes over, so nobody waits for this one's end, and idle clients get all of the grace.
+    pub is_replaced: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -42,14 +46,18 @@ pub struct Route {
 pub struct Report {
     /// Reaches this proxy alone, once its server is ready.
     pub address: Option<SocketAddr>,
+    /// Until then, why not. It holds none of the program's output.
+    pub waits_for: Option<String>,
     pub served: Served,
     pub answers: Distribution,
     pub copies: Copies,
     /// To paths that `[model]` does not name.
     pub other_posts: u64,
+    /// Requests for the model that its server has refused with a status from 400 to 499.
+    pub refused: u64,
 }
 
-/// Requests for the model that its own server got.
+/// Requests that its own server got; of a model, those for the model.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Served {
@@ -70,16 +78,37 @@ pub struct Copies {
 
 /// In microseconds.
 #[expect(clippy::cast_possible_truncation, reason = "they are far below the limit")]
-fn latency_bounds() -> impl Iterator<Item = Value> {
-    (0..LATENCY_BUCKETS - 1).map(|index| (1e3 * LATENCY_FACTOR.powi(index)) as Value).chain([Value::MAX])
-}
+static LATENCY_BOUNDS: LazyLock<Vec<Value>> = LazyLock::new(|| {
+    (0..LATENCY_BUCKETS - 1)
+        .map(|index| (1e3 * LATENCY_FACTOR.powi(index)) as Value)
+        .chain([Value::MAX])
+        .collect()
+});
 
 impl Served {
-    pub(super) fn add(&mut self, time: Duration, is_error: bool) {
+    pub(crate) fn add(&mut self, time: Duration, is_error: bool) {
         let microseconds = Value::try_from(time.as_micros()).unwrap_or(Value::MAX);
-        let mut buckets = vec![0; latency_bounds().take_while(|bound| *bound < microseconds).count()];
-        buckets.push(1);
-        self.merge(&Self { requests: 1, errors: is_error.into(), microseconds, buckets });
+        self.requests = self.requests.saturating_add(1);
+        self.errors = self.errors.saturating_add(is_error.into());
+        self.microseconds = self.microseconds.saturating_add(microseconds);
+        self.buckets.resize(LATENCY_BOUNDS.len(), 0);
+        self.buckets[LATENCY_BOUNDS.partition_point(|bound| *bound < microseconds)] += 1;
+    }
+
+    /// What was added since it was `earlier`.
+    pub fn since(&self, earlier: &Self) -> Self {
+        let before = earlier.buckets.iter().chain(std::iter::repeat(&0));
+        Self {
+            requests: self.requests.saturating_sub(earlier.requests),
+            errors: self.errors.saturating_sub(earlier.errors),
+            microseconds: self.microseconds.saturating_sub(earlier.microseconds),
+            buckets: self
+                .buckets
+                .iter()
+                .zip(before)
+                .map(|(now, before)| now.saturating_sub(*before))
+                .collect(),
+        }
     }
 
     pub fn merge(&mut self, other: &Self) {
@@ -92,7 +121,7 @@ impl Served {
 
     pub fn latency(&self) -> Histogram {
         Histogram {
-            buckets: latency_bounds().zip(self.buckets.clone()).collect(),
+            buckets: LATENCY_BOUNDS.iter().copied().zip(self.buckets.clone()).collect(),
             sum: Some(self.microseconds),
         }
     }
@@ -108,6 +137,7 @@ impl Copies {
 }
 
 /// An abstract socket needs no folder that both users may write to. Each side checks who the other is instead.
+/// The proxies of earlier agents have this name too.
 fn name(pid: u32) -> String {
     format!("swell-model-proxy-{pid}")
 }
@@ -123,7 +153,12 @@ async fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     Ok(serde_json::from_slice(&bytes)?)
 }
 
-pub async fn exchange(pid: u32, route: &Route) -> io::Result<Report> {
+/// The reports of those that answer. One that does not is starting or has ended, which its probes show.
+pub async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
+    join_all(pids.into_iter().map(|pid| exchange(pid, route))).await.into_iter().flatten().collect()
+}
+
+async fn exchange(pid: u32, route: &Route) -> io::Result<Report> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     socket.connect(&SockAddr::unix(format!("\0{}", name(pid)))?)?;
     let mut stream = UnixStream::from_std(socket.into())?;
@@ -137,7 +172,7 @@ pub async fn exchange(pid: u32, route: &Route) -> io::Result<Report> {
     timeout(TIMEOUT, exchanged).await?
 }
 
-pub(super) fn listen() -> io::Result<UnixListener> {
+pub(crate) fn listen() -> io::Result<UnixListener> {
     let listener =
         unix::UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(name(std::process::id()))?)?;
     listener.set_nonblocking(true)?;
@@ -145,7 +180,7 @@ pub(super) fn listen() -> io::Result<UnixListener> {
 }
 
 /// The agent is root, or the proxy's own user.
-pub(super) async fn answer(mut stream: UnixStream, take: impl FnOnce(Route) -> Report) -> io::Result<()> {
+pub(crate) async fn answer(mut stream: UnixStream, take: impl FnOnce(Route) -> Report) -> io::Result<()> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }

@@ -1,45 +1,37 @@
-//! `swell model-proxy`: inherits a service's sockets, starts its server on ports of its own, and stands between the two.
-//!
-//! To the runners it is a service like any other, so switches, shares and adoption need nothing special.
-
-mod answering;
-mod bodies;
-mod connections;
+//! `swell proxy`: takes the service's sockets, starts the program on ports of its own, and ends the two in order.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self as unix, UnixDatagram};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_http::Body;
-use groundswell_release::definition::Answers;
-use hyper::header::HOST;
-use hyper::{Request, StatusCode};
+use groundswell_release::definition::{Answers, PORT_VARIABLE, Passing, Protocol, variable_name};
+use groundswell_running::service::{expand, port_variables, print_error};
 use listenfd::ListenFd;
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, getrlimit, kill_process, kill_process_group, setrlimit,
 };
 use serde::{Deserialize, Serialize};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout};
 
-use self::answering::Proxy;
-use super::{client, control};
-use crate::service::{expand, port_variables, print_error};
+use crate::connections::{Target, accept};
+use crate::control::{self, Report};
+use crate::readiness::{self, Sign};
+use crate::shared::Proxy;
 
-/// The hidden subcommand of `swell` that must call [`run`].
-pub const PROXY_COMMAND: &str = "model-proxy";
+/// The hidden subcommands of `swell` that must call [`run`]. Units that earlier agents wrote for models name the second.
+pub const PROXY_COMMAND: &str = "proxy";
+pub const MODEL_PROXY_COMMAND: &str = "model-proxy";
 pub const SETTINGS_VARIABLE: &str = "SWELL_MODEL_PROXY";
-/// Below the kernel's range for outgoing connections, one of which could take the port while the weights load.
+/// Below the kernel's range for outgoing connections, one of which could take the port while the program starts.
 const SERVER_PORTS: std::ops::Range<u16> = 20_000..30_000;
-const READY_PERIOD: Duration = Duration::from_millis(100);
-const READY_TIMEOUT: Duration = Duration::from_secs(5);
-const HINT_AFTER: Duration = Duration::from_secs(10);
 /// For a server's last bytes, and the error answers to requests that it took with it.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
 
@@ -50,11 +42,45 @@ pub struct Settings {
     pub ports: Vec<String>,
     /// The server's variables that name a port, with that not yet filled in.
     pub environment: BTreeMap<String, String>,
-    /// Without one, the server is ready when it listens.
+    /// Of the first port. Without one, the server is ready when it listens.
     pub ready_path: Option<String>,
-    pub answers: Answers,
+    /// Set for a model.
+    pub answers: Option<Answers>,
     /// How long requests may take once the service is asked to end.
     pub finish_within: Duration,
+    /// By port. A model needs none: its first port is HTTP, and the others pass unread.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub passing: BTreeMap<String, Passing>,
+    /// Without a `ready_path`, the first port must answer `GET /` with no server error.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub must_answer: bool,
+}
+
+impl Settings {
+    fn target(&self, index: usize, address: SocketAddr) -> Target {
+        let protocol = if index == 0 { Protocol::Http } else { Protocol::Tcp };
+        let named = self.passing.get(&self.ports[index]).copied();
+        Target {
+            address,
+            passing: named.unwrap_or(Passing { protocol, proxy_protocol: false }),
+            is_from_proxy: false,
+        }
+    }
+
+    fn sign(&self, first: Target) -> Sign<'_> {
+        match &self.ready_path {
+            Some(path) => Sign::Passes(path),
+            None if self.must_answer && first.passing.protocol == Protocol::Http => Sign::Answers,
+            None => Sign::Listens,
+        }
+    }
+
+    fn variable(&self, index: usize) -> String {
+        match index == 0 && !self.passing.is_empty() {
+            true => PORT_VARIABLE.to_owned(),
+            false => variable_name("SWELL_PORT", &self.ports[index]),
+        }
+    }
 }
 
 /// Returns the server's exit code.
@@ -79,32 +105,45 @@ async fn serve(
 ) -> io::Result<ExitStatus> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut reloads = reload_signals()?;
-    let addresses = free_addresses(sockets.len())?;
-    let first = *addresses.first().ok_or_else(|| io::Error::other("a model needs a port"))?;
+    let (addresses, _reserved): (Vec<_>, Vec<_>) = free_addresses(sockets.len())?.into_iter().unzip();
     let (control, direct) = (control::listen()?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?);
     let mut server = start_server(command, &settings, &addresses)?;
     // Only now, since some programs cannot use more descriptors than is usual.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 
-    let proxy = Arc::new(Proxy::new(first, settings.answers.clone()));
+    let proxy = Arc::new(Proxy::new(settings.answers.clone()));
     tokio::spawn(Arc::clone(&proxy).answer_agent(control));
-    let accept = async {
-        wait_until_ready(first, settings.ready_path.as_deref()).await;
-        proxy.set_address(direct.local_addr()?);
-        connections::accept(&proxy, direct, connections::Kind::FromProxy);
-        for (socket, address) in sockets.into_iter().zip(addresses) {
-            socket.set_nonblocking(true)?;
-            let kind =
-                if address == first { connections::Kind::Model } else { connections::Kind::Other(address) };
-            connections::accept(&proxy, TcpListener::from_std(socket)?, kind);
+    let open = async {
+        let mut targets = Vec::new();
+        for (index, address) in addresses.into_iter().enumerate() {
+            let target = settings.target(index, address);
+            let sign = if index == 0 { settings.sign(target) } else { Sign::Listens };
+            // A model's server need not use its other ports.
+            targets.push(match index == 0 || settings.answers.is_none() {
+                true => readiness::wait(&proxy, target, sign, &settings.variable(index)).await,
+                false => target,
+            });
         }
+        let first = *targets.first().ok_or_else(|| io::Error::other("a proxy needs a port"))?;
+        let address = direct.local_addr()?;
+        accept(&proxy, direct, Target { is_from_proxy: true, ..first });
+        for (socket, target) in sockets.into_iter().zip(targets) {
+            socket.set_nonblocking(true)?;
+            accept(&proxy, TcpListener::from_std(socket)?, target);
+        }
+        let Report { address: ready, waits_for, .. } = &mut proxy.state().report;
+        (*ready, *waits_for) = (Some(address), None);
+        io::Result::Ok(())
+    };
+    let serving = async {
+        open.await?;
         std::future::pending::<io::Result<()>>().await
     };
-    let mut accept = std::pin::pin!(accept);
+    let mut serving = std::pin::pin!(serving);
     loop {
         tokio::select! {
-            outcome = &mut accept => outcome?,
+            outcome = &mut serving => outcome?,
             Some(reload) = reloads.recv() => {
                 pid_of(&server).into_iter().for_each(|pid| _ = kill_process(pid, reload));
             }
@@ -141,13 +180,19 @@ fn reload_signals() -> io::Result<tokio::sync::mpsc::Receiver<Signal>> {
     Ok(received)
 }
 
-fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
+/// Each with a socket whose name keeps other proxies from choosing it before the program has opened it.
+fn free_addresses(count: usize) -> io::Result<Vec<(SocketAddr, UnixDatagram)>> {
     let skipped =
         getrandom::u32().map_err(|error| io::Error::other(error.to_string()))? as usize % SERVER_PORTS.len();
     let ports = SERVER_PORTS.cycle().skip(skipped).take(SERVER_PORTS.len());
-    let all = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-    let free: Vec<_> =
-        all.filter(|address| std::net::TcpListener::bind(address).is_ok()).take(count).collect();
+    let reserve = |port| {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let name = unix::SocketAddr::from_abstract_name(format!("swell-proxy-port-{port}")).ok()?;
+        // A program may listen on all addresses.
+        std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).ok()?;
+        Some((address, UnixDatagram::bind_addr(&name).ok()?))
+    };
+    let free: Vec<_> = ports.filter_map(reserve).take(count).collect();
     (free.len() == count)
         .then_some(free)
         .ok_or_else(|| io::Error::other("no port from 20000 to 29999 is free"))
@@ -155,8 +200,9 @@ fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
 
 fn start_server(command: &[String], settings: &Settings, addresses: &[SocketAddr]) -> io::Result<Child> {
     let ports = settings.ports.iter().zip(addresses);
-    let variables: BTreeMap<_, _> =
+    let mut variables: BTreeMap<_, _> =
         ports.flat_map(|(name, address)| port_variables(name, *address)).collect();
+    variables.extend(addresses.first().map(|first| (settings.variable(0), first.port().to_string())));
     let (program, arguments) =
         command.split_first().ok_or_else(|| io::Error::other("no server was named"))?;
     let mut server = Command::new(program);
@@ -166,26 +212,4 @@ fn start_server(command: &[String], settings: &Settings, addresses: &[SocketAddr
         server.env_remove(name);
     }
     server.spawn().map_err(|error| io::Error::new(error.kind(), format!("cannot run {program}: {error}")))
-}
-
-/// Until then connections wait, or go to another instance.
-async fn wait_until_ready(server: SocketAddr, path: Option<&str>) {
-    let mut hint_at = Some(Instant::now() + HINT_AFTER);
-    loop {
-        let ask = async {
-            let Some(path) = path else { return TcpStream::connect(server).await.map(|_| StatusCode::OK) };
-            let request = Request::get(path).header(HOST, server.to_string()).body(Body::empty());
-            client::send(server, request.map_err(io::Error::other)?).await.map(|answer| answer.status())
-        };
-        let why = match timeout(READY_TIMEOUT, ask).await.unwrap_or_else(|late| Err(late.into())) {
-            Ok(status) if (200..400).contains(&status.as_u16()) => return,
-            Ok(status) => status.to_string(),
-            Err(error) => error.to_string(),
-        };
-        if hint_at.take_if(|at| Instant::now() >= *at).is_some() {
-            let path = path.unwrap_or_default();
-            print_error(&format_args!("still waiting for the server at {server}{path}: {why}"));
-        }
-        sleep(READY_PERIOD).await;
-    }
 }

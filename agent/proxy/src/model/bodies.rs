@@ -1,14 +1,12 @@
-//! Bodies on their way through the proxy.
+//! The bodies that are kept, to be sent twice or judged.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use futures::{StreamExt, stream};
 use groundswell_http::Body;
 use groundswell_http::budget::Budget;
-use http_body_util::BodyExt;
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Bytes;
 
 /// No more of a request or an answer is kept.
 pub(super) const BODY_MAX: usize = 1 << 20;
@@ -18,14 +16,6 @@ pub(super) static KEPT: LazyLock<Budget> = LazyLock::new(|| Budget::new(128 * BO
 pub(super) enum Upload {
     Whole(Bytes),
     Large(Body),
-}
-
-pub(super) fn noting_errors(body: Incoming, has_failed: &Arc<AtomicBool>) -> Body {
-    let has_failed = Arc::clone(has_failed);
-    Body::new(body.map_err(move |error| {
-        has_failed.store(true, Ordering::Relaxed);
-        error
-    }))
 }
 
 /// The size of a chunked body shows only as it is read.
@@ -44,6 +34,8 @@ pub(super) async fn read_if_small(body: Body) -> io::Result<Upload> {
 
 #[cfg(test)]
 mod tests {
+    use http_body_util::BodyExt;
+
     use super::*;
 
     #[tokio::test]

@@ -1,0 +1,33 @@
+//! The proxy before a program that opens its own port. It inherits the service's sockets, starts the program on ports of
+//! its own, and stands between the two.
+//!
+//! To the runners it is a service like any other, so switches, shares and adoption need nothing special.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`process`] | its start and its end, and those of the program |
+//! | `connections` | accepts clients, and lets them go without losing a request |
+//! | `forwarding` | one request: what is refused, its headers, its upgrade |
+//! | [`model`] | requests for a model: A/B, shadow, and what the answers say |
+//! | `counting`, `failures` | watches bodies on their way; finds errors that no status shows |
+//! | `activity` | what a client's connection is doing, and its limits on time |
+//! | `upstream`, `readiness` | connections to the program; whether it serves yet |
+//! | `shared` | what all connections share |
+//! | [`control`], [`distribution`] | what the agent and a proxy tell each other; a model's answers in a few numbers |
+
+#![cfg(target_os = "linux")]
+
+mod activity;
+mod connections;
+pub mod control;
+mod counting;
+pub mod distribution;
+mod failures;
+mod forwarding;
+pub mod model;
+pub mod process;
+mod readiness;
+mod shared;
+#[cfg(test)]
+mod tests;
+mod upstream;

@@ -1,0 +1,114 @@
+//! Waits until the program serves. Until then connections wait, or go to another instance or version.
+
+use std::io;
+use std::net::{Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use groundswell_http::Body;
+use groundswell_running::service::{ports_below, print_error};
+use hyper::header::{HOST, USER_AGENT};
+use hyper::{Request, StatusCode, Version};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::connections::Target;
+use crate::shared::Proxy;
+use crate::upstream::{Upstream, proxy_header};
+
+const PERIOD: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Looking for the ports that it has opened reads all of /proc.
+const EXPLAIN_EVERY: Duration = Duration::from_secs(1);
+const HINT_AFTER: Duration = Duration::from_secs(10);
+
+/// What shows that the program serves a port.
+#[derive(Clone, Copy)]
+pub(crate) enum Sign<'a> {
+    Listens,
+    /// `GET /` gets anything but a server error. Servers like gunicorn listen before they have loaded the application.
+    Answers,
+    Passes(&'a str),
+}
+
+/// Returns the target with the address at which the program listens. `variable` names the port for it.
+pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable: &str) -> Target {
+    let (began, mut explain_at, mut has_hinted) = (Instant::now(), Instant::now(), false);
+    loop {
+        let listening = find_listener(target).await;
+        let fault = match &listening {
+            Some(upstream) => match timeout(TIMEOUT, ask(upstream, sign)).await {
+                Ok(Ok(())) => return Target { address: upstream.address, ..target },
+                Ok(Err(why)) => Some(why),
+                Err(_) => Some(format!("it listens, and has not answered within {TIMEOUT:?}")),
+            },
+            None => None,
+        };
+        if Instant::now() >= explain_at {
+            explain_at = Instant::now() + EXPLAIN_EVERY;
+            let why = fault.unwrap_or_else(|| not_listening(target.address, variable));
+            if began.elapsed() >= HINT_AFTER && !std::mem::replace(&mut has_hinted, true) {
+                print_error(&format_args!("still waiting for the program: {why}"));
+            }
+            proxy.state().report.waits_for = Some(why);
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+/// Some programs take `localhost` for `::1` alone.
+async fn find_listener(target: Target) -> Option<Upstream> {
+    for address in [target.address, (Ipv6Addr::LOCALHOST, target.address.port()).into()] {
+        let upstream = Upstream::new(address, target.passing.proxy_protocol.then(|| proxy_header(None)));
+        if upstream.connect().await.is_ok() {
+            return Some(upstream);
+        }
+    }
+    None
+}
+
+async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
+    let (path, below) = match sign {
+        Sign::Listens => return Ok(()),
+        Sign::Answers => ("/", 500),
+        Sign::Passes(path) => (path, 400),
+    };
+    let status = match status_of(upstream, path, Version::HTTP_11).await {
+        // A server of gRPC may speak nothing else.
+        Err(error) if matches!(sign, Sign::Answers) => {
+            status_of(upstream, path, Version::HTTP_2).await.or(Err(error))
+        }
+        status => status,
+    };
+    match status {
+        Ok(status) if status.as_u16() < below => Ok(()),
+        Ok(status) => Err(format!("GET {path} is answered with {status}")),
+        Err(error) => Err(format!(
+            "it listens, and GET {path} fails: {error}; if it speaks no plain HTTP, give the port protocol = \"tcp\""
+        )),
+    }
+}
+
+async fn status_of(upstream: &Upstream, path: &str, version: Version) -> io::Result<StatusCode> {
+    let request = match version {
+        Version::HTTP_2 => Request::get(format!("http://{}{path}", upstream.address)),
+        _ => Request::get(path).header(HOST, upstream.address.to_string()),
+    };
+    let request = request.version(version).header(USER_AGENT, "groundswell-probe").body(Body::empty());
+    let response = upstream.send_once(request.map_err(io::Error::other)?).await?;
+    let status = response.status();
+    // A server whose answer is cut off logs an error.
+    let rest = http_body_util::Limited::new(response.into_body(), 1 << 20);
+    let _ = timeout(Duration::from_secs(1), http_body_util::BodyExt::collect(rest)).await;
+    Ok(status)
+}
+
+fn not_listening(wanted: SocketAddr, variable: &str) -> String {
+    match ports_below(rustix::process::getpid()).first() {
+        Some(other) if other.port() == wanted.port() => {
+            format!("it listens on {}, and must listen on 127.0.0.1", other.ip())
+        }
+        Some(other) => {
+            format!("it ignores ${variable} and listens on port {}: make it use ${variable}", other.port())
+        }
+        None => format!("it does not listen on ${variable}"),
+    }
+}

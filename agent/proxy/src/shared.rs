@@ -1,0 +1,100 @@
+//! What all connections of a proxy share: the agent's route, the counts, and the end.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use groundswell_release::definition::Answers;
+use tokio::net::UnixListener;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::control::{self, Report, Route};
+
+/// A route ends with the agent that judges by it.
+const ROUTE_LASTS: Duration = Duration::from_secs(10);
+/// Two versions of a model are too large to keep for connections that may never end by themselves.
+const MODEL_RELAY_TIME: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct Proxy {
+    /// Set if the program serves a model.
+    pub(crate) answers: Option<Answers>,
+    pub(crate) ending: CancellationToken,
+    pub(crate) work: TaskTracker,
+    /// Connections that pass through unread.
+    pub(crate) relays: TaskTracker,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    route: Option<(Route, Instant)>,
+    pub(crate) report: Report,
+    turn: usize,
+}
+
+impl State {
+    pub(crate) fn set_route(&mut self, route: Route) {
+        self.route = Some((route, Instant::now()));
+    }
+
+    pub(crate) fn route(&self) -> Option<&Route> {
+        self.route.as_ref().filter(|(_, at)| at.elapsed() < ROUTE_LASTS).map(|(route, _)| route)
+    }
+
+    /// Does not expire, since a hook may take long before this version is asked to end.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.route.as_ref().is_some_and(|(route, _)| route.is_replaced)
+    }
+
+    pub(crate) fn next_of_new_version(&mut self) -> Option<SocketAddr> {
+        self.turn = self.turn.wrapping_add(1);
+        let all = &self.route()?.to;
+        all.get(self.turn.checked_rem(all.len())?).copied()
+    }
+}
+
+impl Proxy {
+    pub(crate) fn new(answers: Option<Answers>) -> Self {
+        Self { answers, ..Self::default() }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether clients are told to connect anew.
+    pub(crate) fn closes(&self) -> bool {
+        self.ending.is_cancelled() || self.state().route().is_some_and(|route| route.closes)
+    }
+
+    /// Accepts no more, and waits for what it has begun.
+    pub(crate) async fn finish(&self, within: Duration) {
+        self.ending.cancel();
+        self.work.close();
+        self.relays.close();
+        let for_relays = if self.answers.is_some() { within.min(MODEL_RELAY_TIME) } else { within };
+        let relays_until = Instant::now() + for_relays;
+        // A connection may still become a relay.
+        let _ = timeout(within, self.work.wait()).await;
+        let _ = tokio::time::timeout_at(relays_until, self.relays.wait()).await;
+    }
+
+    pub(crate) async fn answer_agent(self: Arc<Self>, listener: UnixListener) {
+        loop {
+            let take = |route| {
+                let mut state = self.state();
+                state.set_route(route);
+                let Report { address, waits_for, .. } = state.report.clone();
+                std::mem::replace(&mut state.report, Report { address, waits_for, ..Report::default() })
+            };
+            match listener.accept().await {
+                // The agent asks again.
+                Ok((stream, _)) => drop(control::answer(stream, take).await),
+                Err(_) => sleep(Duration::from_millis(50)).await,
+            }
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! One proxy before a scripted server, over loopback.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_http::Body;
+use groundswell_http::server::{self, Handler, Limits};
+use groundswell_release::definition::{Answers, Passing, Protocol};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Bytes, Frame};
+use hyper::{HeaderMap, Request, Response, Version};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use crate::connections::{HEAD_TIME, Target, accept};
+use crate::control::Route;
+use crate::counting::UPLOAD_PAUSE_MAX;
+use crate::shared::Proxy;
+use crate::upstream::Upstream;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const GET: &str = "GET / HTTP/1.1\r\nHost: shop.example\r\n\r\n";
+const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+
+struct Pair {
+    proxy: Arc<Proxy>,
+    address: SocketAddr,
+    server: TcpListener,
+}
+
+async fn until(stream: &mut TcpStream, end: &str) -> String {
+    let mut read = Vec::new();
+    while !read.ends_with(end.as_bytes()) {
+        let byte = timeout(PATIENCE, stream.read_u8()).await.expect("it goes on");
+        read.push(byte.unwrap_or_else(|_| panic!("closed after {:?}", String::from_utf8_lossy(&read))));
+    }
+    String::from_utf8_lossy(&read).to_lowercase()
+}
+
+async fn say(stream: &mut TcpStream, text: &str) {
+    stream.write_all(text.as_bytes()).await.unwrap();
+}
+
+async fn is_closed(stream: &mut TcpStream, within: Duration) -> bool {
+    timeout(within, stream.read_to_end(&mut Vec::new())).await.is_ok()
+}
+
+/// Lets time pass for the proxy's timers.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::sleep(time).await;
+    tokio::time::resume();
+}
+
+impl Pair {
+    async fn with(passing: Passing, answers: Option<Answers>) -> Self {
+        let (front, server) =
+            tokio::try_join!(TcpListener::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0")).unwrap();
+        let (proxy, address) = (Arc::new(Proxy::new(answers)), front.local_addr().unwrap());
+        accept(
+            &proxy,
+            front,
+            Target { address: server.local_addr().unwrap(), passing, is_from_proxy: false },
+        );
+        Self { proxy, address, server }
+    }
+
+    async fn new() -> Self {
+        Self::with(Passing::default(), None).await
+    }
+
+    async fn send(&self, text: &str) -> TcpStream {
+        let mut client = TcpStream::connect(self.address).await.unwrap();
+        say(&mut client, text).await;
+        client
+    }
+
+    /// The next connection to the server, and its first head.
+    async fn arrival(&self) -> (TcpStream, String) {
+        let (mut server, _) = timeout(PATIENCE, self.server.accept()).await.expect("a connection").unwrap();
+        let head = until(&mut server, "\r\n\r\n").await;
+        (server, head)
+    }
+
+    /// Both ends, and the head that the server got.
+    async fn exchange(&self, request: &str, answer: &str, end: &str) -> (TcpStream, TcpStream, String) {
+        let mut client = self.send(request).await;
+        let (mut server, head) = self.arrival().await;
+        say(&mut server, answer).await;
+        until(&mut client, end).await;
+        (client, server, head)
+    }
+
+    /// Requests and errors, once no more connections come.
+    async fn counts(&self) -> (u64, u64) {
+        self.proxy.finish(PATIENCE).await;
+        let served = &self.proxy.state().report.served;
+        (served.requests, served.errors)
+    }
+}
+
+#[tokio::test]
+async fn a_request_keeps_its_host_gains_its_client_and_loses_what_is_for_one_hop() {
+    let pair = Pair::new().await;
+    let request = "GET / HTTP/1.1\r\nHost: shop.example\r\nX-Forwarded-For: 10.0.0.1\r\nHop: 1\r\nUpgrade: h2c\r\n\
+        HTTP2-Settings: AA\r\nConnection: Upgrade, HTTP2-Settings, hop, x-forwarded-for\r\n\r\n";
+    let (.., head) = pair.exchange(request, OK, "ok").await;
+    assert_eq!(head, "get / http/1.1\r\nhost: shop.example\r\nx-forwarded-for: 10.0.0.1, 127.0.0.1\r\n\r\n");
+}
+
+#[tokio::test]
+async fn ambiguous_or_oversized_requests_never_reach_the_program() {
+    let pair = Pair::new().await;
+    for (fields, status) in [
+        ("Content-Length: 3\r\nTransfer-Encoding: chunked", "400"),
+        ("Transfer-Encoding: chunked\r\ncontent-LENGTH: 3", "400"),
+        ("Content-Length: 3\r\nContent-Length: 4", "400"),
+        ("Content-Length: +3", "400"),
+        ("Transfer-Encoding: gzip, chunked", "400"),
+        ("Transfer-Encoding: chunked, identity", "400"),
+        ("Transfer-Encoding : chunked", "400"),
+        ("Host: other", "400"),
+        (&format!("Large: {}", "x".repeat(70_000)), "431"),
+    ] {
+        let mut client = pair.send(&format!("POST / HTTP/1.1\r\nHost: a\r\n{fields}\r\n\r\n0\r\n\r\n")).await;
+        assert!(until(&mut client, "\r\n").await.contains(status), "{fields:.60}");
+        assert!(is_closed(&mut client, PATIENCE).await);
+    }
+    assert!(timeout(Duration::ZERO, pair.server.accept()).await.is_err());
+    // A length in the body is no header.
+    let chunked = "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n11\r\nContent-Length: 3\r\n0\r\n\r\n";
+    pair.exchange(chunked, OK, "ok").await;
+}
+
+#[tokio::test]
+async fn slow_clients_are_cut_off_and_are_no_errors() {
+    let pair = Pair::new().await;
+    let (mut idle, _server, _) = pair.exchange(GET, OK, "ok").await;
+    let slow = [pair.send("").await, pair.send("GET / HTTP/1.1\r\nHo").await];
+    let mut upload = pair.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhal").await;
+    let (mut server, _) = pair.arrival().await;
+    until(&mut server, "hal").await;
+    skip(HEAD_TIME.max(UPLOAD_PAUSE_MAX) + Duration::from_secs(10)).await;
+    for mut client in slow {
+        assert!(is_closed(&mut client, PATIENCE).await);
+    }
+    assert!(is_closed(&mut upload, PATIENCE).await && !is_closed(&mut idle, Duration::from_millis(50)).await);
+    drop(idle);
+    assert_eq!(pair.counts().await, (1, 0));
+}
+
+#[tokio::test]
+async fn a_connection_to_the_program_is_used_again_and_its_end_loses_no_request() {
+    let pair = Pair::new().await;
+    let (mut client, mut server, _) = pair.exchange(GET, OK, "ok").await;
+    say(&mut client, GET).await;
+    until(&mut server, "\r\n\r\n").await;
+    drop(server);
+    let (mut server, _) = pair.arrival().await;
+    say(&mut server, OK).await;
+    assert!(until(&mut client, "ok").await.contains("200"));
+    drop(client);
+    assert_eq!(pair.counts().await, (2, 0));
+}
+
+#[tokio::test]
+async fn errors_are_counted_wherever_they_show_and_probes_are_not() {
+    let events = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n";
+    for (request, answer, counts) in [
+        (GET, "HTTP/1.1 404 No\r\n\r\n", (1, 0)),
+        (GET, "HTTP/1.1 500 No\r\n\r\n", (1, 1)),
+        (GET, "", (1, 1)),
+        (GET, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhal", (1, 1)),
+        (GET, events, (1, 0)),
+        (GET, &format!("{events}event: error\ndata: 2\n\n"), (1, 1)),
+        ("GET / HTTP/1.1\r\nUser-Agent: groundswell-probe\r\n\r\n", "HTTP/1.1 500 No\r\n\r\n", (0, 0)),
+    ] {
+        let pair = Pair::new().await;
+        let mut client = pair.send(&request.replacen("\r\n", "\r\nConnection: close\r\n", 1)).await;
+        say(&mut pair.arrival().await.0, answer).await;
+        assert!(is_closed(&mut client, PATIENCE).await);
+        assert_eq!(pair.counts().await, counts, "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn grpc_passes_with_its_trailers_and_is_judged_by_its_status() {
+    let Pair { proxy, address, server } = Pair::new().await;
+    // It answers with the status that the path names.
+    let handler = Handler::new(|request: Request<_>| async move {
+        let trailers = HeaderMap::from_iter([(
+            "grpc-status".parse().unwrap(),
+            request.uri().path()[1..].parse().unwrap(),
+        )]);
+        let frames = [Frame::data(Bytes::from("message")), Frame::trailers(trailers)];
+        Response::new(Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, std::io::Error>)))))
+    });
+    let limits = Limits { connections: 1, buffer: 1 << 16, head_time: PATIENCE, unread_time: None };
+    tokio::spawn(async move {
+        let (stream, _) = server.accept().await.unwrap();
+        server::serve_http2(Box::new(stream), limits, handler, Box::pin(std::future::pending())).await;
+    });
+    let client = Upstream::new(address, None);
+    for status in ["0", "5", "13"] {
+        let request = Request::post(format!("http://shop.example/{status}")).version(Version::HTTP_2);
+        let answer = client.send(request.body("asked".into()).unwrap(), PATIENCE).await.unwrap();
+        assert_eq!(answer.into_body().collect().await.unwrap().trailers().unwrap()["grpc-status"], status);
+    }
+    // The client is told to leave, and need not be waited for.
+    timeout(PATIENCE, proxy.finish(2 * PATIENCE)).await.expect("it ends");
+    let served = &proxy.state().report.served;
+    assert_eq!((served.requests, served.errors), (3, 1));
+}
+
+#[tokio::test]
+async fn the_end_waits_for_idle_clients_uploads_and_websockets() {
+    let pair = Pair::new().await;
+    pair.proxy.state().set_route(Route { is_replaced: true, ..Route::default() });
+    let (mut idle, ..) = pair.exchange(GET, OK, "ok").await;
+    let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+    let (request, answer) =
+        (format!("GET / HTTP/1.1\r\n{upgrade}"), format!("HTTP/1.1 101 Yes\r\n{upgrade}"));
+    let (mut socket, mut socket_server, _) = pair.exchange(&request, &answer, "\r\n\r\n").await;
+    let mut upload = pair.send("POST / HTTP/1.1\r\nContent-Length: 4\r\n\r\nha").await;
+    let (mut upload_server, _) = pair.arrival().await;
+    let proxy = Arc::clone(&pair.proxy);
+    let finishing = tokio::spawn(async move { proxy.finish(10 * PATIENCE).await });
+    skip(Duration::from_secs(20)).await;
+
+    say(&mut idle, GET).await;
+    say(&mut pair.arrival().await.0, OK).await;
+    assert!(until(&mut idle, "\r\n\r\n").await.contains("connection: close"));
+    say(&mut upload, "lf").await;
+    until(&mut upload_server, "half").await;
+    say(&mut upload_server, OK).await;
+    until(&mut upload, "ok").await;
+    say(&mut socket, "ping").await;
+    until(&mut socket_server, "ping").await;
+    assert!(!finishing.is_finished());
+    drop((socket, socket_server));
+    timeout(PATIENCE, finishing).await.expect("it ends").unwrap();
+}
+
+#[tokio::test]
+async fn other_tcp_passes_unread_after_the_clients_address() {
+    let pair = Pair::with(Passing { protocol: Protocol::Tcp, proxy_protocol: true }, None).await;
+    let mut client = pair.send("").await;
+    let (mut server, _) = pair.server.accept().await.unwrap();
+    let header = format!(
+        "proxy tcp4 127.0.0.1 127.0.0.1 {} {}\r\n",
+        client.local_addr().unwrap().port(),
+        pair.address.port()
+    );
+    assert_eq!(until(&mut server, "\r\n").await, header);
+    say(&mut server, "220 the server speaks first\n").await;
+    until(&mut client, "first\n").await;
+}
+
+#[tokio::test]
+async fn a_model_is_judged_despite_an_upgrade_gets_a_local_host_and_no_credit_for_refusals() {
+    let answers = Answers { paths: vec!["/".to_owned()], ..Answers::default() };
+    let pair = Pair::with(Passing::default(), Some(answers)).await;
+    let request = "POST / HTTP/1.1\r\nHost: models.example\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n";
+    let (.., head) = pair.exchange(request, "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n[NaN]", "]").await;
+    assert!(
+        head.contains("\nhost: 127.0.0.1:") && head.contains("x-forwarded-host: models.example"),
+        "{head}"
+    );
+    pair.exchange(GET, "HTTP/1.1 403 No\r\nContent-Length: 2\r\n\r\nno", "\nno").await;
+    assert_eq!((pair.counts().await, pair.proxy.state().report.refused), ((1, 1), 1));
+}

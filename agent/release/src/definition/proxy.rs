@@ -1,0 +1,71 @@
+//! Ports with `opened_by = "proxy"`: the agent opens them for a proxy, and the program listens behind that.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::mistakes::{Mistake, broken};
+use super::types::{Definition, OpenedBy};
+
+/// Names the port on which the program must listen for the first of them.
+pub const PORT_VARIABLE: &str = "PORT";
+/// Time for requests and connections to end.
+pub(super) const GRACE: Duration = Duration::from_secs(30);
+
+/// How a proxy passes a port's connections on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Passing {
+    pub protocol: Protocol,
+    /// Each connection to the program begins with the client's address.
+    pub proxy_protocol: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protocol {
+    /// HTTP/1.1, HTTP/2 or gRPC, which it reads and counts.
+    #[default]
+    #[serde(alias = "grpc", alias = "http2", alias = "h2c")]
+    Http,
+    /// Anything, unread.
+    Tcp,
+}
+
+impl Definition {
+    /// Whether a proxy takes the ports that the agent opens.
+    pub fn has_proxy(&self) -> bool {
+        !self.proxied.is_empty() || self.runs.has_proxy()
+    }
+
+    /// Whether a proxy counts its requests.
+    pub fn is_counted(&self) -> bool {
+        self.runs.has_proxy() || self.proxied.values().any(|passing| passing.protocol == Protocol::Http)
+    }
+
+    pub(super) fn proxy_contradictions(&self) -> Vec<Mistake> {
+        if self.proxied.is_empty() {
+            return Vec::new();
+        }
+        let mut inherited = self.ports.iter().filter(|port| port.opened_by == OpenedBy::Agent);
+        let words = self.runs.command().unwrap_or_default();
+        let has_shell = words.iter().take(3).any(|word| word.starts_with('-') && word.ends_with('c'));
+        broken(&[
+            (
+                !self.runs.has_proxy() && inherited.any(|port| !self.proxied.contains_key(&port.name)),
+                "ports",
+                "a program behind the proxy inherits no socket: give each port opened_by = \"proxy\" or \"program\"",
+            ),
+            (
+                self.environment.contains_key(PORT_VARIABLE),
+                "environment.PORT",
+                "the proxy sets PORT: take it out, and write the public port in [ports]",
+            ),
+            (
+                !has_shell && words.iter().any(|word| word.contains("$PORT")),
+                "run",
+                "no shell reads this: write ${PORT}",
+            ),
+        ])
+    }
+}
