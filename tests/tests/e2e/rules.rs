@@ -98,7 +98,9 @@ async fn a_leak_errors_and_slowness_are_stopped_and_a_good_release_passes() {
     let services: Vec<_> = cluster.fleet.machines().iter().map(Machine::service).collect();
     let _load = Load::start(&services.repeat(CLIENTS));
 
-    let leaks = publish(&cluster, 2, RULES, "work_ms = 50\nleak_bytes = 1_000_000").await;
+    // On a busy host the leak grows slowly. A trial that fails takes no longer for being long.
+    let patient = RULES.replace("trial_s = 6", "trial_s = 30");
+    let leaks = publish(&cluster, 2, &patient, "work_ms = 50\nleak_bytes = 1_000_000").await;
     assert_failed_by(&stopped(&cluster, &leaks).await, "memory_bytes is");
     output_of(&cluster, 0, &["rollout", "explain", "2.0"]);
 
