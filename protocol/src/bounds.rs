@@ -186,6 +186,8 @@ pub const LEADER_TIMEOUT_MAX: Span = Span::seconds(480);
 pub const REPROBE: Span = Span::seconds(10);
 /// The same after a rule fired, since the old version must answer enough requests first.
 pub const REMEASURE: Span = Span::seconds(60);
+/// The driver is asked again, in case it has lost the request.
+pub const MIGRATE_ASK_EVERY: Span = Span::seconds(10);
 pub const MEASURE_EVERY_MIN: Span = Span::seconds(1);
 pub const MEASURE_EVERY_MAX: Span = Span::seconds(5);
 /// How long samples are kept, and so the longest window of a value.

@@ -279,6 +279,7 @@ impl Fleet {
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
+            migrates: false,
             uses: spec.uses.clone(),
             bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
         };

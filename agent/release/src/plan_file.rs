@@ -28,15 +28,18 @@ use crate::text;
 
 pub use estimate::{estimate, fitting_expiry};
 pub use fleet::{
-    Fleet, boot_warnings, default_boot_plan, default_plan, default_settings_plan, lengthen_trial_for_probe,
+    Fleet, boot_warnings, default_boot_plan, default_deploy_plan, default_plan, default_settings_plan,
+    lengthen_trial_for_probe,
 };
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
-const PLAN_FIELDS: [&str; 29] = [
+const PLAN_FIELDS: [&str; 31] = [
     "preset",
     "waves",
     "trial",
+    "enough",
+    "whole_waves",
     "bake",
     "stage",
     "hold",

@@ -120,6 +120,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         left_out: Default::default(),
         definition: None,
         rolls_back: false,
+        migrates: false,
         uses: Vec::new(),
         bundle: None,
     };

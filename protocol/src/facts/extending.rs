@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::extension::{
-    BEHIND, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, Extension, LANE, LEAST_AGENT, LEFT_OUT,
-    LIMITS, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, min_agent_extension,
-    min_agent_of,
+    BEHIND, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LEAST_AGENT,
+    LEFT_OUT, LIMITS, MIGRATES, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES,
+    WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
@@ -33,6 +33,9 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (LANE, (!plan.lane.is_normal()).then(|| codec::encode(&plan.lane))),
         (USES, (!manifest.uses.is_empty()).then(|| codec::encode(&manifest.uses))),
         (BUNDLE, manifest.bundle.as_ref().map(codec::encode)),
+        (ENOUGH, plan.enough.as_ref().map(codec::encode)),
+        (WHOLE_WAVES, plan.whole_waves.then(Vec::new)),
+        (MIGRATES, manifest.migrates.then(Vec::new)),
     ]
 }
 
@@ -51,6 +54,9 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         LANE => plan.lane = codec::decode(value)?,
         USES => manifest.uses = codec::decode(value)?,
         BUNDLE => manifest.bundle = Some(codec::decode(value)?),
+        ENOUGH => plan.enough = Some(codec::decode(value)?),
+        WHOLE_WAVES if value.is_empty() => plan.whole_waves = true,
+        MIGRATES if value.is_empty() => manifest.migrates = true,
         _ => return Ok(false),
     }
     Ok(true)
@@ -81,7 +87,7 @@ impl Statement {
             Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => (AgentVersion::FIRST, Vec::new()),
         };
         let extension = |(number, value): (u16, Option<Vec<u8>>)| {
-            Some(Extension { number, needs: Some(AgentVersion::EXTENSIBLE), value: value? })
+            Some(Extension { number, needs: Some(since(number)), value: value? })
         };
         let mut all: Vec<_> =
             min_agent_extension(needs).into_iter().chain(values.into_iter().filter_map(extension)).collect();

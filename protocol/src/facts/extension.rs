@@ -24,6 +24,9 @@
 //! | 15 | policy | [`EMERGENCY`]: the role that signs critical releases | 0.2.0 |
 //! | 16 | vote | [`CHECK`]: the result of its ring's check | 0.2.0 |
 //! | 17 | beacon | [`CLOCK`]: the author's wall clock | 0.2.0 |
+//! | 18 | manifest | [`ENOUGH`]: when the plan's trials end early | 0.3.0 |
+//! | 19 | manifest | [`WHOLE_WAVES`]: the plan's waves are not split | 0.3.0 |
+//! | 20 | manifest | [`MIGRATES`]: a migration precedes every switch | 0.3.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
@@ -53,6 +56,9 @@ pub const BUNDLE: u16 = 14;
 pub const EMERGENCY: u16 = 15;
 pub const CHECK: u16 = 16;
 pub const CLOCK: u16 = 17;
+pub const ENOUGH: u16 = 18;
+pub const WHOLE_WAVES: u16 = 19;
+pub const MIGRATES: u16 = 20;
 pub const BEHIND: u16 = 40;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
@@ -78,6 +84,11 @@ impl Extended {
         (1..=EXTENSIONS_MAX).contains(&self.extensions.len())
             && self.extensions.is_sorted_by(|one, next| one.number < next.number)
     }
+}
+
+/// The first agents that read an extension which must be understood.
+pub(super) fn since(number: u16) -> AgentVersion {
+    if number <= CLOCK { AgentVersion::EXTENSIBLE } else { AgentVersion::DEPLOY }
 }
 
 pub(super) fn min_agent_of(extensions: &[Extension]) -> AgentVersion {

@@ -5,6 +5,7 @@
 //! | [`metric`], [`rule`] | what a plan asks for; `written` reads it as people write it |
 //! | [`sample`] | what a driver delivers |
 //! | [`series`], [`alarm`], [`condition`] | one machine: recent samples, a rule's state, score and trend |
+//! | [`surge`] | errors that fail a trial in seconds |
 //! | [`reading`] | the numbers in a vote |
 //! | [`panel`], [`compare`], [`statistics`] | a juror: machines with the release against those without |
 //! | [`budget`] | the error budget |
@@ -23,6 +24,7 @@ pub mod rule;
 pub mod sample;
 pub mod series;
 pub mod statistics;
+pub mod surge;
 pub mod words;
 mod written;
 

@@ -42,6 +42,15 @@ impl Series {
         self.0.is_empty()
     }
 
+    /// Time, bad requests and all requests of each sample that has them.
+    pub(super) fn shares_from_newest(&self) -> impl Iterator<Item = (Time, u64, u64)> + Clone {
+        self.0.iter().rev().filter_map(|(at, sample)| {
+            let Sample::Share { bad, .. } = sample else { return None };
+            let count = weight(&Metric::ErrorRatio, sample);
+            Some((*at, count.min(*bad), count))
+        })
+    }
+
     /// Over the samples that arrived after `from`.
     pub fn since(&self, metric: &Metric, from: Time) -> Result<Estimate, Missing> {
         self.estimate(metric, |at, _| at > from)

@@ -33,6 +33,7 @@ pub enum Effect<Bytes = Vec<u8>> {
     Report(Event),
     BroadcastTo { agents: AgentVersion, frame: Bytes },
     RunCheck { rollout: RolloutId, component: ComponentName, tree: Digest, check: Check },
+    Migrate { rollout: RolloutId, component: ComponentName, tree: Digest },
 }
 
 /// The effects of one `handle` call.
@@ -102,6 +103,9 @@ impl Outbox for Effects {
             tree,
             check: check.clone(),
         });
+    }
+    fn migrate(&mut self, rollout: RolloutId, component: &ComponentName, tree: Digest) {
+        self.list.push(Effect::Migrate { rollout, component: component.clone(), tree });
     }
     fn admit(&mut self, members: &[NodeId]) {
         self.list.push(Effect::Admit(members.to_vec()));

@@ -119,4 +119,8 @@ pub enum Input<'a> {
     Retry(ComponentName),
     /// The agent ends in order. It is the last input.
     Leaving,
+    /// A `migrate` ended: with `Ok` the migration has succeeded, here or on another machine.
+    Migrated { rollout: RolloutId, outcome: Result<(), DriverError> },
+    /// This machine takes the releases of any component, not only of those that are configured. It must be the first input.
+    TakesAll,
 }

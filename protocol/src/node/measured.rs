@@ -32,6 +32,8 @@ pub(super) struct Measured {
     scores: ScoreHistory,
     pub(super) served: Option<Served>,
     pub(super) newest_at: Option<Time>,
+    /// All that the running version has served.
+    pub(super) requests: u64,
 }
 
 impl Measured {
@@ -40,7 +42,7 @@ impl Measured {
         let last_minute = |metric: &Metric| Some((metric.clone(), self.last_minute(metric, now)?));
         self.before = self.series.keys().filter_map(last_minute).collect();
         self.series.clear();
-        (self.release, self.newest_at) = (None, None);
+        (self.release, self.newest_at, self.requests) = (None, None, 0);
         self.alarms.clear();
         self.scores = ScoreHistory::default();
     }
@@ -82,6 +84,9 @@ impl Measured {
     fn add(&mut self, samples: Vec<(Metric, Sample)>, now: Time) {
         self.series.retain(|_, series| series.newest_at().is_some_and(|at| now < at + SAMPLES_KEPT));
         for (metric, sample) in samples {
+            if let (Metric::ErrorRatio, Sample::Share { count, .. }) = (&metric, &sample) {
+                self.requests = self.requests.saturating_add(*count);
+            }
             if self.series.len() < METRICS_MAX || self.series.contains_key(&metric) {
                 self.series.entry(metric).or_default().push(now, sample);
             }

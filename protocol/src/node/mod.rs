@@ -171,6 +171,7 @@ pub struct Node {
     guest: Option<Box<Labels>>,
     versions: Versions,
     trials_at_once: u16,
+    takes_all: bool,
     installed_elsewhere: InstalledElsewhere,
 }
 
@@ -204,6 +205,11 @@ impl Node {
 
     /// Processes one input. No input makes it panic, block or fail.
     pub fn handle(&mut self, now: Time, input: Input<'_>, out: &mut impl Outbox) {
+        if matches!(input, Input::TakesAll) {
+            // It does not start the node, since `AgentComponent` may follow.
+            self.takes_all = true;
+            return;
+        }
         if let Input::AgentComponent(name) = &input
             && let Some(component) = self.components.get_mut(name)
         {
@@ -225,7 +231,7 @@ impl Node {
             self.schedule.mark_changed();
         }
         match input {
-            Input::Wake | Input::AgentComponent(_) => {}
+            Input::Wake | Input::AgentComponent(_) | Input::TakesAll => {}
             Input::Guest(labels) => self.guest = Some(Box::new(labels)),
             Input::WallClock(seconds) => self.handle_wall_clock(now, seconds, out),
             Input::Received { from, via, frame } => self.receive(now, from, via, frame, out),
@@ -270,6 +276,9 @@ impl Node {
                     .get_mut(rollout)
                     .into_iter()
                     .for_each(|one| one.install.handle_checked(&result));
+            }
+            Input::Migrated { rollout, outcome } => {
+                self.with_installer(rollout, now, out, |installer| installer.handle_migrated(&outcome));
             }
             Input::Retry(component) => self.retry_now(&component, now),
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),

@@ -111,6 +111,9 @@ pub trait Outbox {
     fn probe(&mut self, component: &ComponentName, tree: Digest, probes: &[Probe]);
     /// Runs a ring's check once for the active slot, which holds `tree`, then answers `Checked`. Without an answer it fails.
     fn run_check(&mut self, _rollout: RolloutId, _component: &ComponentName, _tree: Digest, _check: &Check) {}
+    /// Has the migration of the staged `tree` run once in this machine's ring, then answers `Migrated`. It is repeated
+    /// until then.
+    fn migrate(&mut self, _rollout: RolloutId, _component: &ComponentName, _tree: Digest) {}
     /// Sets the membership: links to other nodes are closed and refused.
     fn admit(&mut self, members: &[NodeId]);
     /// Passes on the addresses that a member advertises.

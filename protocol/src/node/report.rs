@@ -63,6 +63,7 @@ impl Node {
                 })
                 .collect(),
             facts: self.registers.len() as u64,
+            takes_all: self.takes_all,
             needs_agent: self
                 .versions
                 .newer()
@@ -134,6 +135,20 @@ impl Node {
         component: &'a ComponentName,
     ) -> impl Iterator<Item = (RolloutId, &'a Manifest)> {
         self.rollouts.of_component(component).map(|rollout| (rollout.id, &*rollout.manifest))
+    }
+
+    /// Those that are configured, or that this machine has taken since.
+    pub fn components(&self) -> impl Iterator<Item = &ComponentName> {
+        self.components.keys()
+    }
+
+    pub fn takes_all(&self) -> bool {
+        self.takes_all
+    }
+
+    /// Whether it is known, and has not ended.
+    pub fn is_under_way(&self, rollout: RolloutId) -> bool {
+        self.rollouts.get(rollout).is_some_and(|rollout| !rollout.ended())
     }
 
     pub fn installed(&self, component: &ComponentName) -> Option<&Installed> {

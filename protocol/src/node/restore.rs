@@ -48,6 +48,7 @@ pub(super) fn node(
         registers: Registers::default(),
         rollouts: Rollouts::default(),
         components,
+        takes_all: false,
         bindings: BTreeMap::new(),
         tombstones: Tombstones::default(),
         freshness: Freshness::default(),

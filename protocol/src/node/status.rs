@@ -52,6 +52,9 @@ pub struct Status {
     pub ended: Vec<EndedStatus>,
     /// How many facts are kept.
     pub facts: u64,
+    /// This machine takes any component that is released to its labels.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takes_all: bool,
     /// Signed documents that this agent is too old for.
     #[serde(default)]
     pub needs_agent: Vec<NewerDocument>,

@@ -47,6 +47,10 @@ pub fn describe_input(input: &Input<'_>) -> String {
             format!("has measured {} metrics of {component}", measurement.samples.len())
         }
         Input::Submitted(signed) => format!("is handed {}", describe_fact(signed)),
+        Input::Migrated { rollout, outcome } => {
+            format!("has waited for the migration of {}: {}", rollout.0.short(), describe_outcome(outcome))
+        }
+        Input::TakesAll => "takes any component".to_owned(),
         Input::Leaving => "ends in order".to_owned(),
         Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
         Input::Switching(component) => format!("{component} is still switching"),
@@ -63,6 +67,7 @@ pub fn describe_effect(effect: &Effect) -> String {
         Effect::Send { to, frame } => format!("sends {} {}", to.short(), describe_frame(frame)),
         Effect::Broadcast(frame) => format!("gossips {}", describe_frame(frame)),
         Effect::RunCheck { component, check, .. } => format!("checks {component} with {:?}", check.command),
+        Effect::Migrate { component, tree, .. } => format!("has {component} migrated for {}", tree.short()),
         Effect::BroadcastTo { agents, frame } => format!("gossips to {agents}: {}", describe_frame(frame)),
         Effect::Persist { id, record } => {
             let bytes = record.encode();

@@ -181,7 +181,7 @@ pub fn runs_somewhere(roster: &Roster, tally: &Tally) -> bool {
 
 /// When all electors are jurors, a quorum must stay off trial.
 fn on_trial_max(roster: &Roster) -> u32 {
-    if roster.goes_back_at_once {
+    if roster.goes_back_at_once || roster.has_whole_waves {
         return roster.count();
     }
     roster.quorum.jurors.saturating_sub(roster.quorum.quorum).max(1)

@@ -33,6 +33,8 @@ pub struct Roster {
     pub everybody_judges: bool,
     /// A rollback in one wave without a bake. Its version has run before, so all may try it together.
     pub(crate) goes_back_at_once: bool,
+    /// See [`Plan::whole_waves`].
+    pub(crate) has_whole_waves: bool,
     /// Zones have three members on average, enough to compare machines within them.
     pub(crate) has_zones_to_compare: bool,
     /// Some member's zone is not among the plan's `zone_times`.
@@ -107,6 +109,7 @@ impl Roster {
                 && !manifest.reboots()
                 && plan.bake_s == 0
                 && targets.len() == 1,
+            has_whole_waves: plan.whole_waves,
             targets,
             ring_ends,
         }
@@ -124,6 +127,7 @@ impl Roster {
             jury,
             everybody_judges: false,
             goes_back_at_once: false,
+            has_whole_waves: false,
             has_zones_to_compare: false,
             has_zones_without_own_time: true,
             ring_ends: vec![count],

@@ -108,7 +108,9 @@ impl ReleaseLimits {
         let emergency = self.emergency.as_ref().filter(|_| plan.lane == Lane::Critical);
         let (trial_s, bake_s) =
             emergency.map_or((self.trial_s, self.bake_s), |own| (own.trial_s, own.bake_s));
-        for (field, seconds, least) in [("trial_s", plan.trial_s, trial_s), ("bake_s", plan.bake_s, bake_s)] {
+        for (field, seconds, least) in
+            [("trial_s", plan.shortest_trial_s(), trial_s), ("bake_s", plan.bake_s, bake_s)]
+        {
             if seconds < least {
                 return Err(OutsideLimits::Time { field, seconds, least });
             }
@@ -166,6 +168,10 @@ mod tests {
         let hasty = Plan { bake_s: 599, ..Plan::default() };
         let why = limits.check_plan(&hasty, 3).expect_err("too short").to_string();
         assert!(why.contains("bake_s is 599") && why.contains("600"), "{why}");
+        let mut early = Plan { enough: Some(Default::default()), ..Plan::default() };
+        assert!(limits.check_plan(&early, 3).is_err());
+        early.lengthen_trial(300);
+        assert_eq!(limits.check_plan(&early, 3), Ok(()));
     }
 
     #[test]

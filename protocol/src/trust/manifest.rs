@@ -150,6 +150,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<Bundle>,
+    /// No machine switches before its definition's `migrate` hook has succeeded in that machine's ring.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub migrates: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

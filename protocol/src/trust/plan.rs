@@ -14,8 +14,8 @@ use super::schedule::Schedule;
 use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares};
 use super::unavailable::Unavailable;
 use crate::bounds::{
-    BLACKOUTS_MAX, JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, PLAN_SECONDS_MAX, REPORT_EVERY, RINGS_MAX,
-    RULES_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX,
+    BLACKOUTS_MAX, JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, PLAN_SECONDS_MAX, REPORT_EVERY, REQUESTS_ENOUGH,
+    RINGS_MAX, RULES_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX,
 };
 use crate::measure::rule::usual_rules;
 use crate::measure::{Metric, Objective, Rule};
@@ -92,6 +92,30 @@ pub struct Plan {
     #[wincode(skip)]
     #[serde(skip_serializing_if = "Lane::is_normal")]
     pub lane: Lane,
+    /// With it, requests decide a trial as soon as they can, for or against.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enough: Option<Enough>,
+    /// Waves are not split to keep a quorum of jurors off trial.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole_waves: bool,
+}
+
+/// When a trial ends before its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize)]
+pub struct Enough {
+    /// That the machine has served with the release, within its rules.
+    pub requests: u32,
+    /// The shortest trial.
+    pub after_s: u32,
+}
+
+impl Default for Enough {
+    /// No error in 300 requests puts the error ratio below 1 %, at odds of 19:1.
+    fn default() -> Self {
+        Self { requests: 300, after_s: 10 }
+    }
 }
 
 impl Default for Plan {
@@ -127,6 +151,8 @@ impl Default for Plan {
             rings: Vec::new(),
             unavailable: Unavailable::default(),
             lane: Lane::Normal,
+            enough: None,
+            whole_waves: false,
         }
     }
 }
@@ -171,6 +197,8 @@ pub enum BadPlan {
     Rings,
     #[error("`unavailable` must allow at least 1 machine, and at most 100 %")]
     Unavailable,
+    #[error("`enough` needs at least {REQUESTS_ENOUGH} requests, and a time from 1 second to 30 days")]
+    Enough,
 }
 
 pub(super) fn check_ladder(ladder: &[Rung]) -> bool {
@@ -213,11 +241,17 @@ impl Plan {
         self.schedule.is_valid().then_some(()).ok_or(BadPlan::Schedule)?;
         rings::are_valid(&self.rings).then_some(()).ok_or(BadPlan::Rings)?;
         self.unavailable.is_valid().then_some(()).ok_or(BadPlan::Unavailable)?;
+        let is_sound =
+            |one: Enough| u64::from(one.requests) >= REQUESTS_ENOUGH && some_time.contains(&one.after_s);
+        self.enough.is_none_or(is_sound).then_some(()).ok_or(BadPlan::Enough)?;
         self.check_traffic()
     }
 
     fn has_measured_fields(&self) -> bool {
-        !self.rules.is_empty() || !self.without.is_empty() || self.objective.is_some()
+        !self.rules.is_empty()
+            || !self.without.is_empty()
+            || self.objective.is_some()
+            || self.enough.is_some()
     }
 
     fn check_rules(&self) -> Result<(), BadPlan> {
@@ -265,13 +299,14 @@ impl Plan {
         let reading_bytes = |rule: &Rule| if rule.needs_before() { 23 } else { 15 };
         let bytes = VOTE_BYTES + self.all_rules().iter().map(reading_bytes).sum::<u64>();
         let longest = REPORT_EVERY.max(Span(bytes * 60_000 / 1024));
-        Span((self.trial_time().0 + self.bake_time().0) / 8).clamp(MEASURE_EVERY_MIN, longest)
+        Span((Span::seconds(self.shortest_trial_s().into()).0 + self.bake_time().0) / 8)
+            .clamp(MEASURE_EVERY_MIN, longest)
     }
 
     /// False if it has a comparison, but its first step leaves fewer than two of `members` electors waiting.
     pub fn can_compare(&self, members: u32) -> bool {
         let mut first = self.targets(members).first().copied().unwrap_or(members);
-        if members as usize <= JURY_MAX {
+        if members as usize <= JURY_MAX && !self.whole_waves {
             first = first.min(members.saturating_sub(Quorum::of(members).quorum).max(1));
         }
         members.saturating_sub(first) >= 2 || !self.rules.iter().any(Rule::is_comparison)
@@ -311,6 +346,16 @@ impl Plan {
             targets.push(members);
         }
         targets
+    }
+
+    pub fn shortest_trial_s(&self) -> u32 {
+        self.enough.map_or(self.trial_s, |enough| enough.after_s.min(self.trial_s))
+    }
+
+    /// Makes no trial shorter than this.
+    pub fn lengthen_trial(&mut self, least_s: u32) {
+        self.trial_s = self.trial_s.max(least_s);
+        self.enough.iter_mut().for_each(|enough| enough.after_s = enough.after_s.max(least_s));
     }
 
     /// The beacon period while this rollout is live.

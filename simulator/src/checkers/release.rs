@@ -327,6 +327,9 @@ impl ReleaseModel {
 
     /// When all members are jurors, a quorum of them must stay off trial.
     fn max_on_trial(&self) -> u64 {
+        if self.plan.whole_waves {
+            return self.members().into();
+        }
         self.jury.len().saturating_sub(self.quorum).max(1) as u64
     }
 

@@ -94,10 +94,14 @@ struct PlanTable {
     unavailable: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     lane: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    enough: Option<Value>,
+    #[serde(skip_serializing_if = "std::ops::Not::not", alias = "whole_waves")]
+    whole_waves: bool,
 }
 
 impl PlanTable {
-    /// Leaves windows, rings, budgets and the lane to the reader of plan files.
+    /// Leaves windows, rings, budgets, the lane and `enough` to the reader of plan files.
     fn read_gates(&self) -> Result<Plan, toml::de::Error> {
         let words = [
             ("window", &self.window),
@@ -112,6 +116,7 @@ impl PlanTable {
             ("ring", &self.ring),
             ("unavailable", &self.unavailable),
             ("lane", &self.lane),
+            ("enough", &self.enough),
         ];
         let written = words.into_iter().filter_map(|(word, value)| Some((word.to_owned(), value.clone()?)));
         written.collect::<Table>().try_into()
@@ -185,6 +190,8 @@ impl From<&Plan> for PlanTable {
             rings: unusual(&plan.rings),
             unavailable: unusual(&plan.unavailable),
             lane: unusual(&plan.lane),
+            enough: unusual(&plan.enough),
+            whole_waves: plan.whole_waves,
             window: None,
             start: None,
             blackout: None,
@@ -211,7 +218,10 @@ impl From<PlanTable> for Plan {
             failure_threshold: probing.failures,
             ..probe()
         };
-        let has_rules = !table.rules.is_empty() || !table.without.is_empty() || table.objective.is_some();
+        let has_rules = !table.rules.is_empty()
+            || !table.without.is_empty()
+            || table.objective.is_some()
+            || table.enough.is_some();
         Self {
             ladder: table.ladder.into_iter().map(rung).collect(),
             bake_s: table.bake,
@@ -227,6 +237,7 @@ impl From<PlanTable> for Plan {
             rules: table.rules,
             without: table.without,
             objective: table.objective,
+            whole_waves: table.whole_waves,
             ..plan()
         }
     }
@@ -238,9 +249,9 @@ pub(super) fn serialize<S: Serializer>(plan: &Plan, serializer: S) -> Result<S::
 
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Plan, D::Error> {
     let table = PlanTable::deserialize(deserializer)?;
-    let Plan { schedule, rings, unavailable, lane, .. } =
+    let Plan { schedule, rings, unavailable, lane, enough, .. } =
         table.read_gates().map_err(|error| D::Error::custom(error.message()))?;
-    Ok(Plan { schedule, rings, unavailable, lane, ..table.into() })
+    Ok(Plan { schedule, rings, unavailable, lane, enough, ..table.into() })
 }
 
 /// A release's own plan.

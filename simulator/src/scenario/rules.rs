@@ -2,6 +2,7 @@
 //! other faults stay as they are.
 
 use groundswell_protocol::measure::{Action, Metric, ONE, Objective, Rule, Test};
+use groundswell_protocol::trust::plan::Enough;
 
 use super::families::FAULTS_END_MILLISECONDS;
 use super::load::{LoadSpec, Regression, Share};
@@ -32,6 +33,13 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
         warm_up: draw.between(0, 500),
         ..LoadSpec::default()
     };
+    let (mut draw, plan) = (root.split("enough", 0), &mut scenario.plan);
+    if draw.chance(300) {
+        plan.enough = Some(Enough {
+            requests: between(&mut draw, 20, 500),
+            after_s: between(&mut draw, 1, plan.trial_s),
+        });
+    }
     add_regression(scenario, root.split("regression", 0));
     add_degradation(scenario, root.split("degradation", 0));
     let mut draw = root.split("liars", 0);

@@ -2,11 +2,16 @@
 
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::plan::{Enough, Plan, Rung};
 
-use super::{Question, Rehearsal, Situation, durations, predict, read_roster, scenario_for};
+use super::{
+    PUBLISH_AT_MS, Question, Rehearsal, Situation, durations, play, predict, read_roster, scenario_for,
+};
+use crate::generator::Generator;
 use crate::scenario::calendar::{WALL_START, moment};
 use crate::scenario::load::{LoadSpec, Share};
-use crate::scenario::{Group, plan};
+use crate::scenario::{Act, Fault, Group, Selector, Step, When, plan};
+use crate::swarm;
 
 const ROSTER: &str = r#"{ "fleet": "f", "nodes": [
     { "node": "a", "zone": "east", "ring": "production", "class": "arm", "elector": true },
@@ -138,4 +143,74 @@ fn a_release_that_expires_before_its_window_is_stopped() {
     let found = durations(&Rehearsal { expires: late.start + 86_400, ..late.clone() }, &mut || {});
     assert!(found.as_ref().is_ok_and(|found| (found.stopped, found.breached) == (2, 0)), "{found:?}");
     assert!(durations(&Rehearsal { members: Vec::new(), ..late }, &mut || {}).is_err());
+}
+
+/// The default plans of `swell release build` and of `swell deploy`, for up to three machines.
+fn full_and_early_plans() -> [Plan; 2] {
+    let full = Plan { trial_s: 60, bake_s: 100, judge: 2, ..Plan::default() };
+    [full.clone(), Plan { trial_s: 30, bake_s: 5, enough: Some(Enough::default()), ..full }]
+}
+
+fn under_load(plan: Plan, nodes: u32, requests: u32, errors: Share) -> Question {
+    let load = LoadSpec { requests, errors, ..LoadSpec::default() };
+    Question { plan, groups: Group::spread(nodes), load, bytes: 100_000, ..question() }
+}
+
+#[test]
+fn requests_end_a_trial_early_for_or_against_and_without_them_it_takes_its_time() {
+    let [_, plan] = full_and_early_plans();
+    let run = |requests, errors: Option<Share>| {
+        let question = Question { errors, ..under_load(plan.clone(), 3, requests, Share(0)) };
+        let run = play(&question, errors.map_or(Situation::Good, |_| Situation::MoreErrors), 1);
+        assert!(!run.violated);
+        (run.ending.unwrap_or_default(), run.until_ended_ms / 1000, run.exposed)
+    };
+    let (ending, seconds, _) = run(100, None);
+    assert!(ending == "done" && (45..75).contains(&seconds), "{ending} after {seconds} s");
+    let (ending, seconds, _) = run(0, None);
+    assert!(ending == "done" && (105..135).contains(&seconds), "{ending} after {seconds} s");
+    let (ending, seconds, exposed) = run(100, Some(Share::per_cent(33)));
+    assert!(ending == "stopped" && seconds < 25 && exposed == 1, "{ending} after {seconds} s on {exposed}");
+    assert_eq!(run(100, Some(Share::per_cent(3))).0, "stopped");
+}
+
+#[test]
+fn a_whole_wave_takes_all_machines_after_the_first() {
+    let plan =
+        Plan { ladder: vec![Rung::Nodes(1)], trial_s: 20, bake_s: 0, whole_waves: true, ..Plan::default() };
+    let run = play(&under_load(plan, 7, 0, Share(0)), Situation::Good, 1);
+    assert!(!run.violated && (40_000..60_000).contains(&run.until_ended_ms), "{}", run.until_ended_ms);
+}
+
+/// How many good releases each plan stops. Each run has a database that fails for all machines, for 2 to 180 s, at some
+/// moment of the ten minutes after the publication, in which either plan ends.
+fn good_releases_stopped(nodes: u32, requests: u32, seeds: u64) -> [u64; 2] {
+    full_and_early_plans().map(|plan| {
+        let question = under_load(plan, nodes, requests, Share(3_000));
+        let is_stopped = |seed: &u64| {
+            let (mut scenario, mut draw) = (scenario_for(&question, Situation::Good), Generator::new(*seed));
+            let (who, errors) = (Selector::OfFleet(1000).into(), Share::per_cent(50));
+            let lasts = [2, 5, 10, 20, 45, 90, 180].map(|seconds| seconds * 1000)[(seed % 7) as usize];
+            let act = Act::Fault(Fault::Degrade { who, slower: Share(0), errors, lasts });
+            scenario.steps.push(Step { when: When::At(PUBLISH_AT_MS + draw.between(0, 600_000)), act });
+            let (end, outcome) = swarm::play(&scenario, *seed, false);
+            assert_eq!(end.exit_code(), 0, "seed {seed}");
+            outcome.and_then(|outcome| outcome.ending).as_deref() != Some("done")
+        };
+        (1..=seeds).filter(is_stopped).count() as u64
+    })
+}
+
+#[test]
+#[ignore = "long"]
+fn trials_that_end_early_stop_no_more_good_releases() {
+    let mut all = [0, 0];
+    for (nodes, requests) in [(1, 50), (3, 2), (3, 50), (7, 50)] {
+        let [full, early] = good_releases_stopped(nodes, requests, 350);
+        println!(
+            "{nodes} machines, {requests} requests a second: {full} with full trials, {early} with early ends"
+        );
+        all = [all[0] + full, all[1] + early];
+    }
+    assert!(all[1] <= all[0], "{all:?}");
 }

@@ -27,6 +27,8 @@ impl World {
     pub(super) fn perform(&mut self, node: u32, effect: Effect) {
         match effect {
             Effect::RunCheck { rollout, check, .. } => self.run_check(node, rollout, &check),
+            // No simulated release has a migration.
+            Effect::Migrate { .. } => {}
             Effect::Send { to, frame } => {
                 self.checkers.on_send(self.now, node, &frame);
                 if let Some(to) = self.fleet.index_of(to)

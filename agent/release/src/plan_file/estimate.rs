@@ -23,13 +23,16 @@ const ORDERS: u64 = 5;
 pub struct Delays {
     /// Until the first machine has the release. Later ones fetch while they wait.
     pub fetch_s: u32,
+    /// Trials last their whole time, although enough requests could end them sooner.
+    #[serde(skip)]
+    pub is_idle: bool,
     /// For each trial: votes, leases and the switch itself.
     pub switch_s: u32,
     pub check_s: u32,
     pub approval_s: u32,
 }
 
-pub const LIKELY: Delays = Delays { fetch_s: 15, switch_s: 5, check_s: 60, approval_s: 3600 };
+pub const LIKELY: Delays = Delays { fetch_s: 15, is_idle: true, switch_s: 5, check_s: 60, approval_s: 3600 };
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RingWaves {
@@ -225,7 +228,7 @@ impl Rollout<'_> {
                 region.changes_at = change.unwrap_or(unchanged);
             }
             // Jurors open others in the place of machines that wait for their window.
-            while open < good.saturating_add(self.fleet.spare()).min(*target) {
+            while open < good.saturating_add(self.fleet.spare(self.plan)).min(*target) {
                 let in_window =
                     regions.iter_mut().filter(|region| region.is_open && !region.closed.is_empty());
                 let Some(region) = in_window.min_by_key(|region| region.closed.last().copied()) else {
@@ -244,7 +247,9 @@ impl Rollout<'_> {
                     if zone.ready > 0 && zone.free > 0 {
                         region.startable.push_back(number);
                     }
-                    trials.push_back((now + u64::from(self.plan.trial_s + delays.switch_s), number));
+                    let trial_s =
+                        if delays.is_idle { self.plan.trial_s } else { self.plan.shortest_trial_s() };
+                    trials.push_back((now + u64::from(trial_s + delays.switch_s), number));
                     first = first.or(Some(now));
                 }
             }

@@ -10,7 +10,7 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::{Enough, Plan, Rung};
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::is_any_time;
 use groundswell_protocol::trust::schedule::Schedule;
@@ -102,9 +102,13 @@ impl Fleet {
     }
 
     /// While all electors are jurors, no more machines are on trial or baking than the quorum can spare.
-    pub(super) fn spare(&self) -> u32 {
+    pub(super) fn spare(&self, plan: &Plan) -> u32 {
         let Quorum { jurors, quorum, .. } = self.quorum();
-        if self.electors > jurors { u32::MAX } else { jurors.saturating_sub(quorum).max(1) }
+        if self.electors > jurors || plan.whole_waves {
+            u32::MAX
+        } else {
+            jurors.saturating_sub(quorum).max(1)
+        }
     }
 
     /// How many of a ring's `machines` are open after each step, if all prove healthy.
@@ -112,7 +116,7 @@ impl Fleet {
         let (mut steps, mut open) = (Vec::new(), 0_u32);
         for target in plan.targets(machines) {
             while open < target {
-                open = target.min(open.saturating_add(self.spare()));
+                open = target.min(open.saturating_add(self.spare(plan)));
                 steps.push(open);
             }
         }
@@ -140,6 +144,33 @@ pub fn default_settings_plan(fleet: &Fleet) -> Plan {
     plan
 }
 
+/// The default of `swell deploy`, in which requests decide as soon as they can. `is_first`: no machine runs a version
+/// that could be protected.
+pub fn default_deploy_plan(fleet: &Fleet, is_first: bool) -> Plan {
+    let (machines, limits) = (fleet.machines(), &fleet.limits);
+    let grown = |small: u32, large: u32| {
+        let beyond = machines.clamp(SMALL_FLEET, LARGE_FLEET) - SMALL_FLEET;
+        (small + (large - small) * beyond / (LARGE_FLEET - SMALL_FLEET)) / 5 * 5
+    };
+    let least = Enough::default();
+    let mut plan = Plan {
+        trial_s: grown(30, 600),
+        bake_s: grown(5, 60).max(limits.bake_s),
+        stage_s: grown(90, 600),
+        revert_spread_s: grown(5, 30),
+        enough: Some(Enough { requests: grown(least.requests, 1_000), after_s: grown(least.after_s, 120) }),
+        ..default_plan(fleet, true)
+    };
+    if is_first {
+        let ladder =
+            if limits.ladder.is_empty() { vec![Rung::Nodes(1), Rung::Permille(1_000)] } else { plan.ladder };
+        plan = Plan { ladder, trial_s: least.after_s, bake_s: limits.bake_s, whole_waves: true, ..plan };
+    }
+    plan.lengthen_trial(limits.trial_s);
+    plan.fit_hold();
+    plan
+}
+
 /// The default for kernels and systems: a machine that is silent for longer than its trial counts as bad.
 pub fn default_boot_plan(fleet: &Fleet) -> Plan {
     let usual = default_plan(fleet, true);
@@ -159,9 +190,10 @@ pub fn lengthen_trial_for_probe(
     let failing = reader.map_or(0, |_| live.period_ms.saturating_mul(live.failure_threshold));
     let needed =
         live.initial_delay_ms.saturating_add(failing).saturating_add(live.timeout_ms).div_ceil(1000) + 1;
-    let more = needed.checked_sub(plan.trial_s).filter(|more| *more > 0 && live.initial_delay_ms > 0)?;
-    let before = std::mem::replace(&mut plan.trial_s, needed);
-    plan.hold_s = plan.hold_s.saturating_add(more);
+    let before =
+        Some(plan.shortest_trial_s()).filter(|before| *before < needed && live.initial_delay_ms > 0)?;
+    plan.hold_s = plan.hold_s.saturating_add(needed.saturating_sub(plan.trial_s));
+    plan.lengthen_trial(needed);
     let whose = reader.map_or_else(|| "its".to_owned(), |name| format!("{name}'s"));
     Some(format!(
         "its trial lasts {needed} s instead of {before} s, to outlast the `delay` of {whose} [live] probe"

@@ -62,6 +62,9 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
 }
 
 const GATES: &str = r#"
+# Requests end a trial early if they are within the rules, and fail it in seconds if a tenth are errors.
+# enough = { requests = 300, after = "10 s" }
+
 # When trials may begin. One that has begun is completed.
 # window = "Mon-Fri 09:00-16:00 Europe/Paris"   # or a list, like ["Mon,Wed 22:00-06:00", "Sat"]
 # start = "2030-01-07 09:00"

@@ -25,6 +25,16 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         write_time(plan.trial_s),
         write_time(plan.bake_s)
     ));
+    if let Some(enough) = plan.enough.filter(|enough| enough.after_s < plan.trial_s) {
+        let (after, requests) = (write_time(enough.after_s), enough.requests);
+        lines.push(format!(
+            "its trial may end after {after}, once it has served {requests} requests within the rules"
+        ));
+    }
+    lines.extend(plan.whole_waves.then(|| "a wave may put all jurors on trial together".to_owned()));
+    lines.extend(
+        manifest.migrates.then(|| "one node of each ring runs its migration before any switches".to_owned()),
+    );
     lines.push(format!(
         "failures of {} ‰ of the open nodes hold it, of {} ‰ stop it (with four or more nodes, a stop needs two failures)",
         plan.hold_permille, plan.stop_permille

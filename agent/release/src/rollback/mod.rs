@@ -126,6 +126,7 @@ impl Rollback<'_> {
             left_out,
             rolls_back: self.rolls_back(),
             bundle: None,
+            migrates: false,
             select: self.audience.clone(),
             ..old.clone()
         };
@@ -181,7 +182,7 @@ fn without_comparisons(mut plan: Plan) -> Plan {
 /// The order of the rings stays, and so does the budget of machines that may be down.
 fn without_waits(plan: Plan) -> Plan {
     let rings = plan.rings.into_iter().map(|ring| Ring { name: ring.name, ..Ring::default() }).collect();
-    Plan { schedule: Schedule::default(), rings, ..plan }
+    Plan { schedule: Schedule::default(), rings, whole_waves: false, ..plan }
 }
 
 /// Rules and rings can run commands, so a rollback must bring none of its own.
@@ -193,7 +194,7 @@ fn measures_no_more(new: &Plan, old: &Plan) -> bool {
 
 /// Slows a plan down as far as the policy asks.
 fn within(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
-    plan.trial_s = plan.trial_s.max(limits.trial_s);
+    plan.lengthen_trial(limits.trial_s);
     plan.bake_s = plan.bake_s.max(limits.bake_s);
     // The time that the old plan left for fetching and switching stays.
     let wave_s = |plan: &Plan| plan.trial_s.saturating_add(plan.bake_s);

@@ -67,6 +67,9 @@ impl<O: Outbox> Installer<'_, O> {
         if self.stand_aside() || self.state().is_waiting(self.now) || !self.may_activate() {
             return;
         }
+        if self.awaits_migration() {
+            return;
+        }
         let rollout = self.rollout();
         if let Some(at) = self.old_version_measured_at().filter(|at| self.now < *at) {
             self.state_mut().deadline = Some(at);

@@ -8,11 +8,12 @@
 //! | `revert` | `Reverting → Reprobing → Failed`, or `Reverted` or `Stuck` |
 //!
 //! `resume` restores the stage after a restart, `readings` applies rules and reports numbers, `check` runs a ring's
-//! check, `sharing` decides which trials may run at once, `pairing` ties a service to its settings, and `retry` times
+//! check, `migration` waits for a release's migration, `sharing` decides which trials may run at once, `pairing` ties a service to its settings, and `retry` times
 //! further trials.
 
 mod announce;
 mod check;
+mod migration;
 mod pairing;
 mod readings;
 mod recipes;
@@ -119,6 +120,7 @@ pub(super) struct Install {
     revert_to: Option<SlotRecord>,
     reported: Option<Box<Reported>>,
     check: Option<Box<CheckRun>>,
+    is_migrated: bool,
     /// Set while it waits for a lease: whether the last request was refused, rather than unanswered.
     pub(super) lease_refused: Option<bool>,
 }
@@ -154,6 +156,7 @@ impl Default for Install {
             revert_to: None,
             reported: None,
             check: None,
+            is_migrated: false,
             lease_refused: None,
         }
     }

@@ -4,12 +4,12 @@ use super::Installer;
 use crate::facts::{Vote, VoteState};
 use crate::measure::alarm::{blames_release, is_no_worse_than};
 use crate::measure::reading::Standing;
-use crate::measure::words::breach;
-use crate::measure::{Action, Missing, Reading, Readings, Rule, RuleState, Served, Value};
+use crate::measure::words::{amount, breach};
+use crate::measure::{Action, Missing, Reading, Readings, Rule, RuleState, Served, Value, surge};
 use crate::node::event::Stage;
 use crate::node::measured::Measured;
 use crate::node::outbox::Outbox;
-use crate::time::Time;
+use crate::time::{Span, Time};
 
 /// What this node has reported about one rollout, as a canary or as a control.
 #[derive(Debug, Default)]
@@ -55,7 +55,7 @@ impl<O: Outbox> Installer<'_, O> {
                 measured.before(&rule.metric).is_some_and(|before| is_no_worse_than(rule, value, before));
             (!was_as_bad).then(|| (index, value, breach(rule, value)))
         });
-        let Some((index, value, note)) = fired else { return false };
+        let Some((index, value, note)) = fired.or_else(|| self.surge()) else { return false };
         if let Some(report) = self.component().and_then(|component| component.report.as_ref()) {
             self.state_mut().numbers = report.numbers;
         }
@@ -67,6 +67,50 @@ impl<O: Outbox> Installer<'_, O> {
         (reported.failed, reported.at_failure) = (Some((index, value)), readings);
         self.fail(None, &note);
         true
+    }
+
+    /// The rule, value and note of errors that fail a trial at once.
+    fn surge(&self) -> Option<(usize, Value, String)> {
+        self.rollout().manifest.plan.enough.filter(|_| self.state().stage == Stage::Trial)?;
+        let measured = self.measured()?;
+        self.rules().iter().enumerate().find_map(|(index, rule)| {
+            let threshold = surge::threshold(rule, measured.before(&rule.metric))?;
+            let value = surge::share(measured.series(&rule.metric)?, threshold)?;
+            let note = format!("{} of its requests fail", amount(value, rule.metric.unit()));
+            (!self.do_others_fail(index, threshold / 2)).then_some((index, value, note))
+        })
+    }
+
+    /// Whether half of the machines that wait, or have passed, have such errors too. Then the cause may be a shared one,
+    /// such as a database that restarts, and the rule takes its time. A liar gains no more than that.
+    fn do_others_fail(&self, rule: usize, least: Value) -> bool {
+        let rollout = self.rollout();
+        let sample =
+            (0..).zip(&rollout.roster.members).filter(|(rank, _)| rollout.roster.is_in_sample(*rank));
+        let (mut failing, mut heard) = (0, 0);
+        for vote in sample.filter_map(|(_, node)| rollout.vote_of(&self.node.registers, *node)) {
+            let is_witness = matches!(vote.effective_state(), VoteState::Staged | VoteState::Healthy);
+            let reading = vote.readings.as_ref().and_then(|readings| readings.rules.get(rule));
+            if let Some(reading) = reading.filter(|reading| is_witness && reading.count > 0) {
+                heard += 1;
+                failing += u32::from(reading.value >= least);
+            }
+        }
+        failing > 0 && 2 * failing >= heard
+    }
+
+    /// Whether the plan lets the trial end now, by the requests that were served within its rules.
+    pub(super) fn has_served_enough(&self) -> bool {
+        let plan = &self.rollout().manifest.plan;
+        let (Some(enough), Some(measured), Some(ends)) =
+            (plan.enough, self.measured(), self.state().trial_ends)
+        else {
+            return false;
+        };
+        let is_clear = |readings: Box<Readings>| readings.standing(self.rules()) == Standing::Clear;
+        self.now + Span::seconds((plan.trial_s - plan.shortest_trial_s()).into()) >= ends
+            && measured.requests >= enough.requests.into()
+            && self.readings(VoteState::Trying).is_some_and(is_clear)
     }
 
     pub(super) fn has_failed_by_rule(&self) -> bool {
@@ -120,7 +164,15 @@ impl<O: Outbox> Installer<'_, O> {
         let reading = |(index, rule): (usize, &Rule)| {
             let (value, count) = values.get(index).copied().unwrap_or_default();
             let state = match is_canary {
-                true => measured.rule_state(self.rollout().id, index, rule, self.now).state,
+                true => match measured.rule_state(self.rollout().id, index, rule, self.now).state {
+                    // The traffic that the old version had may be over. Then the probes decide.
+                    RuleState::NotKnown(why @ Missing::TooFewRequests)
+                        if rule.optional && self.rollout().manifest.plan.enough.is_some() =>
+                    {
+                        RuleState::Unused(why)
+                    }
+                    state => state,
+                },
                 false => {
                     let estimate =
                         measured.series(&rule.metric).map(|all| all.estimate(&rule.metric, |_, _| true));

@@ -107,6 +107,7 @@ mod tests {
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
+            migrates: false,
             uses: Vec::new(),
             bundle: None,
         }

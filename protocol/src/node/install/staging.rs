@@ -2,7 +2,9 @@
 
 use super::recipes::recipes;
 use super::{Installer, Node, Participation};
-use crate::bounds::{HOLDERS_MAX, NO_HOLDER_TIMEOUT, REFUSED_RETRY_MAX, STAGE_RETRY, STAGE_RETRY_MAX};
+use crate::bounds::{
+    COMPONENTS_MAX, HOLDERS_MAX, NO_HOLDER_TIMEOUT, REFUSED_RETRY_MAX, STAGE_RETRY, STAGE_RETRY_MAX,
+};
 use crate::digest::Digest;
 use crate::facts::{SkipReason, Statement, Vote, VoteState};
 use crate::identity::NodeId;
@@ -36,6 +38,8 @@ impl<O: Outbox> Installer<'_, O> {
                 return self.enter(Stage::NotMine, None, "not for this node, or not yet");
             }
         }
+        self.take_component();
+        let rollout = self.rollout();
         let Some(component) = self.component() else {
             return self.skip(SkipReason::NoComponent, "the component is not configured here");
         };
@@ -73,6 +77,14 @@ impl<O: Outbox> Installer<'_, O> {
         self.state_mut().work = Some(work);
         self.state_mut().holders_grew = false;
         self.state_mut().awaited_part = awaits_part;
+    }
+
+    /// The driver learns of it with the first effect that names it.
+    fn take_component(&mut self) {
+        if self.node.takes_all && self.node.components.len() < COMPONENTS_MAX {
+            let name = &self.node.rollouts.at(self.position).manifest.component;
+            self.node.components.get_or_insert_with(name, Box::default);
+        }
     }
 
     /// Leaves a release alone if it is not for this machine, or a later one that is has completed. Returns whether

@@ -84,6 +84,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         match self.health_report() {
             Some(report) if report.health == Health::Unhealthy => self.fail(Some(report), ""),
+            Some(report) if report.health == Health::Healthy && self.has_served_enough() => self.pass(report),
             _ if !self.trial_is_over() => {}
             Some(report) if report.health == Health::Healthy => self.pass(report),
             report => {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::item::Item;
 use super::preset::Preset;
-use super::{Plan, Rung};
+use super::{Enough, Plan, Rung};
 use crate::bounds::{LADDER_MAX, PLAN_SECONDS_MAX};
 use crate::measure::{Objective, Rule, Unit, read_amount, read_seconds};
 use crate::trust::lane::Lane;
@@ -79,6 +79,8 @@ pub struct WrittenPlan {
     ring: Option<Item>,
     unavailable: Option<Item>,
     lane: Option<Item>,
+    enough: Option<Item>,
+    whole_waves: bool,
     ladder: Option<Vec<Rung>>,
     trial_s: Option<u32>,
     bake_s: Option<u32>,
@@ -146,6 +148,8 @@ impl WrittenPlan {
             without: self.without.iter().map(|name| name.trim().to_lowercase()).collect(),
             objective: self.objective,
             rules: self.rules,
+            enough: self.enough.as_ref().map(read_enough).transpose()?,
+            whole_waves: self.whole_waves,
             ..plan
         };
         // Whoever writes rules means `judge = 2`, even below the `judge = 1` of an older template.
@@ -300,6 +304,21 @@ fn read_waves(item: &Item) -> Result<Vec<Rung>, Mistake> {
         return Err(at(&["waves"])("it is empty: for all machines at once write [\"100%\"]".to_owned()));
     }
     Ok(waves)
+}
+
+fn read_enough(item: &Item) -> Result<Enough, Mistake> {
+    let mut enough = Enough::default();
+    for (key, value) in item.fields("{ requests = 300, after = \"10 s\" }").map_err(at(&["enough"]))? {
+        let number = || value.text("300")?.parse().map_err(|_| "write a whole number".to_owned());
+        let read = match key.as_str() {
+            "requests" => number().map(|requests| enough.requests = requests),
+            "after_s" => number().map(|seconds| enough.after_s = seconds),
+            "after" => read_time(value, 1).map(|seconds| enough.after_s = seconds),
+            _ => Err("it has only `requests` and `after`".to_owned()),
+        };
+        read.map_err(at(&["enough", key]))?;
+    }
+    Ok(enough)
 }
 
 fn read_lane(item: &Item) -> Result<Lane, String> {

@@ -156,6 +156,7 @@ impl Fixtures {
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
+            migrates: false,
             uses: Vec::new(),
             bundle: None,
         }

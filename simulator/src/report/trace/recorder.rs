@@ -310,6 +310,8 @@ impl Recording {
         match input {
             Input::Retry(_) => "an operator's wish to try again".to_owned(),
             Input::Checked { .. } => "the result of a check".to_owned(),
+            Input::Migrated { outcome, .. } => ended("a migration has ended", outcome),
+            Input::TakesAll => "it takes any component".to_owned(),
             Input::Wake => "its timer fires".to_owned(),
             Input::WallClock(_) => "a wall clock reading".to_owned(),
             Input::Leaving => "its agent ends".to_owned(),
