@@ -23,21 +23,23 @@ EXIT CODES:
   5  the agent cannot be reached
   6  the fleet's rules refuse it
   7  the disk is full, or another local error
+  8  a rollout waits for signatures, an approval or its time
 
 EXAMPLES:
   swell demo                                       # a whole fleet right here
   swell fleet init --name shop                     # keys, and a join token
   swell fleet admit --all --agent ssh://web-1      # sign the machines in
-  swell release build --component web --release-version 1.2.0 --tree ./build
+  swell init                                       # in a project's folder
+  swell deploy                                     # build it, and roll it out
   swell rollout explain                            # why is it where it is?
   swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
 
 /// These get a line each.
-const DAILY: [&str; 8] = ["status", "release", "rollout", "rollback", "config", "logs", "console", "fleet"];
+const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "config", "logs", "fleet"];
 /// The others are only named.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up", &["demo", "join", "agent", "identity", "default-config"]),
-    ("Steer", &["pin", "unpin", "pins", "flag", "secret", "web"]),
+    ("Steer", &["release", "pin", "unpin", "pins", "flag", "secret", "console", "web"]),
     ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload"]),
     ("Look back", &["history", "incident"]),
     ("Tools", &["delta", "bench", "completions", "manual"]),

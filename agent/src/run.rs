@@ -208,6 +208,11 @@ pub(crate) fn proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
     ExitCode::from(ended.unwrap_or(NOT_EXECUTED))
 }
 
+pub(crate) fn serve_folder(folder: &Path) -> ExitCode {
+    let ended = groundswell_proxy::folder::run(folder).inspect_err(|error| service::print_error(error));
+    ExitCode::from(u8::from(ended.is_err()))
+}
+
 pub(crate) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, CliError> {
     demo::service::run(&args.directory).map_err(|error| {
         CliError::new(

@@ -5,8 +5,10 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Port;
 use serde::{Deserialize, Serialize};
+use wincode::{SchemaRead, SchemaWrite};
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// It is signed in permits, so new variants go last.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 pub enum Action {
     Start,

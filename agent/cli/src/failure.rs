@@ -22,6 +22,8 @@ pub enum Code {
     Refused = 6,
     /// Disk or other local error.
     Local = 7,
+    /// A rollout waits for people or for its time.
+    Waiting = 8,
 }
 
 /// Why a command failed. It has left nothing half-done.

@@ -10,21 +10,26 @@ pub mod console;
 pub mod context;
 mod copies;
 pub mod daemon;
+mod deploy;
 pub mod failure;
 pub mod fleet;
+mod following;
 mod history;
 mod identity;
 mod incident;
+mod init;
 mod maintenance;
 pub mod members;
 pub mod new_file;
 mod notifications;
 mod operator;
 mod options;
+mod orders;
 mod own_bundle;
 pub mod picture;
 mod pin;
 pub mod progress;
+mod project;
 pub mod prompt;
 mod release;
 mod reload;
@@ -48,6 +53,8 @@ pub use failure::{CliError, Code};
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {
+    Init(init::InitArgs),
+    Deploy(Box<deploy::DeployArgs>),
     #[command(subcommand)]
     Fleet(fleet::FleetVerb),
     Identity(identity::IdentityArgs),
@@ -86,6 +93,8 @@ pub enum Verb {
 
 pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
     let answer = match verb {
+        Verb::Init(args) => init::run(&args, context)?,
+        Verb::Deploy(args) => return deploy::run(&args, context),
         Verb::Fleet(verb) => fleet::run(verb, context)?,
         Verb::Config(verb) => settings::config::run(verb, context)?,
         Verb::Secret(verb) => settings::secret::run(verb, context)?,
@@ -95,7 +104,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
         Verb::Maintenance(verb) => maintenance::run(verb, context)?,
         Verb::Release(verb) => release::run(verb, context)?,
         Verb::Status(args) => status::run(&args, context)?,
-        Verb::Rollout(verb) => rollout::run(verb, context)?,
+        Verb::Rollout(verb) => return rollout::run(verb, context),
         Verb::Rollback(args) => rollback::run(&args, context)?,
         Verb::Pin(args) => pin::pin(&args, context)?,
         Verb::Unpin(args) => pin::unpin(&args, context)?,

@@ -1,7 +1,8 @@
 //! Names machines, and finds the one that a person means.
 
+use groundswell_api::silence::SILENT_AFTER_MS;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::Status;
+use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
@@ -37,6 +38,13 @@ impl std::fmt::Display for Named {
 /// Long enough that nobody can make a key to match it, which the eight digits on other screens are not.
 pub fn fingerprint(node: &NodeId) -> String {
     node.to_string()[..20].to_owned()
+}
+
+/// Whether it is likely to answer a call.
+pub(crate) fn is_heard(member: &MemberStatus, status: &Status) -> bool {
+    member.enrolment.node == status.node
+        || member.linked
+        || member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS)
 }
 
 pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {

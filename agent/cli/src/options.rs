@@ -15,8 +15,8 @@ pub(crate) struct AudienceArgs {
     /// Only for the machines of this zone; may be repeated
     #[arg(long, value_name = "ZONE")]
     zone: Vec<String>,
-    /// Only for the machines of this ring; may be repeated
-    #[arg(long, value_name = "RING")]
+    /// Only for the machines of this ring, which is what an environment is; may be repeated
+    #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
     ring: Vec<String>,
     /// Only for the machines of this class; may be repeated
     #[arg(long, value_name = "CLASS")]

@@ -24,7 +24,9 @@ pub fn admit(
     permission::check_release(manifest, config, &node.release_limits().cloned().unwrap_or_default())?;
     let definition = check_fits(manifest, config)?;
     let name = &manifest.component;
-    if statuses.get(name).is_some_and(|status| status.borrow().stopped == Some(StoppedBy::Operator)) {
+    let is_stopped =
+        statuses.get(name).is_some_and(|status| status.borrow().stopped == Some(StoppedBy::Operator));
+    if is_stopped && !definition.is_removal() {
         return Err(format!("an operator stopped it here: run `swell component start {name}`"));
     }
     memory::check_total(&definition, manifest.bytes, definition.instances.min)?;
@@ -49,11 +51,9 @@ pub fn admit(
         manifest.kind == ComponentKind::Config
             && parts.skip_while(|part| part.component != *name).any(|part| part.component == *other)
     };
-    check_dependents(
-        manifest,
-        statuses,
-        |other| if follows(other) { Vec::new() } else { needs_at_switch(other) },
-    )?;
+    check_dependents(manifest, definition.is_removal(), statuses, |other| {
+        if follows(other) { Vec::new() } else { needs_at_switch(other) }
+    })?;
     let needs = definition.all_needs();
     check_cycle(name, &needs, needs_at_switch)?;
     let is_brought = |need: &Need| part_of(&need.component).is_some_and(|part| need.accepts(&part.version));
@@ -75,7 +75,8 @@ fn label_mismatch(
     node: &Node,
     statuses: &Statuses,
 ) -> Option<String> {
-    let status = statuses.get(settings)?.borrow();
+    let status = statuses.get(settings)?;
+    let status = status.borrow();
     let tree = status.version.as_ref()?.0;
     let own = node
         .manifests_of(settings)
@@ -89,7 +90,7 @@ fn label_mismatch(
 fn earlier_parts<'a>(manifest: &'a Manifest, node: &'a Node, statuses: &Statuses) -> Vec<&'a Manifest> {
     let parts = manifest.bundle.iter().flat_map(|bundle| &bundle.parts);
     let earlier = parts.take_while(|part| part.component != manifest.component);
-    let known = earlier.filter(|part| statuses.contains_key(&part.component)).filter_map(|part| {
+    let known = earlier.filter(|part| statuses.get(&part.component).is_some()).filter_map(|part| {
         let mut manifests = node.manifests_of(&part.component).map(|(_, other)| other);
         manifests.find(|other| other.order == part.order && other.bundle == manifest.bundle)
     });
@@ -148,11 +149,12 @@ fn check_need(need: &Need, node: &Node, statuses: &Statuses) -> Result<(), Strin
         .min_version
         .as_ref()
         .map_or_else(|| other.to_string(), |least| format!("{other} {least} or later"));
-    match node.installed(other).and_then(|installed| installed.active.as_ref()) {
+    let is_removed = statuses.get(other).is_some_and(|status| status.borrow().is_removed);
+    match node.installed(other).and_then(|installed| installed.active.as_ref()).filter(|_| !is_removed) {
         Some(slot) if need.accepts(&slot.version) => Ok(()),
         Some(slot) => Err(format!("it needs {wanted}, and this machine has {}", slot.version)),
         None if need.optional => Ok(()),
-        None if statuses.contains_key(other) => {
+        None if statuses.get(other).is_some() || node.takes_all() => {
             Err(format!("it needs {wanted}, which is not installed here yet"))
         }
         None => Err(format!("it needs {wanted}, which is not in this machine's agent.toml")),
@@ -161,10 +163,19 @@ fn check_need(need: &Need, node: &Node, statuses: &Statuses) -> Result<(), Strin
 
 fn check_dependents(
     manifest: &Manifest,
+    is_removal: bool,
     statuses: &Statuses,
     needs: impl Fn(&ComponentName) -> Vec<Need>,
 ) -> Result<(), String> {
-    for other in statuses.keys() {
+    for other in &statuses.names() {
+        if is_removal
+            && needs(other).iter().any(|need| need.component == manifest.component && !need.optional)
+        {
+            return Err(format!("{other} needs {} here: remove {other} first", manifest.component));
+        }
+        if is_removal {
+            continue;
+        }
         let is_broken =
             |need: &&Need| need.component == manifest.component && !need.accepts(&manifest.version);
         if let Some(least) = needs(other).iter().find(is_broken).and_then(|need| need.min_version.as_ref()) {

@@ -30,6 +30,10 @@ impl WorkError {
         matches!(self, Self::Service(ServiceError::Closed))
     }
 
+    pub(crate) fn last_lines(&self) -> &[String] {
+        if let Self::Service(error) = self { error.last_lines() } else { &[] }
+    }
+
     /// For the fleet, so without any program's output.
     pub(crate) fn to_driver_error(&self) -> DriverError {
         match self {

@@ -42,7 +42,7 @@ const DEFAULT_KEEP: Keep =
 pub struct Host {
     pub data: PathBuf,
     pub slots: Arc<Slots>,
-    pub statuses: Arc<Statuses>,
+    pub statuses: Statuses,
     pub keyring: Arc<Keyring>,
     /// Of the newest policy.
     pub limits: watch::Receiver<ReleaseLimits>,
@@ -377,7 +377,7 @@ impl Installation {
         });
         self.outbox.update(|status| {
             (status.is_open, status.reading) = (true, reading.unwrap_or_default());
-            status.has_process = definition.has_process();
+            (status.has_process, status.is_removed) = (definition.has_process(), definition.is_removal());
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
             status.needs = definition.all_needs();
             status.reads.clone_from(&definition.config);

@@ -14,8 +14,9 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::{Check, CheckResult};
+use groundswell_running::service::watcher::Deadline;
 use groundswell_storage::snapshots::Snapshot;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::offer::Handover;
@@ -50,6 +51,7 @@ pub enum Job {
         probes: Vec<Probe>,
     },
     Check(CheckRequest),
+    Run(OneOff, oneshot::Sender<Result<(), OneOffError>>),
     BackUp(BackupRequest, oneshot::Sender<BackupOutcome>),
     Settings(Handover, oneshot::Sender<Result<(), String>>),
     Configure(Box<ComponentConfig>),
@@ -70,6 +72,21 @@ pub struct CheckRequest {
     pub rollout: RolloutId,
     pub tree: Digest,
     pub check: Check,
+}
+
+/// A command that runs to its end beside the service.
+pub enum OneOff {
+    /// Of a release that is staged. It is killed at the deadline, which its sender keeps moving.
+    Migration { release: Box<Release>, deadline: watch::Receiver<Deadline> },
+    /// Of the current version.
+    Task { name: String, output: mpsc::Sender<String> },
+}
+
+/// In words for the whole fleet, so without the command's output.
+#[derive(Debug)]
+pub enum OneOffError {
+    NotStarted(String),
+    Failed(String),
 }
 
 pub struct BackupRequest {

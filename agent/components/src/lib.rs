@@ -5,7 +5,7 @@
 //! | layer | module | job |
 //! |---|---|---|
 //! | the task | [`task`] | hands each job, event and timer to a part |
-//! | when to act | `healing`, `scaling`, `backup`, `reload`, `actions`, `ring_check` | restarts that do not help; load; routine snapshots; new settings; operators; a ring's check |
+//! | when to act | `healing`, `scaling`, `backup`, `reload`, `actions`, `ring_check`, `one_offs` | restarts that do not help; load; routine snapshots; new settings; operators; a ring's check; migrations and tasks |
 //! | commands | `lifecycle` | try a release, go back, start, stop, restart |
 //! | the switch | `preflight`, `switch`, `state` | checks before it; its recorded steps; snapshots and restores |
 //! | what runs | `processes`, `probes`, `measuring` | starts a version and moves traffic; judges its health; has it measured |
@@ -39,6 +39,7 @@ mod measuring;
 mod memory;
 mod needs;
 mod offer;
+mod one_offs;
 pub mod outbox;
 mod own_health;
 mod permission;

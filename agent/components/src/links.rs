@@ -115,7 +115,8 @@ impl Reader<'_> {
 
     /// What this version is to have of these settings.
     pub(crate) fn offer_for(&self, tree: Digest, settings: &ComponentName) -> Option<Arc<Offer>> {
-        let status = self.statuses.get(settings)?.borrow();
+        let status = self.statuses.get(settings)?;
+        let status = status.borrow();
         let own = (&self.config.name, tree, self.record.trials_of(tree));
         let kept = status.kept.iter().find(|(kept, _)| (&kept.reader, kept.version, kept.trials) == own);
         kept.map(|(_, offer)| Arc::clone(offer)).or_else(|| status.offer.clone())

@@ -76,6 +76,13 @@ pub fn read(sources: LogSources, request: LogRequest) -> LogStream {
     stream::select_all(files.into_iter().chain(journal)).boxed()
 }
 
+/// The last lines that can be read at once.
+pub(crate) async fn last_lines(sources: LogSources) -> Vec<String> {
+    let all = read(sources, LogRequest { lines: 20, follow: false }).collect::<Vec<_>>();
+    let all = tokio::time::timeout(std::time::Duration::from_secs(1), all).await.unwrap_or_default();
+    all.into_iter().flatten().flatten().map(|line| line.text).collect()
+}
+
 /// Splits output into lines of bounded length, with secrets masked. It `is_cut` if it begins or ends within a line.
 fn split(bytes: &[u8], source: &str, unix_ms: Option<u64>, is_cut: bool) -> Vec<LogLine> {
     let mut lines = Vec::new();

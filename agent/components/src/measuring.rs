@@ -36,7 +36,7 @@ impl Measuring {
     pub(crate) fn start(
         installed: &Installation,
         supervisor: &Supervisor,
-        statuses: Arc<Statuses>,
+        statuses: Statuses,
         machine: Arc<Machine>,
         demand: watch::Receiver<Demand>,
     ) -> (Self, watch::Receiver<Option<Load>>) {
@@ -125,7 +125,7 @@ impl Measuring {
 
 /// The component, as the measuring task reaches it.
 struct Measured {
-    statuses: Arc<Statuses>,
+    statuses: Statuses,
     outbox: Outbox,
 }
 

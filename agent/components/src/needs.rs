@@ -20,7 +20,7 @@ pub(crate) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result
                 break;
             }
             let is_coming = status.is_some_and(|status| {
-                !status.is_open || status.version.is_some() && status.stopped.is_none()
+                !status.is_open || status.version.is_some() && status.stopped.is_none() && !status.is_removed
             });
             match is_coming && Instant::now() < deadline {
                 true => sleep(POLL_INTERVAL).await,

@@ -27,7 +27,7 @@ pub(crate) async fn check<'a>(
         processes.wait_for_needs(installed, &version).await?;
         return Ok((version, permitted));
     }
-    if installed.record().stopped == Some(StoppedBy::Operator) {
+    if installed.record().stopped == Some(StoppedBy::Operator) && !version.definition.is_removal() {
         return Err(WorkError::Blocked("an operator stopped it here".to_owned()));
     }
     if let Some(manifest) = &release.manifest {

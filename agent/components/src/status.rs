@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use groundswell_api::components::{ComponentState, ComponentView, InstanceView};
 use groundswell_api::output::WithOutput;
-use groundswell_measuring::Subject;
+use groundswell_measuring::{Demand, Subject};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Need;
@@ -17,8 +17,32 @@ use crate::jobs::Job;
 use crate::offer::{KeptOffers, Offer, Reading};
 use crate::record::StoppedBy;
 
-/// Of all configured components.
-pub type Statuses = BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>;
+/// Of all components of this machine. More may come while the agent runs.
+#[derive(Clone, Default)]
+pub struct Statuses(watch::Sender<BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>>);
+
+impl Statuses {
+    pub fn add(&self, name: ComponentName, status: watch::Receiver<ComponentStatus>) {
+        self.0.send_modify(|all| drop(all.insert(name, status)));
+    }
+
+    pub fn get(&self, name: &ComponentName) -> Option<watch::Receiver<ComponentStatus>> {
+        self.0.borrow().get(name).cloned()
+    }
+
+    pub fn all(&self) -> BTreeMap<ComponentName, watch::Receiver<ComponentStatus>> {
+        self.0.borrow().clone()
+    }
+
+    pub fn names(&self) -> Vec<ComponentName> {
+        self.0.borrow().keys().cloned().collect()
+    }
+
+    /// Changes whenever one is added.
+    pub fn subscribe(&self) -> watch::Receiver<BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>> {
+        self.0.subscribe()
+    }
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct ComponentStatus {
@@ -49,6 +73,11 @@ pub struct ComponentStatus {
     pub overview: Option<watch::Receiver<Overview>>,
     /// For settings that its service must take.
     pub jobs: Option<mpsc::WeakSender<Job>>,
+    /// What the core wants of it.
+    pub demand: Option<watch::Receiver<Demand>>,
+    /// What the version that failed last had printed.
+    pub last_lines: Vec<String>,
+    pub(crate) is_removed: bool,
     /// The components whose files it reads.
     pub(crate) reads: Vec<ComponentName>,
     /// Its link `current` has been put right since the agent started.
@@ -89,6 +118,7 @@ impl ComponentStatus {
     /// Whether others can use it.
     pub(crate) fn is_up(&self) -> bool {
         self.version.is_some()
+            && !self.is_removed
             && if self.has_process { self.service().state == ServiceState::Running } else { self.has_files }
     }
 
@@ -126,7 +156,7 @@ impl ComponentStatus {
             (_, ServiceState::Running) => ComponentState::Running,
             (_, ServiceState::Stopped) if !overview.instances.is_empty() => ComponentState::Stopped,
             _ if self.blocked_by.is_some() || !self.is_open => ComponentState::Waiting,
-            _ if self.version.is_none() => ComponentState::Empty,
+            _ if self.version.is_none() || self.is_removed => ComponentState::Empty,
             _ if self.has_process => ComponentState::Waiting,
             _ => ComponentState::Installed,
         };

@@ -23,9 +23,11 @@ use crate::error::WorkError;
 use crate::flags::Flags;
 use crate::healing::Healer;
 use crate::installation::{Host, Installation};
-use crate::jobs::{BackupOutcome, CheckRequest, Job, Release, Report};
+use crate::jobs::{BackupOutcome, CheckRequest, Job, OneOffError, Release, Report};
 use crate::lifecycle::Lifecycle;
+use crate::logs::{self, LogSources};
 use crate::measuring::Measuring;
+use crate::one_offs::OneOffs;
 use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::processes::Processes;
@@ -88,6 +90,7 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
             let result = ring_check::failure(error.to_driver_error().words());
             outbox.report(Report::Checked { rollout, result }).await;
         }
+        Job::Run(_, answer) => drop(answer.send(Err(OneOffError::NotStarted(error.to_string())))),
         Job::Act(_, answer) => drop(answer.send(Err(ActionError::Failed(error.to_string())))),
         Job::BackUp(_, answer) => drop(answer.send(BackupOutcome::Failed(error.to_string()))),
         Job::Settings(_, answer) => drop(answer.send(Err(error.to_string()))),
@@ -99,12 +102,18 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
     }
 }
 
+fn log_sources(installed: &Installation) -> LogSources {
+    let view = installed.outbox().status().view(&installed.config().name);
+    LogSources::find(installed.data(), installed.config(), &view)
+}
+
 struct Task {
     component: Lifecycle,
     healer: Healer,
     autoscaler: Autoscaler,
     schedule: Schedule,
     checks: RingChecks,
+    one_offs: OneOffs,
     outbox: Outbox,
     demand: watch::Receiver<Demand>,
     limits: watch::Receiver<ReleaseLimits>,
@@ -136,6 +145,7 @@ impl Task {
             autoscaler: Autoscaler::new(loads, demand.clone()),
             schedule: Schedule::new(has_recovery_key),
             checks: RingChecks::default(),
+            one_offs: OneOffs::default(),
             outbox,
             demand,
             limits: host.limits,
@@ -168,6 +178,7 @@ impl Task {
                     self.healer.handle_repaired(&mut self.component, tree, outcome).await;
                 }
                 checked = self.checks.ended() => self.checks.report(self.component.installed_mut(), checked).await,
+                ended = self.one_offs.ended() => self.one_offs.report(self.component.installed_mut(), ended).await,
                 load = self.autoscaler.next_load() => self.autoscaler.follow(&mut self.component, load).await,
                 () = sleep_until(share_at.unwrap_or(look_at)), if share_at.is_some() => {
                     self.component.raise_share().await;
@@ -204,10 +215,24 @@ impl Task {
                     true => component.try_release(&release, &|| queue.is_empty()).await,
                     false => component.resume(&release).await,
                 };
+                let last_lines = match outcome.as_ref().map_err(WorkError::last_lines) {
+                    Ok(()) => Vec::new(),
+                    Err([]) if outcome.as_ref().is_err_and(WorkError::is_blocked) => Vec::new(),
+                    Err([]) => logs::last_lines(log_sources(component.installed())).await,
+                    Err(lines) => lines.to_vec(),
+                };
+                self.outbox.show(|status| &mut status.last_lines, last_lines);
                 self.report_activation(Some(release.tree), outcome).await;
             }
             Job::Revert(release) => {
-                let outcome = component.revert(release.as_ref()).await;
+                let leaves = component.installed().current() != release.as_ref().map(|release| release.tree);
+                let sources = leaves.then(|| log_sources(component.installed()));
+                // Meanwhile, since going back must not wait, and the older version soon prints too.
+                let reading = futures::future::OptionFuture::from(sources.map(logs::last_lines));
+                let (last_lines, outcome) = tokio::join!(reading, component.revert(release.as_ref()));
+                last_lines
+                    .into_iter()
+                    .for_each(|lines| self.outbox.show(|status| &mut status.last_lines, lines));
                 self.report_activation(release.map(|release| release.tree), outcome).await;
             }
             Job::Act(action, answer) => {
@@ -241,6 +266,7 @@ impl Task {
                     self.checks.report(component.installed_mut(), failed).await;
                 }
             }
+            Job::Run(wanted, answer) => self.one_offs.start(component, wanted, answer).await,
             Job::Configure(config) => {
                 component.installed_mut().configure(*config);
                 self.apply_configuration().await;
@@ -288,6 +314,7 @@ impl Task {
     async fn shut_down(mut self, keep_running: bool) {
         self.component.stop_probes();
         self.checks.close().await;
+        self.one_offs.close().await;
         self.component.shut_down(keep_running).await;
     }
 }

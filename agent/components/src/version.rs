@@ -12,6 +12,7 @@ use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_release::definition::{Definition, Hook, OpenedBy, Port, Ready, SwitchMode, variable_name};
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::runner::{Program, RunnerKind};
+use groundswell_running::service::tool::SYSTEM_PATH;
 use groundswell_running::service::{
     Folders, LISTEN_MAX, RunAs, Service, ServiceError, check_access, expand, port_variables, systemd,
 };
@@ -155,6 +156,15 @@ impl Version {
                 variables.insert(variable_name("SWELL_CONFIG", other.as_str()), files.display().to_string());
             }
             self.variables.clone_from(&variables);
+        }
+        if self.definition.has_own_user() {
+            // That user has no home, and many programs want one.
+            variables.insert("HOME".to_owned(), self.folders.cache.display().to_string());
+        }
+        if let Some(dependencies) = self.definition.build.as_ref().and_then(|build| build.dependencies) {
+            let path = std::env::var("PATH").unwrap_or_else(|_| SYSTEM_PATH.to_owned());
+            let own = dependencies.variables(&self.base.slot, &path);
+            variables.extend(own.into_iter().map(|(name, value)| (name.to_owned(), value)));
         }
         for (name, value) in &self.definition.environment {
             let is_secret = secret_names(value).next().is_some();

@@ -31,7 +31,7 @@ use groundswell_release::definition::values::Size;
 use serde::Deserialize;
 use toml::Spanned;
 
-pub use component::{ComponentConfig, ReadyConfig, own_user};
+pub use component::{Allow, ComponentConfig, ReadyConfig, own_user};
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
 pub use keys::LogReader;
@@ -99,6 +99,8 @@ pub struct Config {
     pub trials_at_once: NonZeroU16,
     pub log: LogConfig,
     pub components: Vec<ComponentConfig>,
+    /// With it the machine takes any component, listed or not.
+    pub allow: Option<Allow>,
     pub maintenance: Vec<JobConfig>,
     /// The raw file, to detect changes on reload.
     pub raw: toml::Table,
@@ -163,6 +165,7 @@ struct ConfigFile {
     trials_at_once: NonZeroU16,
     #[serde(default)]
     log: LogFile,
+    allow: Option<Spanned<Allow>>,
     #[serde(default)]
     component: Vec<Spanned<ComponentConfig>>,
     #[serde(default)]
@@ -279,6 +282,17 @@ impl Config {
         let (data, fleet, socket) = (path(file.data), path(file.fleet), file.socket.map(path));
         let mut components: Vec<ComponentConfig> =
             file.component.into_iter().map(Spanned::into_inner).collect();
+        if let Some(allow) = &file.allow {
+            if let Some(path) = allow.get_ref().relative_path() {
+                diagnostics.add_error(
+                    Some(allow.span()),
+                    format!("{} in [allow] must begin with /", path.display()),
+                );
+            }
+            for component in components.iter_mut().filter(|component| !component.agent) {
+                component.allow = std::mem::take(&mut component.allow).over(allow.get_ref());
+            }
+        }
         for secret in components.iter_mut().flat_map(|component| component.secrets.values_mut()) {
             *secret = base.join(&secret);
         }
@@ -323,7 +337,8 @@ impl Config {
             trials_at_once: file.trials_at_once,
             log: check_log(file.log, diagnostics),
             components,
-            maintenance: maintenance::check(&file.maintenance, &names, base, diagnostics),
+            maintenance: maintenance::check(&file.maintenance, file.allow.is_none().then_some(&names), base, diagnostics),
+            allow: file.allow.map(|allow| Allow::default().over(allow.get_ref())),
             raw: written,
             warnings: diagnostics.take_warnings(),
         }
@@ -347,6 +362,14 @@ impl Config {
         self.components.iter().flat_map(|component| component.secrets.values())
     }
 
+    /// `None` if this machine does not take it.
+    pub fn component(&self, name: &ComponentName) -> Option<ComponentConfig> {
+        let listed = self.components.iter().find(|component| component.name == *name).cloned();
+        listed
+            .or_else(|| Some(ComponentConfig { allow: self.allow.clone()?, ..ComponentConfig::named(name) }))
+    }
+
+    /// Those that are listed.
     pub fn component_names(&self) -> BTreeSet<ComponentName> {
         self.components.iter().map(|component| component.name.clone()).collect()
     }

@@ -144,7 +144,7 @@ fn at<T>(value: &Spanned<T>, what: impl Into<String>) -> Mistake {
 /// Records the first mistake of each section, and returns the others.
 pub(super) fn check(
     sections: &[Spanned<JobFile>],
-    components: &BTreeSet<ComponentName>,
+    components: Option<&BTreeSet<ComponentName>>,
     base: &Path,
     diagnostics: &mut Diagnostics<'_>,
 ) -> Vec<JobConfig> {
@@ -173,7 +173,7 @@ pub(super) fn check(
 }
 
 impl JobFile {
-    fn check(&self, known: &BTreeSet<ComponentName>, base: &Path) -> Result<JobConfig, Mistake> {
+    fn check(&self, known: Option<&BTreeSet<ComponentName>>, base: &Path) -> Result<JobConfig, Mistake> {
         let kind = self.kind(base)?;
         let given = [
             ("keep", self.keep.is_some()),
@@ -194,7 +194,9 @@ impl JobFile {
         let windows =
             self.window.as_ref().map(|written| texts(written, "window", WINDOWS_MAX, LocalWindow::read));
         let components = self.components.as_ref().map(|written| {
-            texts(written, "components", known.len().max(PATHS_MAX), |name| component(name, known))
+            texts(written, "components", known.map_or(0, BTreeSet::len).max(PATHS_MAX), |name| {
+                component(name, known)
+            })
         });
         Ok(JobConfig {
             name: self.name(&kind)?,
@@ -314,8 +316,10 @@ fn texts<T>(
     all.iter().map(read).collect::<Result<_, _>>().map_err(|what| at(written, what))
 }
 
-fn component(written: &str, known: &BTreeSet<ComponentName>) -> Result<ComponentName, String> {
+/// `known` is `None` on a machine that takes any.
+fn component(written: &str, known: Option<&BTreeSet<ComponentName>>) -> Result<ComponentName, String> {
     let name = written.to_lowercase();
+    let Some(known) = known else { return ComponentName::new(&name).map_err(|error| error.to_string()) };
     known.iter().find(|one| one.as_str() == name).cloned().ok_or_else(|| {
         let names: Vec<&str> = known.iter().map(ComponentName::as_str).collect();
         let todo = nearest(&name, &names)

@@ -10,3 +10,4 @@
 pub mod control;
 pub mod event_loop;
 pub mod maintenance;
+mod migrations;

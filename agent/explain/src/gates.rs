@@ -28,6 +28,12 @@ pub struct Reason {
     pub ends_at: Option<u64>,
 }
 
+impl Reason {
+    pub fn with_advice(&self) -> String {
+        format!("{} An operator can {}.", self.sentence, self.advice.trim_end_matches('.'))
+    }
+}
+
 pub struct Gates<'a> {
     pub status: &'a Status,
     pub rollout: &'a RolloutStatus,

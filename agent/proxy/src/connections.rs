@@ -84,7 +84,7 @@ async fn serve(
     if !first[0].is_ascii_alphabetic() && !b"\0\r\n".contains(&first[0]) {
         static HINT: Once = Once::new();
         HINT.call_once(|| {
-            print_error(&"a client speaks no HTTP: if it is meant to, give the port protocol = \"tcp\"")
+            print_error(&"a client speaks no HTTP: if it is meant to, give the port protocol = \"tcp\"");
         });
     }
     let from = peer.ip().to_canonical();

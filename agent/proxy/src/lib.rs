@@ -12,6 +12,7 @@
 //! | `counting`, `failures` | watches bodies on their way; finds errors that no status shows |
 //! | `activity` | what a client's connection is doing, and its limits on time |
 //! | `upstream`, `readiness` | connections to the program; whether it serves yet |
+//! | [`folder`] | a program of our own to stand behind it: a server for static files |
 //! | `shared` | what all connections share |
 //! | [`control`], [`distribution`] | what the agent and a proxy tell each other; a model's answers in a few numbers |
 
@@ -23,6 +24,7 @@ pub mod control;
 mod counting;
 pub mod distribution;
 mod failures;
+pub mod folder;
 mod forwarding;
 pub mod model;
 pub mod process;

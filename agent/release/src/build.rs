@@ -222,6 +222,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         left_out,
         definition: request.definition.map(|source| source.text.clone()),
         rolls_back: false,
+        migrates: definition.is_some_and(Definition::migrates),
         uses: request.definition.map(|source| used_components(&source.definition)).unwrap_or_default(),
         bundle: None,
     };
@@ -289,14 +290,18 @@ fn reject_release_as_tree(tree: &Path) -> Result<(), Problem> {
 }
 
 /// Whether the plan has parts that the first agents do not know.
-pub fn needs_extensions(plan: &Plan) -> bool {
+fn needs_extensions(plan: &Plan) -> bool {
     let has_gates = !(plan.schedule.is_empty() && plan.rings.is_empty() && plan.unavailable.is_empty());
     !plan.traffic.is_empty() || plan.is_measured() || has_gates || !plan.lane.is_normal()
 }
 
 /// The oldest agent version that can read both.
 pub fn min_agent_for(definition: Option<&Definition>, plan: &Plan) -> AgentVersion {
-    definition.map(Definition::min_agent).unwrap_or_default().max(min_agent_version(needs_extensions(plan)))
+    let of_plan = match plan.enough.is_some() || plan.whole_waves {
+        true => AgentVersion::DEPLOY,
+        false => min_agent_version(needs_extensions(plan)),
+    };
+    definition.map(Definition::min_agent).unwrap_or_default().max(of_plan)
 }
 
 /// The oldest agent version that can read the tree.
@@ -331,6 +336,11 @@ pub(crate) fn check_privileges(files: &Directory) -> Result<(), Problem> {
             full_path.display()
         ),
     ))
+}
+
+/// The index that a release of these files would have.
+pub fn scan_tree(path: &Path, report: ProgressFn<'_>) -> Result<Tree, Problem> {
+    scan_with_progress(&open_directory(path)?, BuildStep::Scan, 0, report)
 }
 
 pub(crate) fn scan_with_progress(

@@ -54,6 +54,9 @@ fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<Strin
         || definition.is_some_and(|one| {
             one.live.is_some() || one.watchdog.is_some() || matches!(one.ready, Ready::Probe { .. })
         });
+    if definition.is_some_and(Definition::is_removal) {
+        return Vec::new();
+    }
     let (is_settings, mut lines) = (definition.is_some_and(Definition::is_settings), Vec::new());
     if definition.is_some_and(|one| !one.has_process() && !is_settings) {
         let is_blind =

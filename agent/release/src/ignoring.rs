@@ -29,7 +29,7 @@ impl Ignoring {
         Self::by_files(top, IGNORE_FILE)
     }
 
-    pub(crate) fn by_files(top: &Path, file_name: &'static str) -> Self {
+    pub fn by_files(top: &Path, file_name: &'static str) -> Self {
         Self { top: top.to_owned(), file_name, patterns: BTreeMap::new() }
     }
 
@@ -75,7 +75,7 @@ impl Ignoring {
     }
 
     /// Whether a pattern leaves it out.
-    pub(crate) fn names(&self, path: &Path, is_folder: bool) -> bool {
+    pub fn names(&self, path: &Path, is_folder: bool) -> bool {
         self.deciding(path, is_folder).is_some_and(|glob| !glob.is_whitelist())
     }
 

@@ -184,6 +184,7 @@ pub fn runs_programs(definition: &Definition) -> bool {
     definition.has_process()
         || definition.installs.runs_programs()
         || !definition.hooks.commands.is_empty()
+        || !definition.tasks.is_empty()
         || definition.live.as_ref().is_some_and(is_command)
         || matches!(&definition.ready, Ready::Probe { probe, .. } if is_command(probe))
 }

@@ -151,6 +151,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         rollouts,
         ended: Vec::new(),
         facts: 100,
+        takes_all: false,
         needs_agent: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),

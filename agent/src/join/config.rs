@@ -69,14 +69,29 @@ pub(super) fn read(path: &Path) -> Result<Config, Problem> {
     })
 }
 
-/// Returns whether any was new.
-pub(super) fn add_components(path: &Path, config: &Config, names: &[ComponentName]) -> Result<bool, Problem> {
+const TAKES_ALL: &str = "
+# With this section the machine takes any component that is released to its labels.
+# Without it, only those that have a [[component]].
+[allow]
+root = false
+";
+
+/// A machine that `is_new`, and names none here or in its file, takes all. Returns whether the file has changed.
+pub(super) fn add_components(
+    path: &Path,
+    config: &Config,
+    names: &[ComponentName],
+    is_new: bool,
+) -> Result<bool, Problem> {
     let mut known = config.component_names();
-    let added: String = names
+    let mut added: String = names
         .iter()
         .filter(|name| known.insert((*name).clone()))
         .map(|name| format!("\n[[component]]\nname = \"{name}\"\n"))
         .collect();
+    if is_new && names.is_empty() && config.allow.is_none() && config.components.iter().all(|one| one.agent) {
+        added += TAKES_ALL;
+    }
     if added.is_empty() {
         return Ok(false);
     }

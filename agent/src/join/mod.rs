@@ -50,7 +50,8 @@ const FREE_BYTES_MIN: u64 = 100_000_000;
 what differs.
 
 EXAMPLES:
-  swell join TOKEN --component web
+  swell join TOKEN
+  swell join TOKEN --component web,db
   swell join TOKEN --labels zone=rack-7,ring=production --peer web-1
   swell join --token-file token --no-start         # in an image to be cloned
   swell join TOKEN --config a/agent.toml --listen 127.0.0.1:7001 --run"
@@ -61,7 +62,7 @@ pub(crate) struct JoinArgs {
     /// Read the token from this file, or with `-` from standard input
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
-    /// Components that this machine takes; they are added to its agent.toml
+    /// Take only these components [default: any that is released to its labels, but none as root]
     #[arg(long, alias = "components", value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
     component: Vec<List<ComponentName>>,
     /// The labels to ask for
@@ -236,7 +237,12 @@ impl JoinArgs {
                 "note: a member keeps the labels of the census: change them with `swell fleet enrol`",
             );
         }
-        let has_new_components = config::add_components(&self.config, config, &self.component.concat())?;
+        let has_new_components = config::add_components(
+            &self.config,
+            config,
+            &self.component.concat(),
+            before.is_none() && !is_member,
+        )?;
         if self.new_key {
             set_key_aside(&config.data)?;
         }

@@ -9,10 +9,9 @@ use groundswell_release::definition::{Definition, Runs};
 pub(super) fn notes(config: &Config, path: &Path, user: &str) -> Vec<String> {
     let (path, mut notes) = (path.display(), Vec::new());
     let careless = Definition { runs: Runs::Program(vec!["./server".to_owned()]), ..Definition::default() };
-    let open = config
-        .components
-        .iter()
-        .filter(|one| !one.agent && one.user.is_none() && one.check_allowed(&careless).is_ok());
+    let open = config.components.iter().filter(|one| {
+        !one.agent && one.user.is_none() && !one.allow.excludes_root() && one.check_allowed(&careless).is_ok()
+    });
     let open: Vec<&str> = open.map(|one| one.name.as_str()).collect();
     if !open.is_empty() {
         notes.push(format!(
@@ -21,6 +20,10 @@ pub(super) fn notes(config: &Config, path: &Path, user: &str) -> Vec<String> {
             open.join(", ")
         ));
     }
+    notes.extend(config.allow.iter().map(|allow| {
+        let root = if allow.excludes_root() { "but none as root" } else { "also as root" };
+        format!("it takes any signed release for its labels, {root}; [allow] in {path} changes that")
+    }));
     notes.extend(config.components.iter().filter(|one| one.agent).map(|one| {
         format!(
             "any signed release of {} replaces this agent, and so runs as {user}; to forbid that, take the [[component]] \

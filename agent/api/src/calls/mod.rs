@@ -4,6 +4,7 @@
 //! calls. Those that reveal or replace private data need a [`permit`], or must come from the machine's own socket.
 
 pub mod message;
+pub mod migration;
 pub mod permit;
 
 use std::io;
@@ -70,6 +71,14 @@ pub enum Call {
         /// The key as the envelope has it for the node that is called, in base64.
         sealed: Option<String>,
     },
+    /// Answered with a [`migration::Standing`]. `token` tells the attempts of one machine apart.
+    Migration {
+        migration: migration::Migration,
+        token: u64,
+        step: migration::Step,
+    },
+    /// Answered with a [`Platform`].
+    Platform,
     /// Only on the node's own socket.
     Direct {
         order: permit::Order,
@@ -102,6 +111,20 @@ pub struct CopyView {
     pub unix_ms: Option<u64>,
     pub holders: Vec<NodeId>,
     pub problem: Option<String>,
+}
+
+/// What a build must know of a machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Platform {
+    /// As `uname -m` says it.
+    pub processor: String,
+    /// The minor version of glibc 2. `None` with musl.
+    pub glibc: Option<u32>,
+    /// Of `python3`, such as "3.11".
+    pub python: Option<String>,
+    /// Such as "20.11.1".
+    pub node: Option<String>,
 }
 
 pub type Answers = Box<dyn AsyncRead + Send + Unpin>;

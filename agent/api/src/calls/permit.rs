@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::message::refusal;
+use crate::components::Action;
 
 const OPEN_MAX: usize = 1_024;
 /// Time to type a passphrase, or to touch a token.
@@ -43,6 +44,12 @@ pub enum Order {
     },
     /// Like `Logs`, with secrets removed before the lines leave the machine.
     RedactedLogs { component: ComponentName, lines: u32 },
+    /// Answered with what the version that failed last had printed.
+    LastLines { component: ComponentName },
+    /// Answered with its outcome.
+    Act { component: ComponentName, action: Action },
+    /// Runs one of the definition's `[tasks]`. Answered with each line of its output, and with `null` if it succeeds.
+    Task { component: ComponentName, name: String },
 }
 
 /// The challenges that this node has given out, and to whom.

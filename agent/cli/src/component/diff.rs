@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::diff::{Change, Diff, DiffRequest, Omitted, Side, VersionDiff};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::bytes;
 
-use super::Target;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::progress::spinner;
@@ -19,8 +19,9 @@ use crate::screen::{CommandOutput, Screen, literal, table};
   swell component diff web 1.4.0 3f2a91 --stat     # by its tree; no lines
   swell component diff web 1.4.0 1.5.0 etc/web.conf")]
 pub struct DiffArgs {
-    #[command(flatten)]
-    target: Target,
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
     /// The old version: its name, or at least four digits of its tree
     from: String,
     /// The new version
@@ -33,7 +34,7 @@ pub struct DiffArgs {
 }
 
 pub(super) fn run(args: DiffArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let DiffArgs { target: Target { component }, from, to, path, stat } = args;
+    let DiffArgs { component, from, to, path, stat } = args;
     let which = DiffRequest { from, to, path: path.unwrap_or_default(), stat };
     let _spinner = spinner("comparing", context.screen);
     let answer = context.machine_daemon()?.request(async |client| client.diff(&component, &which).await)?;

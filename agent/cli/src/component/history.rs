@@ -4,9 +4,9 @@ use clap::Args;
 use groundswell_api::components::HistoryEntry;
 use groundswell_api::versions::{Place, VersionView};
 use groundswell_explain::describe::step_name;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::bytes;
 
-use super::Target;
 use crate::clock::local_time;
 use crate::context::Context;
 use crate::failure::CliError;
@@ -18,12 +18,13 @@ use crate::screen::{CommandOutput, literal, table};
   swell component history web
   swell component history web --json")]
 pub struct HistoryArgs {
-    #[command(flatten)]
-    target: Target,
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
 }
 
 pub(super) fn run(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let Target { component } = &args.target;
+    let component = &args.component;
     let history = context.machine_daemon()?.request(async |client| client.history(component).await)?;
     let mut text = if history.versions.is_empty() {
         format!("{component} has had no version here\n")

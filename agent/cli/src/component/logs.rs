@@ -6,22 +6,19 @@ use std::process::ExitCode;
 
 use clap::{Args, value_parser};
 use groundswell_api::Client;
-use groundswell_api::calls::permit::{Order, Permit};
+use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::{Call, Caller, message};
 use groundswell_api::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogRequest};
-use groundswell_protocol::trust::policy::RoleName;
-use groundswell_release::joining::admitted::Admitted;
-use groundswell_release::keys::AnySigner;
-use groundswell_release::signed::Signed;
+use groundswell_protocol::trust::names::ComponentName;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
-use super::Target;
 use crate::clock::local_time;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::members::{Named, find, members_of};
+use crate::members::Named;
+use crate::orders::{find_member, permit, reader_key};
 use crate::screen::{Screen, literal};
 
 /// Shows what a component's programs and hooks print
@@ -32,8 +29,9 @@ use crate::screen::{Screen, literal};
   swell logs web --json                            # one object a line
   swell logs web --machine web-7                   # of another machine")]
 pub struct LogsArgs {
-    #[command(flatten)]
-    target: Target,
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
     /// Keep showing new lines, across restarts and switches
     #[arg(short, long)]
     follow: bool,
@@ -71,35 +69,12 @@ pub(crate) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliErr
 
 impl LogsArgs {
     fn permit(&self, machine: &str, daemon: &Daemon, context: &Context) -> Result<(Named, Call), CliError> {
-        let admitted = Admitted::read(&context.directory)?;
-        let machine = find(
-            machine,
-            members_of(&daemon.status()?.node).into_iter().map(|node| Named::of(node, &admitted)),
-            "member",
-        )?;
-        let key = reader_key(daemon, context)?;
-        let challenge =
-            daemon.call(machine.node, Call::Challenge).map_err(|error| unreadable(&machine, &error))?;
-        let order =
-            Order::Logs { component: self.target.component.clone(), lines: self.lines, follow: self.follow };
-        let permit = Signed::new(&Permit { node: machine.node, challenge, order }, &[&key])?;
-        Ok((machine, Call::Permitted { permit }))
+        let (machine, key) =
+            (find_member(machine, &daemon.status()?.node, context)?, reader_key(daemon, context)?);
+        let order = Order::Logs { component: self.component.clone(), lines: self.lines, follow: self.follow };
+        let call = permit(daemon, &machine, order, &[&key], &format!("cannot read the output on {machine}"))?;
+        Ok((machine, call))
     }
-}
-
-/// The key that signs a request for another machine's output: the one that was named, else an operator's.
-pub(crate) fn reader_key(daemon: &Daemon, context: &Context) -> Result<AnySigner, CliError> {
-    let (keys, bundle) = (context.keys(RoleName::Operator)?, daemon.bundle()?);
-    let is_named = context.has_named_keys();
-    keys.into_iter()
-        .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))
-        .ok_or_else(|| {
-            let why = format!(
-                "there is no operator key of the agent's fleet in {}",
-                context.directory.keys_path().display()
-            );
-            CliError::new(Code::NotFound, "cannot sign the request", why, "name your key with --key")
-        })
 }
 
 fn unreadable(machine: &Named, error: &io::Error) -> CliError {
@@ -138,7 +113,7 @@ fn print_line(line: &LogLine, screen: Screen) -> Result<bool, CliError> {
 
 async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<(), CliError> {
     let which = LogRequest { lines: args.lines, follow: args.follow };
-    let mut reader = client.logs(&args.target.component, which).await?;
+    let mut reader = client.logs(&args.component, which).await?;
     while let Some(line) = reader.next().await? {
         if !print_line(&line, screen)? {
             return Ok(());

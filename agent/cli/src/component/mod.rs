@@ -1,4 +1,4 @@
-//! `swell component`: define components, and steer those on this machine.
+//! `swell component`: define components, and steer them.
 
 mod check;
 mod clean;
@@ -7,21 +7,25 @@ mod history;
 pub(crate) mod list;
 pub(crate) mod logs;
 mod new;
+mod task;
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use groundswell_api::components::Action;
+use groundswell_api::calls::permit::Order;
+use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_protocol::trust::names::ComponentName;
 
 use crate::context::Context;
 use crate::failure::CliError;
+use crate::orders;
 use crate::progress::spinner;
 use crate::screen::CommandOutput;
 
-/// Defines components, and steers those on this machine
+/// Defines components, and steers them on this machine or another
 #[derive(Subcommand, Debug)]
 pub enum ComponentVerb {
+    #[command(hide = true)]
     New(new::NewArgs),
     Check(check::CheckArgs),
     List(list::ListArgs),
@@ -37,7 +41,9 @@ If a done release has failed on this machine, it is also tried again at once.")]
 It stays stopped across restarts of the agent and the machine. Its releases wait meanwhile.")]
     Stop(Target),
     /// Replaces a component's processes with new ones of the same version
-    #[command(after_help = "EXAMPLES:\n  swell component restart web")]
+    #[command(
+        after_help = "EXAMPLES:\n  swell component restart web\n  swell component restart web --machine web-7"
+    )]
     Restart(Target),
     /// Sets how many instances of a component run
     #[command(after_help = "EXAMPLES:
@@ -52,6 +58,8 @@ A number holds against [scaling], across restarts and releases, until `auto`.")]
         #[arg(value_parser = scale_action)]
         instances: Action,
     },
+    Task(task::TaskArgs),
+    Remove(crate::deploy::removal::RemoveArgs),
     /// Another spelling of `swell logs`.
     #[command(hide = true)]
     Logs(logs::LogsArgs),
@@ -65,6 +73,9 @@ pub struct Target {
     /// The component
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
+    /// Another member, by name or id. That needs the operator's key
+    #[arg(long, alias = "on", value_name = "MACHINE")]
+    machine: Option<String>,
 }
 
 pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, CliError> {
@@ -77,6 +88,8 @@ pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, Cl
         ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", context),
         ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", context),
         ComponentVerb::Scale { target, instances } => act(&target, &instances, "scaling", context),
+        ComponentVerb::Task(args) => task::run(&args, context),
+        ComponentVerb::Remove(args) => return crate::deploy::removal::run(&args, context),
         ComponentVerb::Logs(args) => return logs::run(&args, context),
         ComponentVerb::History(args) => history::run(&args, context),
         ComponentVerb::Diff(args) => diff::run(args, context),
@@ -94,8 +107,17 @@ fn scale_action(text: &str) -> Result<Action, &'static str> {
 }
 
 fn act(target: &Target, action: &Action, label: &str, context: &Context) -> Result<CommandOutput, CliError> {
-    let _spinner = spinner(label, context.screen);
-    let outcome =
-        context.machine_daemon()?.request(async |client| client.act(&target.component, action).await)?;
+    let outcome: ActionOutcome = if let Some(machine) = &target.machine {
+        let daemon = context.daemon()?;
+        let machine = orders::find_member(machine, &daemon.status()?.node, context)?;
+        let what = format!("{label} {} on {machine} failed", target.component);
+        let order = Order::Act { component: target.component.clone(), action: action.clone() };
+        let call = orders::command(&daemon, &machine, order, &what, context)?;
+        let _spinner = spinner(label, context.screen);
+        daemon.call(machine.node, call).map_err(|error| orders::failure(&what, &error))?
+    } else {
+        let _spinner = spinner(label, context.screen);
+        context.machine_daemon()?.request(async |client| client.act(&target.component, action).await)?
+    };
     Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
 }

@@ -86,6 +86,7 @@ impl SampleFleet {
             rollouts: Vec::new(),
             ended: Vec::new(),
             facts: 61,
+            takes_all: false,
             needs_agent: Vec::new(),
             pins: Vec::new(),
             kills: Vec::new(),

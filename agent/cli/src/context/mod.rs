@@ -82,6 +82,10 @@ impl Context {
         Self { directory: beside, client: OnceCell::new(), ..self.clone() }
     }
 
+    pub(crate) fn with_directory(&self, directory: FleetDirectory) -> Self {
+        Self { directory, ..self.clone() }
+    }
+
     /// Whether a fleet directory was named, or the usual one is there.
     pub fn has_directory(&self) -> bool {
         self.is_directory_named() || self.directory.bundle_path().exists()

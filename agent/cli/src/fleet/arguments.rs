@@ -52,6 +52,7 @@ impl std::str::FromStr for LabelChanges {
         let (mut changes, text) = (Self::default(), text.replace(" = ", "="));
         for pair in text.split([',', ';']).flat_map(str::split_whitespace) {
             let (key, value) = pair.split_once('=').ok_or("write labels like zone=rack-7,ring=production")?;
+            let key = if key.eq_ignore_ascii_case("environment") { "ring" } else { key };
             let index = ["zone", "ring", "class"].iter().position(|known| known.eq_ignore_ascii_case(key));
             changes.0[index.ok_or_else(|| format!("the labels are zone, ring and class, not {key:?}"))?] =
                 (!value.is_empty()).then(|| parse_label(value)).transpose()?;

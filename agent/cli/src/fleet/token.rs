@@ -114,7 +114,7 @@ pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, 
 pub(super) fn describe(Token { invitation, .. }: &Token) -> String {
     let machines = count(invitation.machines, if invitation.guest { "guest" } else { "machine" });
     format!(
-        "Paste this as root, adding --component NAME. It is good for {machines}, and expires {}.",
+        "Paste this as root on each machine. It is good for {machines}, and expires {}.",
         when(invitation.expires, unix_seconds())
     )
 }

@@ -19,10 +19,10 @@ use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
 
 use super::{Archive, IncidentArgs};
-use crate::component::logs::reader_key;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Named, find, members_of};
+use crate::orders::reader_key;
 use crate::progress::ProgressDisplay;
 use crate::screen::literal;
 

@@ -12,7 +12,7 @@ use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement, Select};
-use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::trust::plan::{Enough, Plan};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::members_of;
 use groundswell_release::build::{
@@ -38,7 +38,7 @@ use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::members::find_nodes;
 use crate::progress::ProgressDisplay;
-use crate::release::build_args::{BuildArgs, Required};
+use crate::release::build_args::{BuildArgs, DefaultPlan, Required};
 use crate::release::component_checks::{check_component, check_needed, check_required, check_written};
 use crate::release::predecessors::Predecessors;
 use crate::release::surroundings::Surroundings;
@@ -135,6 +135,8 @@ pub(crate) fn build_release(
     let required = node.as_ref().map(|node| min_agent_for_requirements(node, &requires)).unwrap_or_default();
     let mut asked = written.as_ref().map(|file| file.plan.clone()).unwrap_or_default();
     asked.lane = args.lane.unwrap_or(asked.lane);
+    let of_deploy = written.is_none() && matches!(args.default_plan, DefaultPlan::OfDeploy { .. });
+    asked.enough = asked.enough.or(of_deploy.then(Enough::default));
     let extended = Some(min_agent_for(defined, &asked)).max(args.encrypt.then_some(AgentVersion::EXTENSIBLE));
     let needs_agent =
         min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
@@ -241,9 +243,10 @@ fn choose_plan(
     let members = plan_file::Fleet::of(census, select, &left_out, policy.limits.as_ref());
     // The usual rules alone are no reason to leave out old agents.
     let is_measured = definition.is_some() || args.lane.is_some_and(|lane| !lane.is_normal());
-    let default = || match definition {
-        Some(definition) if definition.is_settings() => plan_file::default_settings_plan(&members),
-        Some(definition) if definition.installs.needs_reboot() => plan_file::default_boot_plan(&members),
+    let default = || match (definition, args.default_plan) {
+        (Some(definition), _) if definition.installs.needs_reboot() => plan_file::default_boot_plan(&members),
+        (_, DefaultPlan::OfDeploy { is_first }) => plan_file::default_deploy_plan(&members, is_first),
+        (Some(definition), _) if definition.is_settings() => plan_file::default_settings_plan(&members),
         _ => plan_file::default_plan(&members, is_measured),
     };
     let mut plan = written.as_ref().map_or_else(default, |file| file.plan.clone());
@@ -267,6 +270,11 @@ fn choose_plan(
         }
     } else if let Some(live) = definition.and_then(|definition| definition.live.as_ref()) {
         warnings.extend(plan_file::lengthen_trial_for_probe(&mut plan, live, None));
+    }
+    if let Some(definition) = definition.filter(|definition| definition.migrates() && written.is_none()) {
+        // No machine advances while the migration runs.
+        let time = u32::try_from(definition.hooks.migrate_timeout.as_secs()).unwrap_or(0);
+        plan.hold_s = plan.hold_s.saturating_add(time);
     }
     let expires =
         args.expires_days.map_or_else(|| plan_file::fitting_expiry(&plan, &members, now), clock::in_days);
@@ -379,7 +387,7 @@ fn min_agent(asked: Option<AgentVersion>, fleet: &FleetBundle) -> AgentVersion {
     asked.unwrap_or_default().max(fleet.newest_policy().needs_agent).max(census)
 }
 
-pub(super) fn report_progress(progress: &ProgressDisplay, at: BuildProgress) {
+pub(crate) fn report_progress(progress: &ProgressDisplay, at: BuildProgress) {
     if let BuildStep::Diff { left, .. } = at.step {
         progress.set_deadline(left);
     }

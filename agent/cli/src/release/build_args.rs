@@ -15,6 +15,8 @@ use crate::agents::parse_agent;
 use crate::options::{AudienceArgs, parse_days, parse_note};
 use crate::secrets_key::SecretsKeyArgs;
 
+const DELTA_SECONDS: u32 = 120;
+
 /// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
@@ -83,7 +85,7 @@ pub struct BuildArgs {
     #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
     pub(crate) needs_agent: Option<AgentVersion>,
     /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "SECONDS", default_value_t = DELTA_SECONDS)]
     pub(crate) delta_seconds: u32,
     /// With --needs-agent: exclude this member too
     #[arg(long, value_name = "MACHINE", requires = "needs_agent")]
@@ -97,6 +99,47 @@ pub struct BuildArgs {
     pub(crate) encrypt: bool,
     #[command(flatten)]
     pub(crate) secrets_key: SecretsKeyArgs,
+    #[arg(skip)]
+    pub(crate) default_plan: DefaultPlan,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum DefaultPlan {
+    #[default]
+    OfBuild,
+    /// `is_first`: no machine runs a version that could be protected.
+    OfDeploy { is_first: bool },
+}
+
+impl BuildArgs {
+    /// As with no other option, for commands that build on their way.
+    pub(crate) fn new(component: ComponentName, release_version: String, tree: PathBuf) -> Self {
+        Self {
+            component,
+            release_version,
+            tree,
+            definition: None,
+            no_definition: false,
+            end_service: false,
+            from: Vec::new(),
+            plan: None,
+            kind: None,
+            sequence: None,
+            note: String::new(),
+            audience: AudienceArgs::default(),
+            requires: Vec::new(),
+            lane: None,
+            expires_days: None,
+            out: None,
+            needs_agent: None,
+            delta_seconds: DELTA_SECONDS,
+            leave_out: Vec::new(),
+            force: false,
+            encrypt: false,
+            secrets_key: SecretsKeyArgs::default(),
+            default_plan: DefaultPlan::OfBuild,
+        }
+    }
 }
 
 pub(crate) fn parse_component(text: &str) -> Result<ComponentName, String> {

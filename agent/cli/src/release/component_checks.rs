@@ -21,6 +21,7 @@ pub(super) fn check_component(
 ) -> Result<Option<String>, CliError> {
     let Some(unknown) = UnknownComponent::of(node, component) else { return Ok(None) };
     match unknown.near.as_ref().filter(|_| !force) {
+        None if node.takes_all => Ok(None),
         None => Ok(Some(format!("{unknown}: the release goes to machines that have it in their agent.toml"))),
         Some(near) => {
             Err(unknown

@@ -3,11 +3,16 @@
 //! Everything is verified by its digest, from the manifest down.
 
 use std::collections::BTreeMap;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
 
 use groundswell_api::calls::message::batch_items;
 use groundswell_api::calls::{BATCH_ITEMS, Call, Caller};
-use groundswell_api::silence::SILENT_AFTER_MS;
-use groundswell_delta::{CHUNK_BYTES_MIN, ChunkRef, EntryKind, TREE_ENCODING_BYTES_MAX, Tree};
+use groundswell_delta::{
+    CHUNK_BYTES_MIN, ChunkRef, Entry, EntryKind, Private, TREE_ENCODING_BYTES_MAX, Tree,
+};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
@@ -20,9 +25,11 @@ use groundswell_release::encryption::release::KEYS_FILE;
 use groundswell_release::rollback::PastRelease;
 
 use crate::daemon::Daemon;
+use crate::members::is_heard;
 
 /// Besides the agent itself.
 const MEMBERS_ASKED_MAX: usize = 4;
+const CHUNKS_AT_ONCE: usize = 256;
 /// More than an index needs for the names in an encrypted tree, and for each of its chunks.
 const ENCRYPTED_NAMES_BYTES: u64 = 2_048;
 const CHUNK_ENTRY_BYTES: u64 = 48;
@@ -77,7 +84,7 @@ fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
     let may_have = |member: &&MemberStatus| {
         let Enrolment { node: id, zone, ring, class, .. } = member.enrolment.clone();
         id != node.node
-            && (member.linked || member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS))
+            && is_heard(member, node)
             && release.manifest.select.matches(&Labels { zone, ring, class })
     };
     let mut members: Vec<_> = node.members.iter().filter(may_have).collect();
@@ -128,6 +135,62 @@ impl ReleasedFiles<'_> {
     fn chunks(&self, path: &str) -> Option<&[ChunkRef]> {
         let entry = self.tree.entries().iter().find(|entry| entry.path.as_str() == path)?;
         if let EntryKind::File { chunks, .. } = &entry.kind { Some(chunks) } else { None }
+    }
+
+    /// Writes all its files into the new folder `out`. Those that the folder `near` has too, with the index `of_near`, are
+    /// taken from there.
+    pub(crate) fn write(
+        &self,
+        out: &Path,
+        near: Option<(&Path, &Tree)>,
+        progress: &dyn Fn(u64),
+    ) -> io::Result<()> {
+        let digest = |entry: &Entry| {
+            if let EntryKind::File { digest, .. } = entry.kind { Some(*digest.as_bytes()) } else { None }
+        };
+        let local =
+            near.iter().flat_map(|(folder, tree)| tree.entries().iter().map(move |entry| (folder, entry)));
+        let local: BTreeMap<_, _> =
+            local.filter_map(|(folder, entry)| Some((digest(entry)?, folder.join(&entry.path)))).collect();
+        let mut wanted = Vec::new();
+        fs::create_dir(out)?;
+        for entry in self.tree.entries() {
+            let path = out.join(&entry.path);
+            match (&entry.kind, digest(entry).and_then(|digest| local.get(&digest))) {
+                (EntryKind::Directory, _) => fs::create_dir(&path)?,
+                (EntryKind::Symlink { target }, _) => symlink(target, &path)?,
+                (EntryKind::File { .. }, Some(same)) => drop(fs::copy(same, &path)?),
+                (EntryKind::File { chunks, .. }, None) => {
+                    File::create(&path)?;
+                    wanted.extend(chunks.iter().map(|chunk| (&entry.path, chunk)));
+                }
+            }
+        }
+        let mut done = 0;
+        for batch in wanted.chunks(CHUNKS_AT_ONCE) {
+            let bytes = self.blobs.join(&batch.iter().map(|(_, chunk)| digest_of(chunk)).collect::<Vec<_>>());
+            let bytes = bytes.ok_or_else(|| io::Error::other("no machine that answers has all its files"))?;
+            let mut rest = bytes.as_slice();
+            for (path, chunk) in batch {
+                io::copy(
+                    &mut (&mut rest).take(chunk.bytes.into()),
+                    &mut File::options().append(true).open(out.join(path))?,
+                )?;
+            }
+            done += bytes.len() as u64;
+            progress(done);
+        }
+        self.tree.entries().iter().try_for_each(|entry| {
+            let usual = match entry.kind {
+                EntryKind::Symlink { .. } => return Ok(()),
+                EntryKind::File { executable: false, .. } => 0o644,
+                _ => 0o755,
+            };
+            fs::set_permissions(
+                out.join(&entry.path),
+                Permissions::from_mode(entry.private.map_or(usual, Private::mode)),
+            )
+        })
     }
 
     pub(crate) fn read(&self, path: &str) -> Option<Vec<u8>> {

@@ -11,12 +11,14 @@ mod picture;
 mod rules;
 mod show;
 mod votes;
+mod wait;
+
+use std::process::ExitCode;
 
 use clap::Subcommand;
 
 use crate::context::Context;
 use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Shows and controls rollouts
 #[derive(Subcommand, Debug)]
@@ -24,6 +26,7 @@ pub enum RolloutVerb {
     List(list::ListArgs),
     Show(show::ShowArgs),
     Explain(explain::ExplainArgs),
+    Wait(wait::WaitArgs),
     Pause(command::PauseArgs),
     Resume(command::ResumeArgs),
     Approve(approve::ApproveArgs),
@@ -32,8 +35,9 @@ pub enum RolloutVerb {
     Abort(command::AbortArgs),
 }
 
-pub(crate) fn run(verb: RolloutVerb, context: &Context) -> Result<CommandOutput, CliError> {
-    match verb {
+pub(crate) fn run(verb: RolloutVerb, context: &Context) -> Result<ExitCode, CliError> {
+    let output = match verb {
+        RolloutVerb::Wait(args) => return wait::run(&args, context),
         RolloutVerb::List(args) => list::run(&args, context),
         RolloutVerb::Show(args) => show::run(&args, context),
         RolloutVerb::Explain(args) => explain::run(&args, context),
@@ -42,5 +46,6 @@ pub(crate) fn run(verb: RolloutVerb, context: &Context) -> Result<CommandOutput,
         RolloutVerb::Approve(args) => approve::run(&args, context),
         RolloutVerb::Promote(args) => command::promote(&args, context),
         RolloutVerb::Abort(args) => command::abort(&args, context),
-    }
+    };
+    context.screen.print(&output?)
 }

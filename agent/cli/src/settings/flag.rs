@@ -108,7 +108,10 @@ fn list(context: &Context) -> Result<CommandOutput, CliError> {
             + "\n");
     }
     let served = all.listen.map_or_else(
-        || "not served: set `flags` in agent.toml".to_owned(),
+        || {
+            "not served: none is released here, or 127.0.0.1:8016 is in use and agent.toml sets no `flags`"
+                .to_owned()
+        },
         |at| format!("OFREP at http://{at}"),
     );
     Ok(CommandOutput::new(text + &screen.faint(&served) + "\n", &all))

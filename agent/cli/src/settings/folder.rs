@@ -59,8 +59,8 @@ fn parse_label(text: &str) -> Result<String, String> {
 }
 
 pub(crate) struct Settings {
-    pub(super) path: PathBuf,
-    pub(super) folder: Folder,
+    pub(crate) path: PathBuf,
+    pub(crate) folder: Folder,
     pub(super) definition: Definition,
     /// With the fleet directory that goes with the folder.
     pub(super) context: Context,
@@ -134,6 +134,19 @@ fn lock(path: &Path) -> Option<File> {
 }
 
 impl FolderArgs {
+    /// The folders of settings right inside `project`.
+    pub(crate) fn inside(project: &Path) -> Vec<Self> {
+        let entries = std::fs::read_dir(project).into_iter().flatten().flatten();
+        let mut paths: Vec<PathBuf> =
+            entries.map(|entry| entry.path()).filter(|path| is_settings(path)).collect();
+        paths.sort();
+        paths.iter().map(|path| Self::at(path, None)).collect()
+    }
+
+    pub(crate) fn at(path: &Path, component: Option<ComponentName>) -> Self {
+        Self { tree: Some(path.to_owned()), component }
+    }
+
     /// Of several folders, that with the name `flags` is meant.
     pub(super) fn for_flags(&self) -> Self {
         let named =
@@ -198,7 +211,7 @@ impl FolderArgs {
 }
 
 impl Settings {
-    pub(super) fn published_path(&self) -> PathBuf {
+    pub(crate) fn published_path(&self) -> PathBuf {
         self.path.join(PUBLISHED_FILE)
     }
 
@@ -208,19 +221,24 @@ impl Settings {
         format!("config publish{}", if is_found { String::new() } else { option("--tree", &self.path) })
     }
 
-    pub(super) fn component(&self) -> Result<ComponentName, CliError> {
+    pub(crate) fn component(&self) -> Result<ComponentName, CliError> {
         let published = || {
             super::publish::Published::read(&self.published_path()).ok().flatten().map(|one| one.component)
         };
         let of_folder = || ComponentName::new(self.path.canonicalize().ok()?.file_name()?.to_str()?).ok();
-        self.component.clone().or_else(published).or_else(of_folder).ok_or_else(|| {
-            CliError::new(
-                Code::Usage,
-                "cannot tell which component this is",
-                "the folder's name is no component's",
-                "add --component",
-            )
-        })
+        self.component
+            .clone()
+            .or_else(|| self.definition.name.clone())
+            .or_else(published)
+            .or_else(of_folder)
+            .ok_or_else(|| {
+                CliError::new(
+                    Code::Usage,
+                    "cannot tell which component this is",
+                    "the folder's name is no component's",
+                    "add --component",
+                )
+            })
     }
 
     pub(super) fn check(&self) -> Findings {

@@ -4,6 +4,6 @@ pub(crate) mod config;
 pub(crate) mod flag;
 pub(crate) mod folder;
 mod kill;
-mod publish;
+pub(crate) mod publish;
 pub(crate) mod secret;
 mod waiting;

@@ -94,7 +94,7 @@ pub(super) struct SaveArgs {
 
 /// The folder's note of the release that it was last published as.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Published {
+pub(crate) struct Published {
     pub(super) component: ComponentName,
     version: String,
     order: ReleaseOrder,
@@ -107,7 +107,12 @@ pub(super) struct Published {
 }
 
 impl Published {
-    pub(super) fn read(path: &Path) -> Result<Option<Self>, Problem> {
+    pub(crate) fn of(release: &ReleaseDirectory, encrypted: bool) -> Self {
+        let Manifest { component, version, order, select, .. } = Manifest::clone(release.manifest());
+        Self { component, version, order, rollout: release.rollout(), encrypted: Some(encrypted), select }
+    }
+
+    pub(crate) fn read(path: &Path) -> Result<Option<Self>, Problem> {
         if !path.exists() {
             return Ok(None);
         }
@@ -302,7 +307,7 @@ fn manifest_of(daemon: &Daemon, node: &Status, rollout: RolloutId) -> Option<Arc
 }
 
 /// Otherwise the folder would silently undo somebody's change.
-fn check_base(
+pub(crate) fn check_base(
     base: Option<&Published>,
     daemon: &Daemon,
     node: &Status,
@@ -365,12 +370,8 @@ impl PublishArgs {
         let built = build_release(&args, Some(&daemon), &settings.context)?;
         let (mut release, mut warnings) = (built.release.release, built.warnings);
         let is_signed = sign_settings(&mut release, &fleet, &settings.context)?;
-        let (version, order, rollout) = (args.release_version, release.manifest().order, release.rollout());
-        let (encrypted, unwatched) = (Some(args.encrypt), exposure::unwatched(release.manifest()));
-        let (set, published) = (
-            ReleaseSet::open(release.path())?,
-            Published { component, version, order, rollout, encrypted, select: audience },
-        );
+        let (rollout, unwatched) = (release.rollout(), exposure::unwatched(release.manifest()));
+        let (set, published) = (ReleaseSet::open(release.path())?, Published::of(&release, args.encrypt));
         let mut unsigned = None;
         if is_signed {
             warnings.extend(check_release(
@@ -420,34 +421,16 @@ impl PublishArgs {
         scratch: &Path,
     ) -> BuildArgs {
         let change: String = change.chars().filter(|letter| !letter.is_control()).collect();
+        let version = self.release_version.clone().unwrap_or_else(|| sequence.unwrap_or(0).to_string());
         BuildArgs {
-            component,
-            release_version: self
-                .release_version
-                .clone()
-                .unwrap_or_else(|| sequence.unwrap_or(0).to_string()),
-            tree: settings.path.clone(),
-            definition: None,
-            no_definition: false,
-            end_service: false,
-
-            from: Vec::new(),
             plan: self.plan.clone(),
-            kind: None,
             sequence,
             note: self.note.clone().unwrap_or_else(|| change[..change.floor_char_boundary(200)].to_owned()),
-            audience: AudienceArgs::default(),
-            requires: Vec::new(),
             lane: self.lane,
-            expires_days: None,
             out: Some(scratch.join("release")),
-            needs_agent: None,
-            delta_seconds: 0,
-            leave_out: Vec::new(),
-
             force: self.force,
-            encrypt: false,
             secrets_key: self.secrets_key.clone(),
+            ..BuildArgs::new(component, version, settings.path.clone())
         }
     }
 

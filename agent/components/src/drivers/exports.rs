@@ -16,7 +16,7 @@ impl Exports {
     }
 
     pub(super) fn serves_flags(&self) -> bool {
-        self.flags.listen.is_some()
+        self.flags.listen().is_some()
     }
 
     /// Call once the link `current` is right.

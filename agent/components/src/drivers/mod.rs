@@ -8,11 +8,13 @@ mod boot;
 mod container;
 mod exports;
 mod files;
+mod folder;
 mod interface;
 mod model;
 mod packages;
 mod program;
 mod proxy;
+mod removal;
 mod settings;
 mod site;
 mod unit;
@@ -64,8 +66,10 @@ impl Drivers {
             Box::new(settings::Settings::new(exports(), from.demand.clone(), from.shutdown.clone())),
             Box::new(boot::Boot::new(Arc::clone(from.machine), from.shutdown.clone())),
             Box::new(agent::Agent::new(from.launched.cloned(), from.shutdown.clone())),
+            Box::new(removal::Removal),
             // What is run.
             Box::new(program::PlainProgram),
+            Box::new(folder::FolderServer { data: from.data.to_owned() }),
             Box::new(unit::Unit),
             Box::new(container::Container::new(from.name.clone(), from.data.to_owned())),
             Box::new(model::ModelServer::new(from.shutdown.clone())),

@@ -4,7 +4,7 @@ pub mod server;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use groundswell_api::settings::{FlagList, FlagView};
 use groundswell_protocol::trust::kill::Kill;
@@ -21,13 +21,20 @@ struct State {
 
 #[derive(Default)]
 pub struct Flags {
-    pub listen: Option<SocketAddr>,
+    listen: OnceLock<SocketAddr>,
     state: RwLock<Arc<State>>,
+    has_flags: tokio::sync::watch::Sender<bool>,
 }
 
 impl Flags {
-    pub fn new(listen: Option<SocketAddr>) -> Self {
-        Self { listen, state: RwLock::default() }
+    /// `None` until a server has started.
+    pub fn listen(&self) -> Option<SocketAddr> {
+        self.listen.get().copied()
+    }
+
+    async fn until_any(&self) {
+        // The sender is this very value.
+        let _ = self.has_flags.subscribe().wait_for(|has_flags| *has_flags).await;
     }
 
     fn state(&self) -> Arc<State> {
@@ -39,6 +46,9 @@ impl Flags {
     }
 
     pub fn set(&self, component: &ComponentName, set: Option<(String, Arc<FlagSet>)>) {
+        if set.is_some() {
+            self.has_flags.send_replace(true);
+        }
         self.change(|state| match set {
             Some(set) => drop(state.sets.insert(component.clone(), set)),
             None => drop(state.sets.remove(component)),
@@ -64,7 +74,7 @@ impl Flags {
             })
         });
         FlagList {
-            listen: self.listen,
+            listen: self.listen(),
             flags: views.collect(),
             kills: state.kills.values().cloned().collect(),
         }

@@ -4,6 +4,7 @@
 //! `/COMPONENT` before that path asks only one.
 
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,9 @@ use tokio_util::sync::CancellationToken;
 use super::{Flags, State};
 
 const PATH: &str = "/ofrep/v1/evaluate/flags";
+/// That of flagd, where OpenFeature's providers look by default.
+pub const USUAL_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8016);
+const BIND_PAUSE: Duration = Duration::from_secs(2);
 const HEAD_MAX: usize = 16 * 1024;
 const BODY_MAX: usize = 256 * 1024;
 const ANSWER_MAX: usize = 16 << 20;
@@ -41,7 +45,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECTIONS_MAX: u64 = 8_192;
 const BACKLOG: i32 = 4_096;
 
-pub fn bind(address: std::net::SocketAddr) -> io::Result<std::net::TcpListener> {
+pub fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -58,6 +62,8 @@ pub fn start(
     ready: impl Future<Output = ()> + Send + 'static,
     stop: CancellationToken,
 ) -> io::Result<()> {
+    let address = listener.local_addr()?;
+    flags.listen.get_or_init(|| address);
     let budget = Budget::new(MEMORY_MAX, SMALL);
     let handler = Handler::new(move |request| {
         let (flags, budget) = (Arc::clone(&flags), budget.clone());
@@ -75,6 +81,25 @@ pub fn start(
         }
     });
     thread.map(drop)
+}
+
+/// For a machine whose `agent.toml` names no address: it listens at the usual one once it has flags.
+pub async fn start_when_needed(
+    flags: Arc<Flags>,
+    ready: impl Future<Output = ()> + Send + 'static,
+    stop: CancellationToken,
+) {
+    flags.until_any().await;
+    let listener = loop {
+        match bind(USUAL_ADDRESS) {
+            Ok(listener) => break listener,
+            // The status of the component says so.
+            Err(_) => tokio::time::sleep(BIND_PAUSE).await,
+        }
+    };
+    if let Err(error) = start(listener, flags, ready, stop) {
+        tracing::error!("Flags are not answered: {error}.");
+    }
 }
 
 fn limits() -> Limits {

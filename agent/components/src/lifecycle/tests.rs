@@ -164,7 +164,7 @@ impl Bench {
         let host = Host {
             data: self.data.clone(),
             slots: Arc::clone(&self.slots),
-            statuses: Arc::default(),
+            statuses: crate::status::Statuses::default(),
             keyring: Arc::new(keyring),
             limits: watch::Sender::default().subscribe(),
         };
@@ -173,7 +173,7 @@ impl Bench {
         let (machine, demand) =
             (Arc::new(Machine::new(String::new(), None)), watch::Sender::default().subscribe());
         let (measuring, _) =
-            Measuring::start(&installed, &supervisor, Arc::default(), machine, demand.clone());
+            Measuring::start(&installed, &supervisor, installed.statuses().clone(), machine, demand.clone());
         let processes = Processes::new(supervisor, CancellationToken::new());
         let drivers = Drivers::only(Box::new(self.driver.clone()));
         Lifecycle::new(installed, drivers, processes, Probes::new(measuring, demand, outbox))

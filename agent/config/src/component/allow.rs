@@ -13,7 +13,9 @@ use super::ComponentConfig;
 /// Ports and users are free unless they are listed. The rest amounts to being root, and must be allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Allow {
+pub struct Allow {
+    /// Default: false for a whole machine, else true.
+    root: Option<bool>,
     ports: Option<Vec<PortRange>>,
     users: Option<Vec<String>>,
     pub(super) paths: Vec<PathBuf>,
@@ -25,6 +27,30 @@ pub(super) struct Allow {
 }
 
 impl Allow {
+    /// What a component may ask for, given its own section and that of the whole machine.
+    pub(crate) fn over(self, machine: &Self) -> Self {
+        let machine = machine.clone();
+        Self {
+            root: self.root.or(machine.root).or(Some(false)),
+            ports: self.ports.or(machine.ports),
+            users: self.users.or(machine.users),
+            paths: [self.paths, machine.paths].concat(),
+            capabilities: [self.capabilities, machine.capabilities].concat(),
+            units: [self.units, machine.units].concat(),
+            packages: self.packages || machine.packages,
+            images: self.images || machine.images,
+            boot: self.boot || machine.boot,
+        }
+    }
+
+    pub(crate) fn relative_path(&self) -> Option<&PathBuf> {
+        self.paths.iter().find(|path| !path.is_absolute())
+    }
+
+    pub fn excludes_root(&self) -> bool {
+        self.root == Some(false)
+    }
+
     fn grants(&self, privilege: Privilege<'_>) -> bool {
         match privilege {
             Privilege::Unit(unit) => self.units.iter().any(|allowed| unit_name(allowed) == unit),
@@ -57,6 +83,11 @@ impl ComponentConfig {
     /// besides those of the definition.
     pub fn check_permitted(&self, released: Option<&Definition>, runs_more: bool) -> Result<(), String> {
         match self.first_forbidden(released, runs_more) {
+            Some((what, "root")) => Err(format!(
+                "it asks for {what}, and `allow.root` in agent.toml is not true: write user = \"swell-{}\" in its \
+                 definition, with no `group`",
+                self.name
+            )),
             Some((what, key)) => {
                 Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow"))
             }
@@ -124,6 +155,7 @@ impl ComponentConfig {
         [
             (port.map(|port| format!("port {port}")), "ports"),
             (self.forbidden_account(all).filter(|_| self.uses_account(all, runs_more)), "users"),
+            (self.forbidden_root(all).filter(|_| self.uses_account(all, runs_more)), "root"),
             (path.map(|path| path.display().to_string()), "paths"),
             (capability.cloned(), "capabilities"),
         ]
@@ -135,6 +167,22 @@ impl ComponentConfig {
             Privilege::Images => ("a container".to_owned(), "images"),
             Privilege::Boot => ("a change of what boots".to_owned(), "boot"),
         }))
+    }
+
+    /// A group such as `disk` or `docker` is as good as root, and so is `sudo`.
+    fn forbidden_root(&self, all: &Definition) -> Option<String> {
+        if !self.allow.excludes_root() || self.user.is_some() {
+            return None;
+        }
+        let is_listed = |name: &String| self.allow.users.iter().flatten().any(|listed| listed == name);
+        let user = all.user.clone().unwrap_or_else(own_user);
+        let id = nix::unistd::User::from_name(&user).ok().flatten().map(|found| found.uid.as_raw());
+        match &all.group {
+            _ if id.or(user.parse().ok()) == Some(0) && !is_listed(&user) => Some("root".to_owned()),
+            Some(group) if self.group.is_none() && !is_listed(group) => Some(format!("the group {group}")),
+            _ => (all.no_new_privileges == Some(false) && self.no_new_privileges.is_none())
+                .then(|| "new privileges".to_owned()),
+        }
     }
 
     fn forbidden_account(&self, all: &Definition) -> Option<String> {
@@ -185,6 +233,33 @@ mod tests {
             assert!(why.contains(named), "{why}");
             assert_eq!(machine(allows).check_allowed(&released), Ok(()));
         }
+    }
+
+    #[test]
+    fn a_machine_that_takes_all_excludes_root_unless_it_says_otherwise() {
+        let check = |lines: &str, asks: &str| {
+            let config =
+                crate::Config::parse(&format!("data = 'd'\nfleet = 'f'\n{lines}"), "/".as_ref()).unwrap();
+            let component = config
+                .component(&groundswell_protocol::trust::names::ComponentName::new("web").unwrap())
+                .unwrap();
+            component.check_allowed(&Definition::parse(&format!("run = 's'\n{asks}")).unwrap())
+        };
+        let listed = "[allow]\n[[component]]\nname = 'web'";
+        for asks in [
+            "user = 'root'",
+            "user = 0",
+            "user = 'a'\ngroup = 'disk'",
+            "user = 'a'\nno_new_privileges = false",
+        ] {
+            for lines in ["[allow]", listed] {
+                assert!(check(lines, asks).unwrap_err().contains("allow.root"), "{lines}: {asks}");
+                assert_eq!(check(lines, "user = 'swell-web'"), Ok(()));
+            }
+            assert_eq!(check("allow.root = true", asks), Ok(()));
+            assert_eq!(check(&format!("{listed}\nallow.root = true"), asks), Ok(()));
+        }
+        assert!(check("allow.ports = [81]", "user = 'a'\nports.a = 80").unwrap_err().contains("port 80"));
     }
 
     #[test]

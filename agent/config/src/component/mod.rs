@@ -18,8 +18,7 @@ use groundswell_release::definition::{
 };
 use serde::{Deserialize, Deserializer};
 
-use self::allow::Allow;
-pub use self::allow::own_user;
+pub use self::allow::{Allow, own_user};
 
 /// One component on this machine. What is written here overrides a release's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -76,7 +75,7 @@ pub struct ComponentConfig {
     #[serde(default)]
     pub boot: BootConfig,
     #[serde(default)]
-    allow: Allow,
+    pub allow: Allow,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -114,6 +113,12 @@ fn keep_rule<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Keep>, D::Erro
 }
 
 impl ComponentConfig {
+    /// A section with nothing but the name.
+    pub(super) fn named(name: &ComponentName) -> Self {
+        let section = toml::Table::from_iter([("name".to_owned(), name.as_str().into())]);
+        section.try_into().expect("BUG: a name is a whole section")
+    }
+
     pub fn has_process(&self) -> bool {
         !self.run.is_empty()
     }
@@ -124,6 +129,9 @@ impl ComponentConfig {
             true => Definition { installs: Installs::Agent, ..Definition::default() },
             false => released.cloned().unwrap_or_default(),
         };
+        if all.is_removal() {
+            return all;
+        }
         if self.has_process() {
             all.override_command(self.run.clone());
         }

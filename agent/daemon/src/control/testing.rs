@@ -91,6 +91,7 @@ pub fn status() -> Status {
         rollouts: vec![],
         ended: vec![],
         facts: 2,
+        takes_all: false,
         needs_agent: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),

@@ -15,7 +15,9 @@ use groundswell_api::timeline::{Step, Timelines};
 use groundswell_api::versions::{CleanReport, CleanRequest};
 use groundswell_components::admission::check_reload;
 use groundswell_components::flags::Flags;
+use groundswell_components::jobs::{OneOff, OneOffError};
 use groundswell_components::logs::LogSources;
+use groundswell_components::status::Statuses;
 use groundswell_config::{ComponentConfig, Config};
 use groundswell_history::rollouts as history;
 use groundswell_network::link::Link;
@@ -23,14 +25,15 @@ use groundswell_network::transfer::{Transfer, UploadBudget};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::{InputVerdict, Refusal};
+use groundswell_protocol::node::{DriverError, InputVerdict, Refusal};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_reporting::notifications::Notifier;
 use groundswell_reporting::telemetry::metrics::Metrics;
+use groundswell_running::service::watcher::Deadline;
 use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::{BlobStore, StoreError};
 use tokio::io::AsyncRead;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::io::SyncIoBridge;
 
 use super::choice::was_built;
@@ -57,6 +60,17 @@ pub(super) enum Request {
     Arrived(Vec<Digest>),
     Component(ComponentName, oneshot::Sender<Option<(ComponentConfig, ComponentView)>>),
     Act(ComponentName, Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
+    Run(ComponentName, OneOff, oneshot::Sender<Result<(), OneOffError>>),
+    /// This machine has the lease.
+    Migrate {
+        rollout: RolloutId,
+        component: ComponentName,
+        deadline: watch::Receiver<Deadline>,
+        answer: oneshot::Sender<Result<(), OneOffError>>,
+    },
+    Migrated(RolloutId, Result<(), DriverError>),
+    /// Adds an operator's command to the history.
+    Note(ComponentName, String, oneshot::Sender<()>),
     /// Answered after the clean-up.
     Clean(CleanRequest, oneshot::Sender<CleanReport>),
     /// Answered after the run.
@@ -79,6 +93,7 @@ pub(super) struct AgentBackend {
     pub(super) notifier: Notifier,
     pub(super) timelines: Timelines,
     pub(super) flags: Arc<Flags>,
+    pub(super) statuses: Statuses,
     pub(super) is_drill: bool,
     pub(super) config_path: PathBuf,
     pub(super) history_path: PathBuf,
@@ -114,6 +129,10 @@ impl AgentBackend {
     fn has(&self, digest: &Digest) -> bool {
         self.store.query(digest) || self.slots.locate_chunk(digest).is_some()
     }
+}
+
+pub(super) fn shutting_down() -> std::io::Error {
+    std::io::Error::other("its agent is shutting down")
 }
 
 /// Checks that the active version contains the configured program, so that a typo cannot stop a working service.

@@ -1,7 +1,7 @@
 //! Delivers calls to other members, and answers theirs and those of the control socket.
 
 use std::io;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -33,7 +33,8 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::backend::{AgentBackend, Request};
+use super::backend::{AgentBackend, Request, shutting_down};
+use super::{orders, platform};
 use crate::control::Backend;
 
 const CALLS_MAX: usize = 64;
@@ -147,16 +148,31 @@ impl AgentBackend {
             }
             Call::Routes => answer(self.link.routes(), &[]),
             Call::State => answer(membership.view().copies, &[]),
+            Call::Platform => answer(platform::find().await, &[]),
+            Call::Migration { migration, token, step } => {
+                let book = move || {
+                    let mut book = membership.migrations.lock().unwrap_or_else(PoisonError::into_inner);
+                    book.answer((caller, token), migration, step)
+                };
+                answer(blocking(book).await?, &[])
+            }
             Call::Challenge => answer(membership.challenges.issue(caller)?, &[]),
             Call::Permitted { permit } => {
                 let (order, signers) = membership.challenges.redeem(&permit, own, caller)?;
                 self.check_permit(caller, &order, &signers).await?;
+                if let Some(bundle) = membership.bundle() {
+                    let operators = bundle.newest_policy().role(RoleName::Operator);
+                    self.note_order(&order, &orders::name_signers(&signers, operators)).await?;
+                }
                 tokio::select! {
                     withdrawn = self.until_withdrawn(caller, &order, &signers) => Err(withdrawn),
                     last = self.obey(order.clone(), stream) => last,
                 }
             }
-            Call::Direct { order } if caller == own => self.obey(order, stream).await,
+            Call::Direct { order } if caller == own => {
+                self.note_order(&order, "a user of this machine's socket").await?;
+                self.obey(order, stream).await
+            }
             Call::AddHistory { records } if caller == own => {
                 answer(self.ask(|done| Request::AddHistory(records, done)).await, &[])
             }
@@ -243,12 +259,19 @@ impl AgentBackend {
             LogReader::Key(key) => signers.include(key),
         };
         match order {
-            Order::Logs { .. } | Order::RedactedLogs { .. }
+            Order::Act { action: Action::Restore { .. }, .. } => {
+                Err(refusal("state is restored only on its own machine"))
+            }
+            Order::Act { .. } | Order::Task { .. } if signers.satisfy(role(RoleName::Operator)) => Ok(()),
+            Order::Act { .. } | Order::Task { .. } => {
+                Err(refusal("it needs the signatures of the operator role"))
+            }
+            Order::Logs { .. } | Order::RedactedLogs { .. } | Order::LastLines { .. }
                 if self.config().await?.log_readers.iter().any(has_signed) =>
             {
                 Ok(())
             }
-            Order::Logs { .. } | Order::RedactedLogs { .. } => {
+            Order::Logs { .. } | Order::RedactedLogs { .. } | Order::LastLines { .. } => {
                 Err(refusal("`log_readers` in its agent.toml does not allow this key"))
             }
             Order::FetchCopy { .. }
@@ -271,6 +294,13 @@ impl AgentBackend {
                 let redactor = self.redactor(&component).await?;
                 self.send_logs(component, LogRequest { lines, follow: false }, Some(redactor), stream).await
             }
+            Order::LastLines { component } => {
+                let status = self.statuses.get(&component).ok_or_else(|| not_configured(&component))?;
+                let lines = status.borrow().last_lines.clone();
+                answer(lines, &[])
+            }
+            Order::Act { component, action } => self.obey_action(component, action).await,
+            Order::Task { component, name } => self.obey_task(component, name, stream).await,
             Order::FetchCopy { head, holders, secret } => {
                 answer(self.fetch_copy(&open_copy(head)?, &holders, &secret).await?, &[])
             }
@@ -355,7 +385,7 @@ impl AgentBackend {
     }
 }
 
-async fn write(stream: &mut PieceStream, message: &[u8]) -> io::Result<()> {
+pub(super) async fn write(stream: &mut PieceStream, message: &[u8]) -> io::Result<()> {
     timeout(MESSAGE_TIMEOUT, async {
         stream.write_all(message).await?;
         stream.flush().await
@@ -368,9 +398,5 @@ fn open_copy(head: Signed) -> io::Result<StateCopy> {
 }
 
 fn not_configured(component: &ComponentName) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("{component} is not in that machine's agent.toml"))
-}
-
-fn shutting_down() -> io::Error {
-    io::Error::other("its agent is shutting down")
+    io::Error::new(io::ErrorKind::NotFound, format!("that machine does not have {component}"))
 }

@@ -1,4 +1,4 @@
-//! Spawns a task for each configured component, and queues the event loop's jobs for it.
+//! Spawns a task for each component, and queues the event loop's jobs for it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,13 @@ use groundswell_api::messages::ServiceView;
 use groundswell_components::admission::admit;
 use groundswell_components::flags::Flags;
 use groundswell_components::installation::Host;
-use groundswell_components::jobs::{BackupOutcome, BackupRequest, CheckRequest, Job, Release, Report};
+use groundswell_components::jobs::{
+    BackupOutcome, BackupRequest, CheckRequest, Job, OneOff, OneOffError, Release, Report,
+};
 use groundswell_components::outbox::Outbox;
 use groundswell_components::status::{ComponentStatus, Statuses};
 use groundswell_components::task::{self, Setup};
-use groundswell_config::ComponentConfig;
+use groundswell_config::{ComponentConfig, Config};
 use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -25,6 +27,7 @@ use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_running::self_update::channel::Launched;
+use groundswell_running::service::watcher::Deadline;
 use groundswell_running::service::{OWN_BINARY, ServiceState, Supervisor};
 use groundswell_secrets::keyring::Keyring;
 use groundswell_storage::slots::Slots;
@@ -35,6 +38,8 @@ use tokio_util::sync::CancellationToken;
 const JOBS_MAX: usize = 32;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
+type OneOffAnswer = oneshot::Sender<Result<(), OneOffError>>;
+
 struct TaskHandle {
     jobs: mpsc::Sender<Job>,
     config: ComponentConfig,
@@ -43,11 +48,11 @@ struct TaskHandle {
 }
 
 /// Stops services that an earlier agent left running and that are no longer configured.
-async fn stop_unconfigured(configured: Arc<Statuses>, data: PathBuf) {
+async fn stop_unconfigured(configured: Statuses, data: PathBuf) {
     let folders = std::fs::read_dir(data.join("services")).into_iter().flatten().flatten();
     let names = folders.filter_map(|folder| folder.file_name().into_string().ok());
     for name in
-        names.filter(|name| ComponentName::new(name).is_ok_and(|name| !configured.contains_key(&name)))
+        names.filter(|name| ComponentName::new(name).is_ok_and(|name| configured.get(&name).is_none()))
     {
         match Supervisor::open(&name, &data, Path::new(OWN_BINARY)).await {
             Ok(mut supervisor) => {
@@ -75,61 +80,73 @@ pub(super) struct Shared {
     pub(super) limits: watch::Sender<ReleaseLimits>,
 }
 
-/// All configured components.
+/// All components of this machine.
 pub(super) struct Components {
     handles: BTreeMap<ComponentName, TaskHandle>,
-    statuses: Arc<Statuses>,
-    data: PathBuf,
+    host: Host,
+    reports: mpsc::Sender<(ComponentName, Report)>,
+    launched: Option<Arc<Launched>>,
     pub(super) shared: Shared,
     /// Each component's latest trial, with the means to end its switch early.
     trials: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
 }
 
 impl Components {
-    /// Spawns the tasks. Each opens its slots and sockets, adopts running processes, and retries on its own if that
-    /// fails.
+    /// Spawns a task for each of the core's components. Each opens its slots and sockets, adopts running processes, and
+    /// retries on its own if that fails.
     pub(super) fn open(
-        configured: &[ComponentConfig],
-        data: &Path,
+        node: &Node,
+        config: &Config,
         slots: &Arc<Slots>,
-        reports: &mpsc::Sender<(ComponentName, Report)>,
-        launched: Option<&Arc<Launched>>,
+        reports: mpsc::Sender<(ComponentName, Report)>,
+        launched: Option<Arc<Launched>>,
         shared: Shared,
     ) -> Self {
-        let senders: Vec<watch::Sender<ComponentStatus>> =
-            configured.iter().map(|_| watch::Sender::default()).collect();
-        let statuses =
-            configured.iter().zip(&senders).map(|(config, status)| (config.name.clone(), status.subscribe()));
-        let statuses: Arc<Statuses> = Arc::new(statuses.collect());
         let host = Host {
-            data: data.to_owned(),
+            data: config.data.clone(),
             slots: Arc::clone(slots),
-            statuses: Arc::clone(&statuses),
+            statuses: Statuses::default(),
             keyring: Arc::clone(&shared.keyring),
             limits: shared.limits.subscribe(),
         };
-        let mut handles = BTreeMap::new();
-        for (config, status) in configured.iter().zip(senders) {
-            let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
-            let demand = watch::Sender::default();
-            status.send_modify(|status| status.jobs = Some(jobs.downgrade()));
-            let setup = Setup {
-                config: config.clone(),
-                host: host.clone(),
-                outbox: Outbox::new(config.name.clone(), status, reports.clone()),
-                shutdown: shutdown.clone(),
-                demand: demand.subscribe(),
-                launched: launched.filter(|_| config.agent).cloned(),
-                has_recovery_key: shared.has_recovery_key,
-                machine: Arc::clone(&shared.machine),
-                flags: Arc::clone(&shared.flags),
-            };
+        let mut all =
+            Self { handles: BTreeMap::new(), host, reports, launched, shared, trials: BTreeMap::new() };
+        all.open_new(node, config);
+        tokio::spawn(stop_unconfigured(all.host.statuses.clone(), config.data.clone()));
+        all
+    }
+
+    /// Spawns a task for each component that the core has taken since.
+    pub(super) fn open_new(&mut self, node: &Node, config: &Config) {
+        let new = node.components().filter(|name| !self.handles.contains_key(*name));
+        let new: Vec<ComponentConfig> = new.filter_map(|name| config.component(name)).collect();
+        // None runs before it can find the status of all others.
+        let setups: Vec<_> = new.into_iter().map(|config| self.add(config)).collect();
+        for (setup, queue) in setups {
             tokio::spawn(task::run(setup, queue));
-            handles
-                .insert(config.name.clone(), TaskHandle { jobs, config: config.clone(), shutdown, demand });
         }
-        tokio::spawn(stop_unconfigured(Arc::clone(&statuses), data.to_owned()));
-        Self { handles, statuses, data: data.to_owned(), shared, trials: BTreeMap::new() }
+    }
+
+    fn add(&mut self, config: ComponentConfig) -> (Setup, mpsc::Receiver<Job>) {
+        let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
+        let (status, demand) = (watch::Sender::<ComponentStatus>::default(), watch::Sender::default());
+        status.send_modify(|status| {
+            (status.jobs, status.demand) = (Some(jobs.downgrade()), Some(demand.subscribe()))
+        });
+        self.host.statuses.add(config.name.clone(), status.subscribe());
+        let setup = Setup {
+            config: config.clone(),
+            host: self.host.clone(),
+            outbox: Outbox::new(config.name.clone(), status, self.reports.clone()),
+            shutdown: shutdown.clone(),
+            demand: demand.subscribe(),
+            launched: self.launched.clone().filter(|_| config.agent),
+            has_recovery_key: self.shared.has_recovery_key,
+            machine: Arc::clone(&self.shared.machine),
+            flags: Arc::clone(&self.shared.flags),
+        };
+        self.handles.insert(config.name.clone(), TaskHandle { jobs, config, shutdown, demand });
+        (setup, queue)
     }
 
     /// Whether this machine takes the release that `work` would fetch or build.
@@ -138,7 +155,7 @@ impl Components {
         let (Some((_, manifest)), Some(handle)) = (manifest, self.handles.get(&work.component)) else {
             return Ok(());
         };
-        admit(manifest, &handle.config, node, &self.statuses, &self.data).map_err(DriverError::Refused)
+        admit(manifest, &handle.config, node, self.statuses(), &self.host.data).map_err(DriverError::Refused)
     }
 
     pub(super) fn activate(&mut self, node: &Node, component: &ComponentName, tree: Digest, now: Time) {
@@ -189,18 +206,55 @@ impl Components {
         action: Action,
         answer: oneshot::Sender<Result<ActionOutcome, ActionError>>,
     ) {
-        let error = match self.handles.get(component) {
-            // Half of the queue is kept for the core.
-            Some(handle) if handle.jobs.capacity() > JOBS_MAX / 2 => {
-                return self.enqueue(component, Job::Act(action, answer));
-            }
-            Some(_) => {
-                ActionError::Refused(format!("{component} is busy with earlier commands: try again later"))
-            }
-            None => ActionError::NotFound(format!("{component} is not in this machine's agent.toml")),
+        match self.check_room(component) {
+            Ok(()) => self.enqueue(component, Job::Act(action, answer)),
+            // The client may have gone.
+            Err(error) => drop(answer.send(Err(error))),
+        }
+    }
+
+    pub(super) fn run(&self, component: &ComponentName, wanted: OneOff, answer: OneOffAnswer) {
+        match self.check_room(component) {
+            Ok(()) => self.enqueue(component, Job::Run(wanted, answer)),
+            Err(error) => drop(answer.send(Err(OneOffError::NotStarted(error.to_string())))),
+        }
+    }
+
+    /// The rollout may have been stopped while the lease was asked for.
+    pub(super) fn migrate(
+        &self,
+        node: &Node,
+        (rollout, component): (RolloutId, &ComponentName),
+        deadline: watch::Receiver<Deadline>,
+        answer: OneOffAnswer,
+    ) {
+        let found = node.manifests_of(component).find(|(id, _)| *id == rollout && node.is_under_way(rollout));
+        let Some((_, manifest)) = found else {
+            return drop(answer.send(Err(OneOffError::NotStarted("the rollout has ended".to_owned()))));
         };
-        // The client may have gone.
-        let _ = answer.send(Err(error));
+        let release = Box::new(Release {
+            tree: manifest.tree,
+            version: manifest.version.clone(),
+            manifest: Some(Box::new(manifest.clone())),
+            is_trial: true,
+            keepers: Vec::new(),
+            stopped: CancellationToken::new(),
+        });
+        self.update_limits(node);
+        self.enqueue(component, Job::Run(OneOff::Migration { release, deadline }, answer));
+    }
+
+    /// Half of the queue is kept for the core.
+    fn check_room(&self, component: &ComponentName) -> Result<(), ActionError> {
+        match self.handles.get(component) {
+            Some(handle) if handle.jobs.capacity() > JOBS_MAX / 2 => Ok(()),
+            Some(_) => Err(ActionError::Refused(format!(
+                "{component} is busy with earlier commands: try again later"
+            ))),
+            None => Err(ActionError::NotFound(format!(
+                "this machine does not have {component}: `swell component list` shows what it has"
+            ))),
+        }
     }
 
     /// Drops `answer` if the component is busy.
@@ -215,21 +269,17 @@ impl Components {
         }
     }
 
-    pub(super) fn demands(&self) -> BTreeMap<ComponentName, watch::Receiver<Demand>> {
-        self.handles.iter().map(|(name, handle)| (name.clone(), handle.demand.subscribe())).collect()
-    }
-
     pub(super) fn config(&self, component: &ComponentName) -> Option<&ComponentConfig> {
         self.handles.get(component).map(|handle| &handle.config)
     }
 
     pub(super) fn statuses(&self) -> &Statuses {
-        &self.statuses
+        &self.host.statuses
     }
 
     /// Ends once the installed settings have their files, or have had time for that.
     pub(super) fn settings_delivered(&self) -> impl Future<Output = ()> + use<> {
-        let all: Vec<_> = self.statuses.values().cloned().collect();
+        let all: Vec<_> = self.statuses().all().into_values().collect();
         let delivered = async move {
             for mut status in all {
                 // Its task may have ended.
@@ -240,15 +290,12 @@ impl Components {
     }
 
     pub(super) fn list(&self) -> Vec<ComponentView> {
-        self.statuses.iter().map(|(name, status)| status.borrow().view(name)).collect()
+        self.statuses().all().iter().map(|(name, status)| status.borrow().view(name)).collect()
     }
 
     pub(super) fn switching(&self) -> Vec<ComponentName> {
-        self.statuses
-            .iter()
-            .filter(|(_, status)| status.borrow().is_switching)
-            .map(|(name, _)| name.clone())
-            .collect()
+        let all = self.statuses().all().into_iter();
+        all.filter(|(_, status)| status.borrow().is_switching).map(|(name, _)| name).collect()
     }
 
     pub(super) fn confirm(&self, component: &ComponentName, tree: Digest, keep: Vec<Digest>) {
@@ -266,10 +313,10 @@ impl Components {
     }
 
     /// Applies new settings. Returns the components whose settings changed.
-    pub(super) fn configure(&mut self, configured: &[ComponentConfig]) -> Vec<ComponentName> {
+    pub(super) fn configure(&mut self, machine: &Config) -> Vec<ComponentName> {
         let mut changed = Vec::new();
-        for config in configured {
-            let Some(handle) = self.handles.get_mut(&config.name) else { continue };
+        for (name, handle) in &mut self.handles {
+            let Some(config) = &machine.component(name) else { continue };
             if handle.config != *config
                 && handle.jobs.try_send(Job::Configure(Box::new(config.clone()))).is_ok()
             {
@@ -290,7 +337,7 @@ impl Components {
 
     /// The supervised processes and blocked components, for status output.
     pub(super) fn views(&self) -> Vec<ServiceView> {
-        self.statuses.iter().filter_map(|(name, status)| view(name, &status.borrow())).collect()
+        self.statuses().all().iter().filter_map(|(name, status)| view(name, &status.borrow())).collect()
     }
 
     /// Stops all tasks. With `keep_running` their processes are left for the next agent.

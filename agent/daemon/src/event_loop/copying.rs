@@ -1,5 +1,6 @@
 //! Decides when a component's newest snapshot is sent to other members, and shows how that went.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use groundswell_storage::join_record::{JoinRecord, host_name};
 use groundswell_storage::snapshots::{Reason, Snapshot, Snapshots};
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::backend::{AgentBackend, Request};
@@ -25,7 +27,20 @@ const OFFER_EVERY: Duration = Duration::from_secs(900);
 const NO_KEY: &str = "none are made: set `recovery_key` in agent.toml, or `copies = 0` in [state]";
 const NO_SCHEDULE: &str = "made only at switches and by hand: give it a `backup` hook, or `every` in [state]";
 
-pub(super) async fn keep_copied(
+pub(super) async fn keep_all_copied(backend: AgentBackend, data: PathBuf) {
+    let (mut all, mut known, mut tasks) = (backend.statuses.subscribe(), BTreeSet::new(), JoinSet::new());
+    loop {
+        for (name, status) in all.borrow_and_update().iter().filter(|(name, _)| known.insert((*name).clone()))
+        {
+            tasks.spawn(keep_copied(backend.clone(), data.clone(), name.clone(), status.clone()));
+        }
+        if all.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn keep_copied(
     backend: AgentBackend,
     data: PathBuf,
     component: ComponentName,

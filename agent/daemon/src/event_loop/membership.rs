@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use super::backend::AgentBackend;
 use super::{Agent, copying};
 use crate::control::Backend;
+use crate::migrations::Book;
 
 const PASS_ON_EVERY: Duration = Duration::from_secs(2);
 
@@ -35,6 +36,7 @@ pub(super) struct Membership {
     pub(super) keyring: Arc<Keyring>,
     pub(super) recovery_key: Option<PublicKey>,
     pub(super) challenges: Challenges,
+    pub(super) migrations: std::sync::Mutex<Book>,
     /// What this machine keeps for others.
     pub(super) store: CopyStore,
     pub(super) fetching: tokio::sync::Mutex<()>,
@@ -66,6 +68,7 @@ impl Membership {
             identity,
             documents,
             challenges: Challenges::default(),
+            migrations: Book::open(&config.data).into(),
             store: CopyStore::new(config.data.join("copies"), Some(config.copies_bytes_max)),
             fetching: tokio::sync::Mutex::default(),
             copies: watch::Sender::default(),
@@ -129,14 +132,7 @@ impl Agent {
         tasks.spawn(self.reporting.tracer.clone().run(backend.clone()));
         tasks.spawn(pass_on_requests(backend.clone()));
         tasks.spawn(copying::remove_retired(Arc::clone(&self.membership)));
-        for (name, status) in self.components.statuses() {
-            tasks.spawn(copying::keep_copied(
-                backend.clone(),
-                self.config.data.clone(),
-                name.clone(),
-                status.clone(),
-            ));
-        }
+        tasks.spawn(copying::keep_all_copied(backend.clone(), self.config.data.clone()));
         tasks
     }
 

@@ -21,6 +21,8 @@
 //! | `reload` | applies a changed configuration |
 //! | `membership` | joining, and the documents that background tasks need |
 //! | `calls`, `copying` | answers other members; sends them copies of state |
+//! | `orders`, `platform` | operators' signed commands; what a build must know of this machine |
+//! | `migrating` | a release's migration, under its lease |
 //! | `backend` | serves the control API's requests |
 //! | `clock` | monotonic time and wall clock |
 
@@ -36,7 +38,10 @@ mod fetch;
 mod ledger;
 mod maintaining;
 mod membership;
+mod migrating;
+mod orders;
 mod perform;
+mod platform;
 mod recorder;
 mod reload;
 mod reporting;
@@ -56,9 +61,10 @@ use groundswell_config::{Config, TransferConfig};
 use groundswell_network::courtesy::BackgroundLimit;
 use groundswell_network::link::{self, Link, LinkEvent};
 use groundswell_network::transfer::{Transfer, TransferEvent};
-use groundswell_protocol::facts::SignedFact;
+use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::{Input, InputVerdict, Node, Refusal, Via, WriteId};
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::node::{Event, Input, InputVerdict, Node, Refusal, Via, WriteId};
 use groundswell_protocol::recording::{Effect, Effects};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -143,6 +149,8 @@ struct Agent {
     events: EventLog,
     metrics: Metrics,
     feedback: mpsc::Sender<Staged>,
+    /// The migrations that the core waits for.
+    migrations: mpsc::Sender<(RolloutId, ComponentName)>,
     /// Own addresses, as last reported to the core.
     addresses: Vec<String>,
     /// Submissions that wait for the disk; no more than the control API has connections.
@@ -165,6 +173,9 @@ impl Agent {
     async fn run_loop(&mut self, mut inboxes: Inboxes, mut stop: mpsc::Receiver<bool>) -> bool {
         let mut housekeeping = interval(HOUSEKEEPING_INTERVAL);
         let mut heartbeat = interval(HEARTBEAT_INTERVAL);
+        if self.config.allow.is_some() {
+            self.feed(Input::TakesAll);
+        }
         if let Some(component) = self.config.components.iter().find(|component| component.agent) {
             self.feed(Input::AgentComponent(component.name.clone()));
         }
@@ -329,6 +340,15 @@ impl Agent {
                 let _ = answer.send(config.zip(view));
             }
             Request::Act(component, action, answer) => self.act(component, action, answer),
+            Request::Run(component, wanted, answer) => self.components.run(&component, wanted, answer),
+            Request::Migrate { rollout, component, deadline, answer } => {
+                self.components.migrate(&self.node, (rollout, &component), deadline, answer);
+            }
+            Request::Migrated(rollout, outcome) => self.feed(Input::Migrated { rollout, outcome }),
+            Request::Note(component, what, done) => {
+                self.report(Event::Service { component, step: ServiceStep::Command, what });
+                let _ = done.send(());
+            }
             Request::Clean(request, answer) => self.clean_now(request, answer),
             Request::RunJob(job, request, answer) => self.maintenance.run(&job, request, answer),
             Request::Arrived(blobs) => {

@@ -39,6 +39,13 @@ pub(super) fn gossip_verdict(verdict: Option<&InputVerdict>) -> link::GossipVali
 impl Agent {
     /// Performs effects in their order. Returns the fetches that ended at once.
     pub(super) fn perform(&mut self, effects: Effects) -> Vec<FetchResult> {
+        if effects
+            .list
+            .iter()
+            .any(|effect| matches!(effect, Effect::Fetch { .. } | Effect::Stage(_) | Effect::Persist { .. }))
+        {
+            self.components.open_new(&self.node, &self.config);
+        }
         self.maintain_disk(&effects);
         let mut ended = Vec::new();
         let mut batch = Batch::default();
@@ -64,7 +71,11 @@ impl Agent {
                         ended.push((work.rollout, refused));
                     }
                 },
-                Effect::RunCheck { .. } if self.is_drill => {}
+                Effect::RunCheck { .. } | Effect::Migrate { .. } if self.is_drill => {}
+                // The core asks again.
+                Effect::Migrate { rollout, component, .. } => {
+                    drop(self.migrations.try_send((rollout, component)))
+                }
                 Effect::RunCheck { rollout, component, tree, check } => {
                     self.components.check(&component, CheckRequest { rollout, tree, check });
                 }

@@ -23,6 +23,10 @@ impl Agent {
         for field in fields {
             match field.as_str() {
                 "component" | "maintenance" => {}
+                "allow" if self.config.allow.is_some() && config.allow.is_some() => {
+                    self.adopt_raw(config, &field);
+                    changed.push(field);
+                }
                 "receiver" | "notifications" | "traces" => {
                     self.adopt_raw(config, &field);
                     changed.push(field);
@@ -46,7 +50,7 @@ impl Agent {
         groundswell_secrets::mask::follow_files(config.secret_files());
         self.take_snapshot_soon();
         let named = |name: &ComponentName| format!("component {name}");
-        changed.extend(self.components.configure(&config.components).iter().map(named));
+        changed.extend(self.components.configure(config).iter().map(named));
         if !self.is_drill {
             let jobs = self.maintenance.configure(&config.maintenance);
             changed.extend(jobs.iter().map(|job| format!("maintenance {job}")));
@@ -54,12 +58,21 @@ impl Agent {
             self.review_maintenance();
         }
         let (before, after) = (self.config.component_names(), config.component_names());
-        restart.extend(after.difference(&before).map(|name| format!("{} (new)", named(name))));
-        restart.extend(before.difference(&after).map(|name| format!("{} (gone)", named(name))));
+        let takes_all = self.config.allow.is_some() && config.allow.is_some();
+        if !takes_all {
+            restart.extend(after.difference(&before).map(|name| format!("{} (new)", named(name))));
+            restart.extend(before.difference(&after).map(|name| format!("{} (gone)", named(name))));
+        }
         let agent = |config: &Config| {
             config.components.iter().find(|component| component.agent).map(|component| component.name.clone())
         };
-        restart.extend((agent(&self.config) != agent(config)).then(|| "agent".to_owned()));
+        if agent(&self.config) != agent(config) {
+            restart.push("agent".to_owned());
+        } else if takes_all {
+            // For the components that it takes from now on.
+            self.config.components.clone_from(&config.components);
+            self.config.allow.clone_from(&config.allow);
+        }
         tracing::info!(?changed, ?restart, "Reloaded the configuration.");
         ReloadOutcome { changed, restart }
     }

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::Caps;
-use groundswell_components::flags::{self, Flags};
+use groundswell_components::flags;
 use groundswell_config::logging::{self, LogSetupError};
 use groundswell_config::{Config, ConfigError, runs_as_root_warning};
 use groundswell_measuring::Machine;
@@ -52,7 +52,7 @@ use super::recorder::Recorder;
 use super::reporting::Reporting;
 use super::retention::Arrivals;
 use super::snapshot::{History, history_path};
-use super::{Agent, Inboxes, ProcessInfo};
+use super::{Agent, Inboxes, ProcessInfo, migrating};
 use crate::control::EventLog;
 use crate::control::server::{BindError, Server};
 use crate::maintenance::{Maintenance, Surroundings};
@@ -200,16 +200,16 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     }
     let (reporter, reports) = mpsc::channel(FEEDBACK_MAX);
     let components = Components::open(
-        &config.components,
-        &config.data,
+        &node,
+        config,
         &slots,
-        &reporter,
-        launched.as_ref(),
+        reporter,
+        launched.clone(),
         Shared {
             has_recovery_key: membership.recovery_key.is_some(),
             machine: Arc::new(Machine::new(key.public().to_string(), config.prometheus.clone())),
             keyring: Arc::clone(&membership.keyring),
-            flags: Arc::new(Flags::new(config.flags)),
+            flags: Arc::default(),
             limits: tokio::sync::watch::Sender::new(node.release_limits().cloned().unwrap_or_default()),
         },
     );
@@ -239,7 +239,6 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         socket: config.socket.clone(),
         documents: membership.documents.subscribe(),
         statuses: components.statuses().clone(),
-        demands: components.demands(),
         requests: for_maintenance,
     };
     let maintenance = Maintenance::start(surroundings, if options.drill { &[] } else { &config.maintenance });
@@ -247,6 +246,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     let (history, records) = History::open(&config.data).map_err(no_thread)?;
     let reporting =
         Reporting::open(config, &key, &node, &node.status(clock.now()), &records).map_err(no_thread)?;
+    let (migrations, wanted_migrations) = mpsc::channel(FEEDBACK_MAX);
     let mut agent = Agent {
         config: config.clone(),
         about: ProcessInfo {
@@ -282,21 +282,24 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         events: EventLog::new(),
         metrics: Metrics::new(),
         feedback,
+        migrations,
         addresses: Vec::new(),
         choices: super::Choices::default(),
         unanswered: VecDeque::new(),
     };
     agent.take_snapshot(true);
     let stop = CancellationToken::new();
-    if let Some(listener) = for_flags {
-        let (served, ready) =
-            (Arc::clone(&agent.components.shared.flags), agent.components.settings_delivered());
-        flags::server::start(listener, served, ready, stop.clone())
-            .map_err(|source| AgentError::System { what: "cannot start the thread for flags", source })?;
-    }
     let backend = backend(&agent, file.to_owned(), requests);
-    let (tasks, serving) =
-        (agent.start_member_tasks(&backend), server.serve(Arc::new(backend), stop.clone()));
+    let mut tasks = agent.start_member_tasks(&backend);
+    tasks.spawn(migrating::run(backend.clone(), wanted_migrations));
+    let (served, ready) = (Arc::clone(&agent.components.shared.flags), agent.components.settings_delivered());
+    match for_flags {
+        Some(listener) => flags::server::start(listener, served, ready, stop.clone())
+            .map_err(|source| AgentError::System { what: "cannot start the thread for flags", source })?,
+        None if options.drill => {}
+        None => drop(tasks.spawn(flags::server::start_when_needed(served, ready, stop.clone()))),
+    }
+    let serving = server.serve(Arc::new(backend), stop.clone());
     let served = tokio::spawn(async {
         serving.await;
         drop(tasks);
@@ -327,6 +330,7 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
         membership: Arc::clone(&agent.membership),
         notifier: agent.reporting.notifier.clone(),
         flags: Arc::clone(&agent.components.shared.flags),
+        statuses: agent.components.statuses().clone(),
         timelines: agent.reporting.timelines.clone(),
         is_drill: agent.is_drill,
         config_path: config,
@@ -416,7 +420,11 @@ fn restore(
         what: "cannot get random bytes from the system",
         source: io::Error::other(error.to_string()),
     })?;
-    let components = config.component_names();
+    let mut components = config.component_names();
+    components.extend(records.iter().filter(|_| config.allow.is_some()).filter_map(|record| match record {
+        Record::Installed { component, .. } => Some(component.clone()),
+        _ => None,
+    }));
     let head = Head {
         fleet,
         node: key.public(),

@@ -156,7 +156,7 @@ pub(super) fn watch(
     mut paths: watch::Receiver<Vec<PathBuf>>,
 ) -> watch::Receiver<Vec<DiskView>> {
     let (measured, disks) = watch::channel(Vec::new());
-    let components: Vec<ComponentName> = surroundings.statuses.keys().cloned().collect();
+    let components: Vec<ComponentName> = surroundings.statuses.names();
     tokio::spawn(async move {
         let mut kept: Option<Samples> = None;
         loop {

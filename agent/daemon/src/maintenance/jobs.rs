@@ -11,7 +11,6 @@ use groundswell_components::jobs::{BackupOutcome, BackupRequest};
 use groundswell_components::status::Statuses;
 use groundswell_config::timetable::Place;
 use groundswell_config::{JobConfig, JobKind};
-use groundswell_measuring::Demand;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
@@ -45,19 +44,17 @@ pub(crate) struct Surroundings {
     pub(crate) socket: PathBuf,
     pub(crate) documents: watch::Receiver<Option<Arc<FleetBundle>>>,
     pub(crate) statuses: Statuses,
-    pub(crate) demands: BTreeMap<ComponentName, watch::Receiver<Demand>>,
     pub(crate) requests: mpsc::Sender<Request>,
 }
 
 impl Surroundings {
     pub(super) fn components_of(&self, job: &JobConfig) -> Vec<ComponentName> {
-        job.components
-            .as_ref()
-            .map_or_else(|| self.statuses.keys().cloned().collect(), |named| named.iter().cloned().collect())
+        job.components.as_ref().map_or_else(|| self.statuses.names(), |named| named.iter().cloned().collect())
     }
 
     pub(super) fn is_on_trial(&self, component: &ComponentName) -> bool {
-        self.demands.get(component).is_some_and(|demand| demand.borrow().is_being_judged())
+        let demand = self.statuses.get(component).and_then(|status| status.borrow().demand.clone());
+        demand.is_some_and(|demand| demand.borrow().is_being_judged())
     }
 
     pub(super) fn place(&self) -> Place {

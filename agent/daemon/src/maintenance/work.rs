@@ -127,8 +127,11 @@ impl Attempt<'_> {
     }
 
     async fn step(&self, component: &ComponentName) -> Step {
-        if !self.surroundings.statuses.contains_key(component) {
-            return Step::Failed("it is new in agent.toml: restart the agent".to_owned());
+        if self.surroundings.statuses.get(component).is_none() {
+            return Step::Failed(
+                "this machine does not have it: release it, or if it is new in agent.toml, restart the agent"
+                    .to_owned(),
+            );
         }
         if self.surroundings.is_on_trial(component) {
             return Step::OnTrial;

@@ -12,7 +12,8 @@ use toml::{Spanned, Value};
 
 use super::ai_model::Model;
 use super::boot::Boot;
-use super::kinds::{KindKeys, Settings, default_opener};
+use super::building::Build;
+use super::kinds::{KindKeys, Removed, Settings, default_opener};
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::mistakes::Mistake;
 use super::needs::{HOW_TO_WRITE, least_version};
@@ -28,12 +29,16 @@ use crate::nearest::nearest;
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct DefinitionFile {
+    name: Option<ComponentName>,
+    build: Option<Build>,
     kind: Option<ComponentKind>,
     #[serde(deserialize_with = "command_line")]
     run: Vec<String>,
     unit: Option<String>,
     packages: Vec<PathBuf>,
     image: Option<PathBuf>,
+    serve: Option<PathBuf>,
+    removed: Option<Removed>,
     environment: BTreeMap<String, String>,
     ports: BTreeMap<String, Spanned<PortFile>>,
     instances: Option<Count>,
@@ -59,6 +64,7 @@ pub(super) struct DefinitionFile {
     judged_by: Option<ComponentName>,
     state: Option<StateFile>,
     hooks: HooksFile,
+    tasks: BTreeMap<String, Vec<String>>,
     heal: HealFile,
     metrics: Option<MetricsEndpoint>,
     scaling: Option<Scaling>,
@@ -213,6 +219,7 @@ struct StateFile {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct HooksFile {
+    migrate: Option<Vec<String>>,
     backup: Option<Vec<String>>,
     before_switch: Option<Vec<String>>,
     after_switch: Option<Vec<String>>,
@@ -235,6 +242,8 @@ impl DefinitionFile {
             run: self.run,
             unit: self.unit.as_deref().map(unit_name),
             image: self.image,
+            serve: self.serve,
+            removed: self.removed,
             model: self.model,
             packages: self.packages,
             settings: Settings { flags: self.flags, judged_by: self.judged_by },
@@ -267,6 +276,9 @@ impl DefinitionFile {
         let may_go_back = self.state.is_none() && hooks.commands.is_empty();
         let steps = [Some(HealStep::Repair), may_go_back.then_some(HealStep::Previous), Some(HealStep::Stop)];
         Definition {
+            name: self.name,
+            build: self.build,
+            tasks: self.tasks,
             kind,
             installs,
             runs,
@@ -332,6 +344,7 @@ impl DefinitionFile {
 impl HooksFile {
     fn into_hooks(self) -> Hooks {
         let all = [
+            (Hook::Migrate, self.migrate),
             (Hook::Backup, self.backup),
             (Hook::BeforeSwitch, self.before_switch),
             (Hook::AfterSwitch, self.after_switch),
@@ -339,7 +352,12 @@ impl HooksFile {
             (Hook::AfterRollback, self.after_rollback),
         ];
         let commands = all.into_iter().filter_map(|(hook, command)| Some((hook, command?))).collect();
-        Hooks { commands, timeout: self.timeout.map_or(Hooks::default().timeout, |time| time.0) }
+        let (usual, written) = (Hooks::default(), self.timeout.map(|time| time.0));
+        Hooks {
+            commands,
+            timeout: written.unwrap_or(usual.timeout),
+            migrate_timeout: written.unwrap_or(usual.migrate_timeout),
+        }
     }
 }
 
@@ -424,7 +442,9 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
             .then(|| "it belongs above the first heading in brackets".to_owned());
     }
     let hint = match unknown.to_lowercase().replace(['_', '-'], "").as_str() {
-        "name" | "version" | "component" => "name and version are given to `swell release build`",
+        "version" => "the version comes from git, or from --release-version",
+        "component" | "app" | "service" => "use `name`",
+        "static" | "statics" | "root" => "write serve = \"public\"",
         "command" | "cmd" | "exec" | "execstart" | "entrypoint" | "program" | "args" | "arguments" => {
             "write run = [\"./server\", \"--quiet\"]"
         }
@@ -440,7 +460,8 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "dependson" | "requires" | "after" | "wants" | "dependencies" => "use [needs], as in db = \"1.4\"",
         "volumes" | "statedirectory" | "data" => "use $STATE_DIRECTORY, and [state] for snapshots",
         "restart" | "restartpolicy" => "use [heal]",
-        "execstartpre" | "migrate" | "migrations" => "use `before_switch` in [hooks]",
+        "execstartpre" => "use `before_switch` in [hooks]",
+        "migrate" | "migrations" | "release" | "releasecommand" => "use `migrate` in [hooks]",
         "autoscale" | "autoscaling" | "hpa" => "use [scaling], as in cpu = 0.5",
         "prometheus" | "scrape" => "use [metrics], with port and path",
         "traffic" | "rules" | "objective" | "without" | "judge" => "it belongs in the plan",
@@ -452,8 +473,13 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
     Some(hint.to_owned())
 }
 
+/// Whether the first definitions had it. The later keys are words that variables and other tools' files have too.
+pub(super) fn is_first_key(key: &str) -> bool {
+    is_top_level_key(key) && !["name", "build", "serve", "removed", "tasks"].contains(&key)
+}
+
 /// An empty string is no valid value for most keys, so only the error's kind counts.
-pub(super) fn is_top_level_key(key: &str) -> bool {
+fn is_top_level_key(key: &str) -> bool {
     let read = toml::Table::from_iter([(key.to_owned(), Value::from(""))]).try_into::<DefinitionFile>();
     !read.is_err_and(|error| error.message().starts_with("unknown field"))
 }

@@ -32,6 +32,16 @@ pub enum Installs {
     Boot(Boot),
     /// The agent's own program. Only a machine's `agent.toml` can say so.
     Agent,
+    /// Nothing: the component is taken off the machine.
+    Removal(Removed),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Removed {
+    KeepState,
+    /// Its folders and snapshots are deleted once the rollout is done.
+    Purge,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +63,8 @@ pub enum Runs {
     Unit(String),
     /// `image` is an archive in the tree.
     Container { image: PathBuf, arguments: Vec<String> },
+    /// A web server for this folder of the tree.
+    Folder(PathBuf),
     /// `server` is a program and its arguments.
     Model { server: Vec<String>, model: Box<Model> },
 }
@@ -75,6 +87,8 @@ pub(super) struct KindKeys {
     pub(super) run: Vec<String>,
     pub(super) unit: Option<String>,
     pub(super) image: Option<PathBuf>,
+    pub(super) serve: Option<PathBuf>,
+    pub(super) removed: Option<Removed>,
     pub(super) model: Option<Model>,
     pub(super) packages: Vec<PathBuf>,
     pub(super) settings: Settings,
@@ -84,16 +98,27 @@ pub(super) struct KindKeys {
 impl KindKeys {
     /// The signed kind, and the two enums. Keys that exclude each other are added to `mistakes`.
     pub(super) fn choose(self, mistakes: &mut Vec<Mistake>) -> (Option<ComponentKind>, Installs, Runs) {
-        let Self { kind, run, unit, image, model, packages, settings, boot } = self;
+        let Self { kind, run, unit, image, serve, removed, model, packages, settings, boot } = self;
         let implied = boot.as_ref().map(|_| ComponentKind::Kernel);
         let kind = kind.or(implied).or(model.as_ref().map(|_| ComponentKind::AiModel));
-        let has_process = !run.is_empty() || unit.is_some() || image.is_some();
+        let has_other_process = !run.is_empty() || unit.is_some() || image.is_some();
+        let has_process = has_other_process || serve.is_some();
         let is_settings = kind == Some(ComponentKind::Config) && !has_process && packages.is_empty();
         mistakes.extend(broken(&[
             (
                 unit.is_some() && (!run.is_empty() || image.is_some()),
                 "unit",
                 "`unit` takes the place of `run` and `image`",
+            ),
+            (
+                serve.is_some() && has_other_process,
+                "serve",
+                "`serve` takes the place of `run`, `unit` and `image`",
+            ),
+            (
+                removed.is_some() && (has_process || boot.is_some() || !packages.is_empty()),
+                "removed",
+                "a component that is removed installs and runs nothing",
             ),
             (settings.flags.is_some() && !is_settings, "flags", FLAGS_NEED_CONFIG),
             (settings.judged_by.is_some() && !is_settings, "judged_by", JUDGE_NEEDS_CONFIG),
@@ -106,10 +131,11 @@ impl KindKeys {
             None if is_settings => Installs::Settings(settings),
             None => Installs::Files,
         };
+        let installs = removed.map_or(installs, Installs::Removal);
         let runs = match (unit, image, model) {
             (Some(unit), ..) => Runs::Unit(unit),
             (None, Some(image), _) => Runs::Container { image, arguments: run },
-            _ if run.is_empty() => Runs::Nothing,
+            _ if run.is_empty() => serve.map_or(Runs::Nothing, Runs::Folder),
             (None, None, Some(model)) => Runs::Model { server: run, model: Box::new(model) },
             (None, None, None) => Runs::Program(run),
         };
@@ -136,7 +162,7 @@ impl Installs {
 
     pub(crate) fn runs_programs(&self) -> bool {
         match self {
-            Self::Files | Self::Settings(_) => false,
+            Self::Files | Self::Settings(_) | Self::Removal(_) => false,
             Self::Packages(_) | Self::Boot(_) | Self::Agent => true,
         }
     }
@@ -146,7 +172,7 @@ impl Installs {
         match self {
             Self::Packages(_) => Some("its packages are installed as root"),
             Self::Boot(_) => Some("it replaces the kernel or system"),
-            Self::Files | Self::Settings(_) | Self::Agent => None,
+            Self::Files | Self::Settings(_) | Self::Removal(_) | Self::Agent => None,
         }
     }
 
@@ -163,7 +189,7 @@ impl Installs {
         match self {
             Self::Packages(_) => Some(Privilege::Packages),
             Self::Boot(_) => Some(Privilege::Boot),
-            Self::Files | Self::Settings(_) | Self::Agent => None,
+            Self::Files | Self::Settings(_) | Self::Removal(_) | Self::Agent => None,
         }
     }
 
@@ -176,7 +202,7 @@ impl Installs {
             )),
             Self::Settings(_) => Some(("brings settings, as a config does", &[Config])),
             Self::Boot(_) => Some(("changes what boots, as a kernel does", &[Kernel])),
-            Self::Files | Self::Agent => None,
+            Self::Files | Self::Removal(_) | Self::Agent => None,
         }
     }
 
@@ -229,7 +255,7 @@ impl Runs {
     pub fn command(&self) -> Option<&[String]> {
         match self {
             Self::Program(command) | Self::Model { server: command, .. } => Some(command),
-            Self::Nothing | Self::Unit(_) | Self::Container { .. } => None,
+            Self::Nothing | Self::Unit(_) | Self::Container { .. } | Self::Folder(_) => None,
         }
     }
 
@@ -267,7 +293,7 @@ impl Runs {
         match self {
             Self::Unit(unit) => Some(Privilege::Unit(unit)),
             Self::Container { .. } => Some(Privilege::Images),
-            Self::Nothing | Self::Program(_) | Self::Model { .. } => None,
+            Self::Nothing | Self::Program(_) | Self::Folder(_) | Self::Model { .. } => None,
         }
     }
 
@@ -275,7 +301,7 @@ impl Runs {
         use ComponentKind::{AiModel, SecurityPatch, Service};
         match self {
             Self::Nothing => None,
-            Self::Program(_) | Self::Unit(_) | Self::Container { .. } => {
+            Self::Program(_) | Self::Unit(_) | Self::Container { .. } | Self::Folder(_) => {
                 Some(("runs a service", &[Service, SecurityPatch]))
             }
             Self::Model { .. } => Some(("serves a model, as an ai-model does", &[AiModel])),
@@ -301,6 +327,11 @@ impl Runs {
                 "reload",
                 "a container sees new settings only after a restart",
             )]),
+            Self::Folder(_) => broken(&[(
+                all.ports.len() != 1 || !all.is_counted(),
+                "serve",
+                "`serve` needs one port: add http = { address = 8080, opened_by = \"proxy\" } to [ports]",
+            )]),
             Self::Model { model, .. } => model.contradictions(all),
             _ => Vec::new(),
         }
@@ -316,6 +347,9 @@ impl Runs {
             Self::Container { image, .. } => {
                 broken(&[(is_outside(image), "image", "an image must be inside the tree")])
             }
+            Self::Folder(folder) => {
+                broken(&[(is_outside(folder), "serve", "the folder must be inside the tree")])
+            }
             Self::Model { model, .. } => model.bad_values(),
             _ => Vec::new(),
         }
@@ -324,6 +358,11 @@ impl Runs {
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
         match self {
             Self::Container { image, .. } => missing_file("image", tree, image).into_iter().collect(),
+            Self::Folder(folder) => broken(&[(
+                !tree.join(folder).is_dir(),
+                "serve",
+                &format!("the tree has no folder {}", folder.display()),
+            )]),
             Self::Model { model, .. } => model.missing_files(tree),
             _ => Vec::new(),
         }
@@ -348,6 +387,10 @@ impl Definition {
     /// For the commands that work on a folder of settings.
     pub fn is_settings(&self) -> bool {
         matches!(self.installs, Installs::Settings(_))
+    }
+
+    pub fn is_removal(&self) -> bool {
+        matches!(self.installs, Installs::Removal(_))
     }
 
     pub fn privileges(&self) -> impl Iterator<Item = Privilege<'_>> {

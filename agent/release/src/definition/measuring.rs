@@ -156,7 +156,14 @@ impl Scaling {
 impl Definition {
     /// What is valid, and probably not meant. A machine's settings may still make up for it.
     pub fn warnings(&self) -> Vec<&'static str> {
-        let of_kind = self.runs.warnings(self);
+        let mut of_kind = self.runs.warnings(self);
+        // With [state] the data is evidently each machine's own.
+        if self.hooks.commands.contains_key(&super::Hook::BeforeRollback) && self.state.is_none() {
+            of_kind.push(
+                "`before_rollback` runs on each machine that goes back, also on one alone, and would migrate a shared \
+                 database down under the others: for that, use `migrate` in [hooks]",
+            );
+        }
         let Some(scaling) = &self.scaling else { return of_kind };
         let reads_endpoint =
             scaling.requests.is_some() || scaling.queue().is_some_and(Metric::is_from_endpoint);

@@ -5,6 +5,7 @@
 
 mod ai_model;
 mod boot;
+mod building;
 mod file;
 mod kinds;
 mod measuring;
@@ -25,7 +26,8 @@ use std::path::{Path, PathBuf};
 pub(crate) use self::rules::check_ring_programs;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use boot::{Boot, BootEntry, BootHook};
-pub use kinds::{Installs, Privilege, Runs, Settings};
+pub use building::{Build, Dependencies, PYTHON_PACKAGES};
+pub use kinds::{Installs, Privilege, Removed, Runs, Settings};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use mistakes::Mistake;
 pub use needs::{find_cycle, needs_of};
@@ -96,7 +98,7 @@ pub fn read_text(path: &Path) -> Result<String, Problem> {
 /// Whether the file is TOML with none of a definition's keys, as another tool's may be.
 pub fn is_foreign(path: &Path) -> bool {
     let table = read_text(path).ok().and_then(|text| text.parse::<toml::Table>().ok());
-    table.is_some_and(|table| !table.keys().any(|key| file::is_top_level_key(key)))
+    table.is_some_and(|table| !table.keys().any(|key| file::is_first_key(key)))
 }
 
 fn unusable(path: &Path, why: String) -> Problem {

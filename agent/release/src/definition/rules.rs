@@ -9,7 +9,7 @@ use groundswell_protocol::trust::probe::ProbeAction;
 use super::measuring::Scaling;
 use super::mistakes::{Mistake, bad_times, broken, check_program, goes_up, is_name};
 use super::types::*;
-use super::{Reload, ReloadBy};
+use super::{Build, Reload, ReloadBy};
 use crate::nearest::nearest;
 use crate::placeholders::secret_names;
 use crate::problem::Problem;
@@ -136,7 +136,13 @@ impl Definition {
                 "heal.then",
                 "the order is repair, previous, stop, each at most once",
             ),
+            (
+                !self.tasks.keys().all(|name| is_name(name, "_-:")),
+                "tasks",
+                "a task's name has only letters, digits, _, - and :",
+            ),
         ]);
+        found.extend(self.build.iter().flat_map(Build::bad_values));
         found.extend(self.installs.bad_values());
         found.extend(self.runs.bad_values());
         found.extend(bad_times(&[
@@ -154,7 +160,7 @@ impl Definition {
                     Some(format!("{name:?} is not a variable's name"))
                 }
                 // Releases that are older than these headings may have such variables.
-                () if super::file::is_top_level_key(name)
+                () if super::file::is_first_key(name)
                     && !["metrics", "scaling", "model", "boot"].contains(&name.as_str()) =>
                 {
                     Some(format!("`{name}` belongs above the first heading in brackets"))
@@ -213,6 +219,7 @@ impl Definition {
             .iter()
             .map(|(hook, words)| (format!("hooks.{}", hook.name()), &words[..]))
             .collect();
+        all.extend(self.tasks.iter().map(|(name, words)| (format!("tasks.{name}"), &words[..])));
         all.extend(self.runs.command().map(|words| ("run".to_owned(), words)));
         all.extend(self.reload.check.iter().map(|words| ("reload.check".to_owned(), &words[..])));
         if let ReloadBy::Command(words) = &self.reload.by {

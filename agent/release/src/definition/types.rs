@@ -11,11 +11,14 @@ use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
-use super::{Installs, MetricsEndpoint, Passing, Reload, Runs, Scaling};
+use super::{Build, Installs, MetricsEndpoint, Passing, Reload, Runs, Scaling};
 use crate::placeholders::secret_names;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
+    /// The component that `swell deploy` releases it as. Machines go by the manifest.
+    pub name: Option<ComponentName>,
+    pub build: Option<Build>,
     /// The label that is signed with a release. Machines go by `installs` and `runs`.
     pub kind: Option<ComponentKind>,
     pub installs: Installs,
@@ -51,12 +54,17 @@ pub struct Definition {
     /// Without it no snapshot is made at a switch.
     pub state: Option<State>,
     pub hooks: Hooks,
+    /// Commands that run on an operator's request, by name.
+    pub tasks: BTreeMap<String, Vec<String>>,
     /// `None`: restart without limit.
     pub heal: Option<Heal>,
     /// `None`: the agent looks for one on the ports that speak HTTP.
     pub metrics: Option<MetricsEndpoint>,
     pub scaling: Option<Scaling>,
 }
+
+/// A user whose name begins so is made by the machine.
+pub const OWN_USER_PREFIX: &str = "swell-";
 
 impl Definition {
     /// Tells whether it serves: that of `[ready]`, else that of `[live]`.
@@ -78,7 +86,21 @@ impl Definition {
 
     /// The first agent that reads it. Earlier ones would refuse a key that they do not know.
     pub fn min_agent(&self) -> AgentVersion {
-        if self.proxied.is_empty() { AgentVersion::EXTENSIBLE } else { AgentVersion::DEPLOY }
+        let is_newer = self.name.is_some()
+            || self.build.is_some()
+            || !self.proxied.is_empty()
+            || !self.tasks.is_empty()
+            || self.migrates()
+            || self.is_removal();
+        if is_newer { AgentVersion::DEPLOY } else { AgentVersion::EXTENSIBLE }
+    }
+
+    pub fn migrates(&self) -> bool {
+        self.hooks.commands.contains_key(&Hook::Migrate)
+    }
+
+    pub fn has_own_user(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| user.starts_with(OWN_USER_PREFIX))
     }
 
     /// Includes the components whose files it reads.
@@ -243,16 +265,23 @@ pub struct Hooks {
     pub commands: BTreeMap<Hook, Vec<String>>,
     /// For each command.
     pub timeout: Duration,
+    pub migrate_timeout: Duration,
 }
 
 impl Default for Hooks {
     fn default() -> Self {
-        Self { commands: BTreeMap::new(), timeout: Duration::from_secs(60) }
+        Self {
+            commands: BTreeMap::new(),
+            timeout: Duration::from_secs(60),
+            migrate_timeout: Duration::from_secs(1_800),
+        }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hook {
+    /// Of the arriving version, on one machine of each ring, before any switches.
+    Migrate,
     /// Of the running version, before a snapshot.
     Backup,
     /// Of the arriving version, before it starts.
@@ -268,6 +297,7 @@ pub enum Hook {
 impl Hook {
     pub fn name(self) -> &'static str {
         match self {
+            Self::Migrate => "migrate",
             Self::Backup => "backup",
             Self::BeforeSwitch => "before_switch",
             Self::AfterSwitch => "after_switch",

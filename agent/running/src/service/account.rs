@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Definition, OWN_USER_PREFIX};
 use nix::unistd::{Group, User, getgrouplist};
 use rustix::fs::{FileType, fchown, fstat, getxattr};
 use rustix::process::{Gid, Uid, getegid, geteuid};
@@ -21,6 +21,7 @@ use rustix::thread::{set_no_new_privs, set_thread_groups, set_thread_res_gid, se
 use serde::{Deserialize, Serialize};
 
 use super::error::ServiceError;
+use super::own_user;
 
 /// Passes the account to the shim; removed before exec.
 pub(super) const ACCOUNT_VARIABLE: &str = "SWELL_ACCOUNT";
@@ -89,7 +90,14 @@ impl RunAs {
 
     /// Like [`Self::look_up`], but blocks and has no timeout.
     pub fn look_up_blocking(&self) -> Result<Account, String> {
-        let wanted = self.user_name_or_id();
+        let mut wanted = self.user_name_or_id();
+        if wanted.starts_with(OWN_USER_PREFIX) {
+            match geteuid().is_root() {
+                true => own_user::make_if_missing(&wanted)?,
+                // Such an agent has no other user to give.
+                false => wanted = geteuid().as_raw().to_string(),
+            }
+        }
         let failed = |error: nix::Error| format!("the user {wanted} cannot be looked up: {error}");
         let by_number = || wanted.parse().ok().map(nix::unistd::Uid::from_raw).map(User::from_uid);
         let user = match User::from_name(&wanted).map_err(failed)? {

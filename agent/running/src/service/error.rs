@@ -77,6 +77,13 @@ impl ServiceError {
         }
     }
 
+    pub fn last_lines(&self) -> &[String] {
+        match self {
+            Self::EndedEarly { last_lines, .. } | Self::Command { last_lines, .. } => last_lines,
+            _ => &[],
+        }
+    }
+
     /// The message to share with the fleet. Omits the program's output, which may contain secrets.
     pub fn redacted_message(&self) -> String {
         match self {

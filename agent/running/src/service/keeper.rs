@@ -262,14 +262,14 @@ fn start(mut command: Command) -> io::Result<(Pid, Receiver)> {
     Ok((main, Receiver::from_owned_fd(OwnedFd::from(reader))?))
 }
 
-struct Reaped {
+pub(super) struct Reaped {
     /// The service's wait status, if it was reaped.
-    main: Option<i32>,
-    childless: bool,
+    pub(super) main: Option<i32>,
+    pub(super) childless: bool,
 }
 
 /// Reaps every child that has exited.
-fn reap(main: Pid) -> Reaped {
+pub(super) fn reap(main: Pid) -> Reaped {
     let mut status = None;
     loop {
         match wait(WaitOptions::NOHANG) {
@@ -281,7 +281,7 @@ fn reap(main: Pid) -> Reaped {
     }
 }
 
-fn signal_descendants(signal: Signal) {
+pub(super) fn signal_descendants(signal: Signal) {
     for (pid, seen) in proc::descendants(getpid()) {
         let Ok(held) = pidfd_open(pid, PidfdFlags::empty()) else { continue };
         // The pid may have been reused since it was listed.

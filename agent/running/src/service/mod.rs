@@ -18,6 +18,7 @@ mod keeper;
 mod one_shot;
 mod output;
 mod own_copy;
+mod own_user;
 mod ownership;
 pub mod package;
 mod port_owner;
@@ -35,6 +36,7 @@ pub mod systemd;
 pub mod tool;
 mod traffic;
 mod variables;
+pub mod watcher;
 
 pub use account::{Account, RunAs};
 pub use deployment::Service;

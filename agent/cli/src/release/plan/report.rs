@@ -150,7 +150,7 @@ impl PlanReport {
         }
         text.push_str(&line("earliest end", times.earliest_end));
         text.push_str(&line("likeliest end", times.likeliest_end));
-        let Delays { fetch_s, switch_s, check_s, approval_s } = LIKELY;
+        let Delays { fetch_s, switch_s, check_s, approval_s, .. } = LIKELY;
         let mut assumed =
             format!("likeliest assumes {fetch_s} s for the first fetch, {switch_s} s for each switch");
         let rings = || self.plan.rings.iter().filter(|_| times.rings.iter().any(|ring| ring.ring.is_some()));

@@ -24,7 +24,10 @@ fn is_at_work(status: &ComponentStatus) -> bool {
 }
 
 fn services(statuses: &Statuses, holds: fn(&ComponentStatus) -> bool) -> Vec<ComponentName> {
-    let all = statuses.iter().filter(|(_, status)| status.borrow().has_process && holds(&status.borrow()));
+    let all = statuses
+        .all()
+        .into_iter()
+        .filter(|(_, status)| status.borrow().has_process && holds(&status.borrow()));
     all.map(|(name, _)| name.clone()).collect()
 }
 
@@ -39,7 +42,7 @@ pub(super) fn first_down<'a>(
 ) -> Option<&'a ComponentName> {
     let is_down =
         |status: &ComponentStatus| !is_at_work(status) && status.stopped != Some(StoppedBy::Operator);
-    services.iter().find(|name| statuses.get(*name).is_some_and(|status| is_down(&status.borrow())))
+    services.iter().find(|name| statuses.get(name).is_some_and(|status| is_down(&status.borrow())))
 }
 
 async fn ask(statuses: &Statuses, name: &ComponentName, stops: bool) -> Option<()> {
@@ -136,7 +139,9 @@ mod tests {
             let status = ComponentStatus { has_process: true, version, needs, ..ComponentStatus::default() };
             (ComponentName::new(name).unwrap(), watch::channel(status).1)
         };
-        let groups = stop_order(&services.iter().map(status).collect());
+        let statuses = Statuses::default();
+        services.iter().map(status).for_each(|(name, status)| statuses.add(name, status));
+        let groups = stop_order(&statuses);
         groups
             .iter()
             .map(|group| group.iter().map(ComponentName::as_str).collect::<Vec<_>>().join(" "))

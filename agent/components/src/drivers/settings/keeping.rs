@@ -96,7 +96,7 @@ pub(super) async fn render_kept(installed: &Installation, under: Digest) -> Kept
 /// When the agent starts, they have yet to say which version they have.
 pub(super) async fn await_keepers(installed: &Installation, kept: &KeptOffers) {
     for (kept, _) in kept {
-        if let Some(mut reader) = installed.statuses().get(&kept.reader).cloned() {
+        if let Some(mut reader) = installed.statuses().get(&kept.reader) {
             // Its task may have ended.
             let _ = reader.wait_for(|reader| !reader.is_opening()).await.map(drop);
         }

@@ -33,6 +33,7 @@ use self::rendering::{remove_rendered, render};
 use super::exports::Exports;
 use super::{Driver, Judgement, Observer, Request, Site};
 use crate::error::WorkError;
+use crate::flags::server::USUAL_ADDRESS;
 use crate::installation::Installation;
 use crate::links::Links;
 use crate::offer::{Handover, HandoverStep, Offer};
@@ -66,8 +67,9 @@ impl Settings {
             return Some(offer.describe_old_labels());
         }
         if offer.flags.is_some() && !self.exports.serves_flags() {
-            let hint = "its flags are not served: write flags = \"127.0.0.1:8016\" at the top of agent.toml";
-            return Some(hint.to_owned());
+            return Some(format!(
+                "its flags are not served, since {USUAL_ADDRESS} is in use: set `flags` in agent.toml"
+            ));
         }
         let secrets = offer.secrets.iter();
         let (due, name) =

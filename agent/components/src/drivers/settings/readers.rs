@@ -49,8 +49,8 @@ pub(super) fn named(settings: &Installation, name: &ComponentName) -> Option<Rea
 pub(super) fn all(settings: &Installation) -> Vec<Reader> {
     let reads =
         |status: &ComponentStatus| status.reads.contains(&settings.config().name) && status.has_process;
-    let all = settings.statuses().iter().filter(|(_, status)| reads(&status.borrow()));
-    all.filter_map(|(name, _)| named(settings, name)).collect()
+    let all = settings.statuses().all().into_iter().filter(|(_, status)| reads(&status.borrow()));
+    all.filter_map(|(name, _)| named(settings, &name)).collect()
 }
 
 /// Those that are meant to run with the current version.

@@ -1,0 +1,111 @@
+//! `swell component task`: runs one of a definition's tasks on a machine, and shows its output.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+
+use clap::Args;
+use groundswell_api::calls::permit::Order;
+use groundswell_api::calls::{Caller, message};
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
+use groundswell_units::formatting::truncated_list;
+
+use crate::context::Context;
+use crate::failure::{CliError, Code};
+use crate::members::{Named, is_heard};
+use crate::options::AudienceArgs;
+use crate::orders;
+use crate::prompt::print_note;
+use crate::screen::{CommandOutput, literal};
+
+/// Runs one of a component's [tasks] on one machine, and shows its output
+#[derive(Args, Debug)]
+#[command(after_help = "It needs the operator's key, and goes into that machine's history.
+Exits with 1 if the task fails. After Ctrl-C the task goes on, and `swell logs` has its output.
+
+EXAMPLES:
+  swell component task web reindex
+  swell component task web reindex --environment staging
+  swell component task web reindex --machine web-7")]
+pub struct TaskArgs {
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
+    /// Its name in [tasks]
+    task: String,
+    /// Where to run it, by name or id [default: any machine that runs the component]
+    #[arg(long, alias = "on", value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class"])]
+    machine: Option<String>,
+    #[command(flatten)]
+    audience: AudienceArgs,
+}
+
+pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let daemon = context.daemon()?;
+    let status = daemon.status()?.node;
+    let machine = match &args.machine {
+        Some(text) => orders::find_member(text, &status, context)?,
+        None => args.choose(&status, context)?,
+    };
+    let (what, is_json) = (format!("cannot run the task {} on {machine}", args.task), context.screen.json);
+    let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
+    let call = orders::command(&daemon, &machine, order, &what, context)?;
+    if !is_json {
+        print_note(&format!("running {} on {machine}", args.task));
+    }
+    let mut output = Vec::new();
+    let ended = daemon.run(async |client| {
+        let mut answers = Caller::send(client, machine.node, message::encode(&call, &[])?).await?;
+        while let (Some(line), _) = message::read_answer::<Option<String>>(&mut answers).await? {
+            match is_json {
+                true => output.push(line),
+                // The task goes on if nobody reads.
+                false => drop(writeln!(io::stdout(), "{}", literal(&console::strip_ansi_codes(&line)))),
+            }
+        }
+        io::Result::Ok(())
+    });
+    let why = match ended {
+        Err(error) if error.kind() != io::ErrorKind::Other => return Err(orders::failure(&what, &error)),
+        ended => ended.err().map(|error| error.to_string()),
+    };
+    why.iter()
+        .filter(|_| !is_json)
+        .for_each(|why| print_note(why.split("; its output").next().unwrap_or(why)));
+    let report =
+        serde_json::json!({ "machine": machine, "succeeded": why.is_none(), "why": why, "output": output });
+    Ok(CommandOutput::new(String::new(), &report).with_success(why.is_none()))
+}
+
+impl TaskArgs {
+    /// Never among several environments.
+    fn choose(&self, status: &Status, context: &Context) -> Result<Named, CliError> {
+        let (what, select) = (format!("cannot run the task {}", self.task), self.audience.select());
+        let releases = audiences::done(status, &self.component, &select);
+        let mut members: Vec<_> =
+            status.members.iter().filter(|member| select.selects(&member.enrolment)).collect();
+        members.retain(|member| releases.iter().any(|release| release.select.selects(&member.enrolment)));
+        let rings: BTreeSet<&str> = members.iter().map(|member| member.enrolment.ring.as_str()).collect();
+        if rings.len() > 1 {
+            let why = format!(
+                "{} is in several environments: {}",
+                self.component,
+                truncated_list(&Vec::from_iter(rings), 8)
+            );
+            return Err(CliError::new(Code::Usage, what, why, "name one with --environment, or a --machine"));
+        }
+        members.retain(|member| is_heard(member, status));
+        let chosen = members.iter().max_by_key(|member| {
+            let runs_it = member
+                .installed
+                .iter()
+                .any(|slot| releases.iter().any(|release| release.rollout == slot.rollout));
+            (runs_it, member.enrolment.node == status.node, member.linked)
+        });
+        chosen.map(|member| Named::of(member.enrolment.node, &context.names())).ok_or_else(|| {
+            let why = format!("no machine that answers has a release of {} that is done", self.component);
+            CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine")
+        })
+    }
+}

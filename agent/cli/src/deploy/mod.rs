@@ -1,0 +1,247 @@
+//! `swell deploy`: builds a project, and signs, publishes and follows its release.
+//!
+//! It keeps nothing between runs. What has changed, the base for a delta and the audience all come from the fleet.
+
+mod parts;
+pub(crate) mod removal;
+mod session;
+mod shipping;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::FleetId;
+use groundswell_release::definition::Definition;
+use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
+use groundswell_release::tree_files::DEFINITION_FILE;
+
+use self::parts::{Parts, definition_of, version_of};
+use self::session::{Session, parse_fleet};
+use crate::context::Context;
+use crate::failure::{CliError, Code};
+use crate::options::{AudienceArgs, parse_note};
+use crate::progress::ProgressDisplay;
+use crate::project::{Project, git};
+use crate::release::build_args::{BuildArgs, parse_lane, parse_version};
+use crate::secrets_key::SecretsKeyArgs;
+use crate::settings::folder::FolderArgs;
+
+const UNDEPLOYED: &str = "nothing was deployed";
+
+/// Builds a project, rolls it out, and follows that to its end
+#[derive(Args, Debug)]
+#[command(after_help = "Exits with 0 when it is done, and with 1 when it was stopped.
+Exits with 8 when it waits for signatures, an approval or a window. Ctrl-C leaves the rollout running.
+
+EXAMPLES:
+  swell deploy
+  swell deploy ./shop --dry-run
+  swell deploy --environment staging
+  swell deploy --environment production --same-as staging
+  swell deploy --yes --key release.key --agent ssh://web-1   # with $SWELL_FLEET")]
+pub struct DeployArgs {
+    /// The project's folder
+    #[arg(default_value = ".")]
+    folder: PathBuf,
+    /// The version [default: from git]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    release_version: Option<String>,
+    /// Build nothing, and release the bytes that are done in this environment
+    #[arg(long, value_name = "ENVIRONMENT", requires = "ring", conflicts_with = "release_version")]
+    same_as: Option<String>,
+    /// How it is built and run [default: component.toml in the folder]
+    #[arg(long, value_name = "FILE")]
+    definition: Option<PathBuf>,
+    /// The component [default: `name` in the definition]
+    #[arg(long, value_parser = ComponentName::new)]
+    component: Option<ComponentName>,
+    #[command(flatten)]
+    fleet: FleetArgs,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
+}
+
+/// Where a release goes, and how.
+#[derive(Args, Debug)]
+struct FleetArgs {
+    #[command(flatten)]
+    audience: AudienceArgs,
+    /// For all machines [default: for those that its last release was for]
+    #[arg(long, conflicts_with_all = ["zone", "ring", "class"])]
+    everywhere: bool,
+    /// The rollout plan [default: one in which requests decide as soon as they can]
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+    /// critical, high, normal or low [default: the plan's]
+    #[arg(long, value_parser = parse_lane)]
+    lane: Option<Lane>,
+    /// A short description of the release
+    #[arg(long, value_name = "TEXT", value_parser = parse_note)]
+    note: Option<String>,
+    /// Only show what would change
+    #[arg(long)]
+    dry_run: bool,
+    /// Return once it is published
+    #[arg(long)]
+    detach: bool,
+    /// Do not ask
+    #[arg(short, long)]
+    yes: bool,
+    /// Go on although nothing has changed, another rollout is under way, or something looks unintended
+    #[arg(long)]
+    force: bool,
+    /// The fleet's id, where there is no fleet directory [default: $SWELL_FLEET]
+    #[arg(long, value_name = "ID", value_parser = parse_fleet)]
+    fleet: Option<FleetId>,
+}
+
+pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
+    // Releasing again what the fleet has takes no project.
+    let needs_none =
+        args.same_as.is_some() && args.component.is_some() && !args.folder.join(DEFINITION_FILE).exists();
+    let project =
+        (!needs_none).then(|| Project::open(&args.folder, args.definition.as_deref())).transpose()?;
+    let name = args.component.clone().or_else(|| project.as_ref()?.definition.name.clone());
+    let name = &name.ok_or_else(|| {
+        CliError::new(
+            Code::BadInput,
+            UNDEPLOYED,
+            "the definition has no name",
+            "write name = \"web\" at its top, or add --component",
+        )
+    })?;
+    let session = &Session::open(&args.fleet, &args.folder, context)?;
+    let mut parts = Parts::new(session, &args.fleet, session.audience(&args.fleet, name)?);
+    match (&args.same_as, &project) {
+        (Some(environment), _) => args.add_same(&mut parts, name, environment)?,
+        (None, Some(project)) if project.definition.is_settings() => {
+            let settings = FolderArgs::at(&args.folder, Some(name.clone())).open(&session.context)?;
+            parts.add_settings(&settings, |build| build.secrets_key = args.secrets_key.clone())?;
+        }
+        (None, Some(project)) => args.add_project(&mut parts, name, project)?,
+        (None, None) => {}
+    }
+    shipping::ship(&parts, name)
+}
+
+impl DeployArgs {
+    fn add_project(
+        &self,
+        parts: &mut Parts<'_>,
+        name: &ComponentName,
+        project: &Project,
+    ) -> Result<(), CliError> {
+        let (session, tree) = (parts.session, parts.session.path("tree"));
+        let platforms =
+            if project.needs_platforms() { session.platforms(&parts.audience)? } else { Vec::new() };
+        self.add_settings(parts, &project.definition)?;
+        let made = project.make(&tree, &platforms, session.context.screen)?;
+        parts.warnings.extend(made.warnings);
+        let used = session.predecessors(name, &Select::default()).in_force;
+        parts.add_code(name, &tree, |digest, build, warnings| {
+            build.secrets_key = self.secrets_key.clone();
+            self.name_version(build, git::head(&project.folder, &made.set_aside), (digest, &used), warnings);
+            Ok(())
+        })
+    }
+
+    /// Files that no commit stands for get a version of their own.
+    fn name_version(
+        &self,
+        build: &mut BuildArgs,
+        commit: Option<git::Commit>,
+        (files, before): (Digest, &[PastRelease]),
+        warnings: &mut Vec<String>,
+    ) {
+        if let Some(commit) = commit.as_ref().filter(|commit| !commit.has_changes && build.note.is_empty()) {
+            build.note.clone_from(&commit.subject);
+        }
+        let is_taken = |version: &str| {
+            before.iter().any(|one| one.manifest.version == version && one.manifest.tree != files)
+        };
+        let has_changes = commit.as_ref().is_some_and(|commit| commit.has_changes);
+        warnings.extend(has_changes.then(|| "it has changes that are not committed".to_owned()));
+        build.release_version = match (&self.release_version, commit) {
+            (Some(given), _) => given.clone(),
+            (None, Some(commit)) if has_changes => {
+                format!("{}-dirty.{:.6}", commit.version, files.to_string())
+            }
+            (None, Some(commit)) if is_taken(&commit.version) => {
+                format!("{}+{:.6}", commit.version, files.to_string())
+            }
+            (None, Some(commit)) => commit.version,
+            (None, None) => {
+                warnings.push(
+                    "git has no commit here, so its version is the time; --release-version gives another"
+                        .to_owned(),
+                );
+                jiff::Timestamp::now().strftime("%Y.%m.%d-%H%M%S").to_string()
+            }
+        };
+    }
+
+    fn add_same(
+        &self,
+        parts: &mut Parts<'_>,
+        name: &ComponentName,
+        environment: &str,
+    ) -> Result<(), CliError> {
+        let (tree, (release, files)) = (parts.session.path("tree"), parts.done_in(name, environment)?);
+        let (progress, manifest) = (ProgressDisplay::new(parts.session.context.screen), &release.manifest);
+        let fetched = files
+            .write(&tree, None, &|done| progress.set_bytes("fetching its files", done, Some(manifest.bytes)));
+        fetched.map_err(|error| {
+            Problem::local(
+                UNDEPLOYED,
+                format!("{name} {} was not fetched: {error}", manifest.version),
+                "try again",
+            )
+        })?;
+        drop(progress);
+        self.add_settings(parts, &definition_of(manifest).unwrap_or_default())?;
+        parts.add_code(name, &tree, |digest, build, _| {
+            (build.release_version, build.kind) = (manifest.version.clone(), Some(manifest.kind));
+            build.no_definition = manifest.definition.is_none();
+            build.note = self.fleet.note.clone().unwrap_or_else(|| manifest.note.clone());
+            let other = || {
+                CliError::new(
+                    Code::Local,
+                    UNDEPLOYED,
+                    "this disk does not keep its files as they were",
+                    "set $TMPDIR to one that tells upper case from lower",
+                )
+            };
+            (digest == manifest.tree).then_some(()).ok_or_else(other)
+        })
+    }
+
+    /// Those in the project's folder that the definition reads.
+    fn add_settings(&self, parts: &mut Parts<'_>, definition: &Definition) -> Result<(), CliError> {
+        let session = parts.session;
+        for folder in FolderArgs::inside(&self.folder) {
+            let settings = folder.open(&session.context)?;
+            let name = settings.component()?;
+            if !definition.config.contains(&name) {
+                let path = settings.path.display();
+                parts.warnings.push(format!("the settings in {path} stay here: they go with it once its definition has config = [\"{name}\"]"));
+                continue;
+            }
+            let (count, version) = (parts.built.len(), version_of(&settings));
+            parts.add_settings(&settings, |build| build.secrets_key = self.secrets_key.clone())?;
+            let is_tried =
+                session.node.rollouts.iter().any(|one| one.component == name && one.version == version);
+            if let Some(environment) =
+                self.same_as.as_ref().filter(|_| parts.built.len() > count && !is_tried)
+            {
+                parts.warnings.push(format!("{name} has changed since it was deployed to {environment}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,333 @@
+//! Builds the releases that a deployment needs: of the project's code and of its settings, each only if it has changed.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use groundswell_delta::{EntryKind, Tree};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::rollout::gate::Hold;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences::{self, describe};
+use groundswell_release::build::scan_tree;
+use groundswell_release::contents::name_some;
+use groundswell_release::definition::Definition;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::rollback::PastRelease;
+use groundswell_units::formatting::count;
+use serde::Serialize;
+
+use super::session::Session;
+use super::{FleetArgs, UNDEPLOYED};
+use crate::failure::{CliError, Code};
+use crate::following::is_failing;
+use crate::options::AudienceArgs;
+use crate::progress::ProgressDisplay;
+use crate::release::build::{build_release, report_progress};
+use crate::release::build_args::{BuildArgs, DefaultPlan};
+use crate::release::predecessors::{Encrypted, Predecessors};
+use crate::release::released_files::ReleasedFiles;
+use crate::settings::folder::Settings;
+use crate::settings::publish::{Published, check_base};
+
+/// Begins the version of settings that were deployed. The digest of their folder follows, so that any checkout can tell
+/// whether they have changed: sealed secrets differ with each build.
+const SETTINGS_MARK: &str = "s-";
+/// A deployment should not wait long for a smaller delta.
+const DELTA_SECONDS: u32 = 20;
+
+#[derive(Serialize)]
+pub(super) struct Part {
+    #[serde(skip)]
+    pub(super) release: ReleaseDirectory,
+    /// The version that it replaces.
+    pub(super) before: Option<String>,
+    pub(super) changes: Option<Changes>,
+    /// For settings: their folder's note of its last publication, and whether they are encrypted.
+    #[serde(skip)]
+    pub(super) note: Option<(PathBuf, bool)>,
+}
+
+/// Paths. A folder of packages counts as one.
+#[derive(Default, Serialize)]
+pub(super) struct Changes {
+    added: Vec<String>,
+    changed: Vec<String>,
+    removed: Vec<String>,
+}
+
+/// The parts so far, in the order in which they go live.
+pub(super) struct Parts<'a> {
+    pub(super) session: &'a Session,
+    pub(super) args: &'a FleetArgs,
+    pub(super) audience: Select,
+    pub(super) built: Vec<Part>,
+    /// Of what is unchanged, and still on its way.
+    pub(super) under_way: Vec<RolloutId>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl<'a> Parts<'a> {
+    pub(super) fn new(session: &'a Session, args: &'a FleetArgs, audience: Select) -> Self {
+        Self { session, args, audience, built: Vec::new(), under_way: Vec::new(), warnings: Vec::new() }
+    }
+
+    fn present(&self, component: &ComponentName) -> Vec<&'a RolloutStatus> {
+        audiences::present(&self.session.node, component, &self.audience)
+    }
+
+    /// Whether every machine has, or is getting, a release for which `is_same` holds.
+    fn is_there(
+        &mut self,
+        component: &ComponentName,
+        before: &Predecessors<'_>,
+        is_same: impl Fn(&Manifest) -> bool,
+    ) -> bool {
+        let present = self.present(component);
+        let reaches = |member| before.in_force.iter().any(|one| one.manifest.select.selects(member));
+        let is_there = !self.args.force
+            && before.in_force.iter().all(|one| is_same(&one.manifest))
+            && audiences::members(&self.session.node, &self.audience).all(reaches)
+            && !present.iter().any(|one| is_failing(one));
+        self.under_way
+            .extend(present.iter().filter(|one| is_there && one.ending.is_none()).map(|one| one.rollout));
+        is_there
+    }
+
+    /// A second release would take the place of one that somebody is watching.
+    fn refuse_second(&self, component: &ComponentName) -> Result<(), CliError> {
+        let is_at_work = |one: &&RolloutStatus| {
+            let is_usual = matches!(
+                one.hold,
+                Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle
+            );
+            one.ending.is_none() && one.stopped_why.is_none() && is_usual && !is_failing(one)
+        };
+        let Some(other) = self.present(component).into_iter().find(is_at_work).filter(|_| !self.args.force)
+        else {
+            return Ok(());
+        };
+        let id = other.rollout.0.short();
+        let todo = format!(
+            "wait for it with `swell rollout wait {id}`, stop it with `swell rollout abort {id}`, or overtake it with --force"
+        );
+        Err(CliError::new(
+            Code::Refused,
+            UNDEPLOYED,
+            format!("{component} {} is being rolled out", other.version),
+            todo,
+        ))
+    }
+
+    /// With all that the options and the fleet decide.
+    pub(super) fn build_args(
+        &self,
+        component: &ComponentName,
+        version: String,
+        tree: &Path,
+        before: &Predecessors<'_>,
+    ) -> BuildArgs {
+        let runs = |one: &PastRelease| {
+            let is_removal = definition_of(&one.manifest).is_some_and(|definition| definition.is_removal());
+            !is_removal
+                && !self
+                    .present(component)
+                    .iter()
+                    .any(|known| known.rollout == one.rollout && is_failing(known))
+        };
+        let has_done = !audiences::done(&self.session.node, component, &self.audience).is_empty();
+        let is_first = !before.in_force.iter().any(runs)
+            && (!has_done || before.in_force.iter().all(|one| one.completed));
+        BuildArgs {
+            plan: self.args.plan.clone(),
+            lane: self.args.lane,
+            note: self.args.note.clone().unwrap_or_default(),
+            audience: AudienceArgs::of(self.audience.clone()),
+            out: Some(self.session.path(&format!("{component}.release"))),
+            delta_seconds: DELTA_SECONDS,
+            force: self.args.force,
+            encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
+            default_plan: DefaultPlan::OfDeploy { is_first },
+            ..BuildArgs::new(component.clone(), version, tree.to_owned())
+        }
+    }
+
+    pub(super) fn build(
+        &mut self,
+        args: &BuildArgs,
+        before: &Predecessors<'_>,
+    ) -> Result<&mut Part, CliError> {
+        self.refuse_second(&args.component)?;
+        let built = build_release(args, Some(&self.session.daemon), &self.session.context)?;
+        self.warnings.extend(built.warnings);
+        let before = before.in_force.first().map(|one| one.manifest.version.clone());
+        Ok(self.built.push_mut(Part { release: built.release.release, before, changes: None, note: None }))
+    }
+
+    /// `adjust` gets the digest of the files, and must set the version. It is called only if they have changed.
+    pub(super) fn add_code(
+        &mut self,
+        component: &ComponentName,
+        tree: &Path,
+        adjust: impl FnOnce(Digest, &mut BuildArgs, &mut Vec<String>) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let (session, progress) = (self.session, ProgressDisplay::new(self.session.context.screen));
+        let (new, before) = (
+            scan_tree(tree, &|at| report_progress(&progress, at))?,
+            session.predecessors(component, &self.audience),
+        );
+        let digest = Digest(*new.digest().as_bytes());
+        if self.is_there(component, &before, |other| other.tree == digest) {
+            return Ok(());
+        }
+        let mut args = self.build_args(component, String::new(), tree, &before);
+        adjust(digest, &mut args, &mut self.warnings)?;
+        let old = before
+            .in_force
+            .first()
+            .and_then(|one| before.holders.open(one))
+            .filter(|old| !old.is_encrypted());
+        if let Some(old) = old.as_ref().filter(|old| old.tree != new) {
+            let folder = session.path("before");
+            match old.write(&folder, Some((tree, &new)), &|done| {
+                progress.set_bytes("fetching the version before", done, None)
+            }) {
+                Ok(()) => args.from.push(folder),
+                Err(error) => self.warnings.push(format!("it has no delta from the version before: {error}")),
+            }
+        }
+        drop(progress);
+        self.build(&args, &before)?.changes = old.map(|old| Changes::between(&old.tree, &new));
+        Ok(())
+    }
+
+    pub(super) fn add_settings(
+        &mut self,
+        settings: &Settings,
+        adjust: impl FnOnce(&mut BuildArgs),
+    ) -> Result<(), CliError> {
+        let (session, component, version) = (self.session, settings.component()?, version_of(settings));
+        let before = session.predecessors(&component, &self.audience);
+        if self.is_there(&component, &before, |other| other.version == version) {
+            return Ok(());
+        }
+        let is_deployed = |one: &PastRelease| one.manifest.version.starts_with(SETTINGS_MARK);
+        if !self.args.force && !before.in_force.iter().all(is_deployed) {
+            // Somebody has published them by hand, perhaps from another checkout.
+            let base = Published::read(&settings.published_path())?;
+            check_base(base.as_ref(), &session.daemon, &session.node, (&component, &self.audience))
+                .map_err(|error| CliError { todo: error.todo.replace("--replace", "--force"), ..error })?;
+        }
+        let mut args = self.build_args(&component, version, &settings.path, &before);
+        adjust(&mut args);
+        self.build(&args, &before)?.note = Some((settings.published_path(), args.encrypt));
+        Ok(())
+    }
+
+    /// The release that is done in another environment, and its files.
+    pub(super) fn done_in(
+        &self,
+        component: &ComponentName,
+        environment: &str,
+    ) -> Result<(PastRelease, ReleasedFiles<'a>), CliError> {
+        let (session, there) =
+            (self.session, Select { rings: vec![environment.to_owned()], ..self.audience.clone() });
+        let refuse = |why: String, todo: &str| CliError::new(Code::Refused, UNDEPLOYED, why, todo);
+        let present = audiences::present(&session.node, component, &there);
+        let rollout = match &present[..] {
+            [one] if one.ending == Some(Ending::Done) && !is_failing(one) => one.rollout,
+            [one] => {
+                return Err(refuse(
+                    format!("{component} {} is not done in {environment}", one.version),
+                    "see `swell rollout wait`",
+                ));
+            }
+            [] => {
+                return Err(refuse(
+                    format!("{component} has no release for {}", describe(&there)),
+                    "deploy it there first",
+                ));
+            }
+            _ => {
+                return Err(refuse(
+                    format!("{component} has several versions in {environment}"),
+                    "narrow it with --zone or --class",
+                ));
+            }
+        };
+        let before = session.predecessors(component, &there);
+        let release = before.in_force.iter().find(|one| one.rollout == rollout && !one.withdrawn);
+        match release.and_then(|release| Some((release.clone(), before.holders.open(release)?))) {
+            Some((_, files)) if files.is_encrypted() => Err(refuse(
+                format!("{component} is encrypted for {environment}"),
+                "deploy it from its project",
+            )),
+            Some(found) => Ok(found),
+            None => Err(refuse(
+                format!("no machine that answers has the files of {component} in {environment}"),
+                "start one, or deploy it from its project",
+            )),
+        }
+    }
+}
+
+pub(super) fn definition_of(manifest: &Manifest) -> Option<Definition> {
+    Definition::parse(manifest.definition.as_deref()?).ok()
+}
+
+pub(super) fn version_of(settings: &Settings) -> String {
+    let definition = std::fs::read(settings.path.join(groundswell_release::tree_files::DEFINITION_FILE))
+        .unwrap_or_default();
+    let files: BTreeMap<_, _> = settings.folder.files().map(|(.., file)| (&file.origin, file)).collect();
+    let each = files.iter().map(|(origin, file)| {
+        Digest::of_parts("file", &[origin.as_bytes(), &[0, file.is_executable.into()], &file.bytes]).0
+    });
+    let digest =
+        Digest::of_parts("groundswell settings", &[&definition, &each.flatten().collect::<Vec<u8>>()]);
+    format!("{SETTINGS_MARK}{:.12}", digest.to_string())
+}
+
+impl Changes {
+    fn between(old: &Tree, new: &Tree) -> Self {
+        fn files(tree: &Tree) -> BTreeMap<&str, Vec<&groundswell_delta::Entry>> {
+            let mut all: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+            for entry in tree.entries().iter().filter(|entry| entry.kind != EntryKind::Directory) {
+                let path = entry.path.as_str();
+                all.entry(
+                    [".packages/", "node_modules/"]
+                        .into_iter()
+                        .find(|folder| path.starts_with(folder))
+                        .unwrap_or(path),
+                )
+                .or_default()
+                .push(entry);
+            }
+            all
+        }
+        let (old, new, mut changes) = (files(old), files(new), Self::default());
+        for (path, entries) in &new {
+            match old.get(path) {
+                None => changes.added.push((*path).to_owned()),
+                Some(before) if before != entries => changes.changed.push((*path).to_owned()),
+                Some(_) => {}
+            }
+        }
+        changes
+            .removed
+            .extend(old.keys().filter(|path| !new.contains_key(*path)).map(|path| (*path).to_owned()));
+        changes
+    }
+
+    pub(super) fn lines(&self) -> Vec<String> {
+        let all = [("changes", &self.changed), ("adds", &self.added), ("removes", &self.removed)];
+        let line = |(verb, paths): (&str, &Vec<String>)| match paths.len() {
+            0 => None,
+            1..=8 => Some(format!("{verb:8}{}", name_some(paths))),
+            many => Some(format!("{verb:8}{}: {}", count(many as u64, "file"), name_some(paths))),
+        };
+        all.into_iter().filter_map(line).collect()
+    }
+}

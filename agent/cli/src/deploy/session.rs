@@ -1,0 +1,159 @@
+//! What a deployment works with: the fleet, its agent, and a folder for all that it makes on the way.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use groundswell_api::calls::{Call, Platform};
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::FleetId;
+use groundswell_release::audiences::{self, describe};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::problem::Problem;
+use groundswell_units::formatting::truncated_list;
+use tempfile::TempDir;
+
+use super::{FleetArgs, UNDEPLOYED};
+use crate::context::Context;
+use crate::daemon::Daemon;
+use crate::failure::{CliError, Code};
+use crate::members::is_heard;
+use crate::release::newest_documents;
+use crate::release::predecessors::Predecessors;
+use crate::release::released_files::Holders;
+
+const FLEET_VARIABLE: &str = "SWELL_FLEET";
+const MACHINES_ASKED_MAX: usize = 48;
+
+pub(super) struct Session {
+    pub(super) context: Context,
+    pub(super) daemon: Daemon,
+    pub(super) fleet: FleetBundle,
+    /// As it was at the start.
+    pub(super) node: Status,
+    scratch: TempDir,
+}
+
+pub(super) fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
+    let id = text.trim().to_lowercase().parse();
+    id.map(FleetId).map_err(|_| "a fleet's id is 64 hexadecimal digits, as `swell fleet show` prints them")
+}
+
+impl Session {
+    /// The fleet directory may also be in the `project`, or beside it.
+    pub(super) fn open(args: &FleetArgs, project: &Path, context: &Context) -> Result<Self, CliError> {
+        let scratch = tempfile::Builder::new().prefix("swell-deploy-").tempdir();
+        let scratch = scratch.map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+        let of_variable =
+            std::env::var(FLEET_VARIABLE).ok().filter(|text| !text.is_empty()).map(|text| parse_fleet(&text));
+        let id = args.fleet.map(Ok).or(of_variable).transpose().map_err(|why| {
+            CliError::new(Code::Usage, format!("cannot use ${FLEET_VARIABLE}"), why, "correct it")
+        })?;
+        let inside = FleetDirectory::at(&project.join("fleet"));
+        let mut context = match !context.has_directory() && inside.bundle_path().exists() {
+            true => context.with_directory(inside),
+            false => context.beside(project),
+        };
+        if !context.has_directory() && id.is_none() {
+            let todo = "name the fleet directory with --dir, or the fleet's id with --fleet; `swell fleet init` founds a fleet";
+            return Err(CliError::new(Code::NotFound, UNDEPLOYED, "no fleet is known here", todo));
+        }
+        let daemon = context.daemon()?;
+        let of_agent = daemon.bundle()?;
+        if id.is_some_and(|id| id != of_agent.fleet()) {
+            let why = format!("the agent belongs to the fleet {}", of_agent.fleet().0);
+            return Err(CliError::new(
+                Code::Refused,
+                UNDEPLOYED,
+                why,
+                "check the fleet's id, and the agent's address",
+            ));
+        }
+        if !context.has_directory() {
+            // The id is the digest of the first policy, from which all later documents are verified.
+            context = context.with_directory(FleetDirectory::at(scratch.path()));
+            of_agent.write(&context.directory.bundle_path())?;
+        }
+        let fleet = newest_documents(context.directory.read_bundle()?, &daemon)?;
+        Ok(Self { node: daemon.settled_status()?.node, context, daemon, fleet, scratch })
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.scratch.path().join(name)
+    }
+
+    pub(super) fn predecessors(&self, component: &ComponentName, audience: &Select) -> Predecessors<'_> {
+        let holders = Holders { local: &[], agent: Some((&self.daemon, &self.node)) };
+        Predecessors::find((component, audience), &self.fleet, holders, &[])
+    }
+
+    /// The one that is named, or else the one that the component has. A forgotten option must not reach production.
+    pub(super) fn audience(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, CliError> {
+        let mut audience = args.audience.select();
+        if audience.is_everybody() && !args.everywhere {
+            // One that was stopped shows as well whom the component is meant for.
+            let all = audiences::newest_for_members(&self.node, component, &audience, |_| true);
+            if let [_, _, ..] = &all[..] {
+                let names: Vec<String> = all.iter().map(|one| describe(&one.select)).collect();
+                let why = format!("{component} has releases for {}", names.join(", and for "));
+                return Err(CliError::new(
+                    Code::Usage,
+                    UNDEPLOYED,
+                    why,
+                    "choose with --environment, --zone or --class, or add --everywhere",
+                ));
+            }
+            audience = all.first().map(|one| one.select.clone()).unwrap_or_default();
+        }
+        if audiences::members(&self.node, &audience).next().is_some() {
+            return Ok(audience);
+        }
+        let labels = self.node.members.iter().map(|member| &member.enrolment);
+        let labels: BTreeSet<String> =
+            labels.map(|one| format!("ring={},zone={},class={}", one.ring, one.zone, one.class)).collect();
+        let why = format!(
+            "no machine is in {}; there are: {}",
+            describe(&audience),
+            truncated_list(&Vec::from_iter(labels), 6)
+        );
+        Err(CliError::new(
+            Code::NotFound,
+            UNDEPLOYED,
+            why,
+            "check the spelling, or label machines with `swell fleet enrol`",
+        ))
+    }
+
+    /// Each once. In a large fleet, as far as a sample of each class shows them.
+    pub(super) fn platforms(&self, audience: &Select) -> Result<Vec<Platform>, CliError> {
+        let members = self
+            .node
+            .members
+            .iter()
+            .filter(|member| audience.selects(&member.enrolment) && is_heard(member, &self.node));
+        let mut classes = BTreeSet::new();
+        let mut members: Vec<_> =
+            members.map(|member| (!classes.insert(&member.enrolment.class), member.enrolment.node)).collect();
+        members.sort();
+        let nodes: Vec<_> = members.into_iter().take(MACHINES_ASKED_MAX).map(|(_, node)| node).collect();
+        let answers = self.daemon.call_each::<Platform>(&nodes, &Call::Platform);
+        let found: BTreeSet<&Platform> =
+            answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).collect();
+        if found.is_empty() {
+            let why = answers
+                .iter()
+                .find_map(|(_, answer)| answer.as_ref().err())
+                .map_or("all are off".to_owned(), ToString::to_string);
+            let why = format!("it must be built for its machines, and none says what it is: {why}");
+            return Err(CliError::new(
+                Code::Unreachable,
+                UNDEPLOYED,
+                why,
+                "start one, or update its agent; `swell status` shows them",
+            ));
+        }
+        Ok(found.into_iter().cloned().collect())
+    }
+}

@@ -1,0 +1,288 @@
+//! Shows a deployment, and after a yes signs, publishes and follows it.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences::{self, members_of};
+use groundswell_release::disk::write_json;
+use groundswell_release::exposure;
+use groundswell_release::publish::publish_set;
+use groundswell_release::release_set::{ReleaseSet, combine};
+use groundswell_release::review::SignatureReview;
+use groundswell_release::sign::sign;
+use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
+use serde::Serialize;
+
+use super::UNDEPLOYED;
+use super::parts::{Part, Parts, definition_of};
+use super::session::Session;
+use crate::context::path_word;
+use crate::failure::{CliError, Code};
+use crate::following::{Followed, Until, estimate_for, follow};
+use crate::progress::ProgressDisplay;
+use crate::prompt;
+use crate::release::audience::watch_for_twin;
+use crate::release::publish::{check_release, render_unwatched};
+use crate::release::render_warnings;
+use crate::screen::CommandOutput;
+use crate::settings::publish::Published;
+
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum State {
+    Unchanged,
+    DryRun,
+    /// It needs more signatures.
+    Unsigned,
+    Published,
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    state: State,
+    releases: Vec<ReleaseReport<'a>>,
+    /// Where it waits for more signatures.
+    directory: Option<PathBuf>,
+    warnings: Vec<String>,
+    /// Unless it was not followed.
+    result: Option<&'a Followed>,
+}
+
+#[derive(Serialize)]
+struct ReleaseReport<'a> {
+    component: ComponentName,
+    version: String,
+    rollout: RolloutId,
+    bytes: u64,
+    delta_bytes: Option<u64>,
+    #[serde(flatten)]
+    part: &'a Part,
+}
+
+/// `name` is that of the project.
+pub(super) fn ship(parts: &Parts<'_>, name: &ComponentName) -> Result<ExitCode, CliError> {
+    let Parts { session, args, built, .. } = parts;
+    let (context, screen) = (&session.context, session.context.screen);
+    let mut report = Report {
+        state: State::Unchanged,
+        releases: Vec::new(),
+        directory: None,
+        warnings: parts.warnings.clone(),
+        result: None,
+    };
+    let mut set = match &built[..] {
+        [] => {
+            let text = format!(
+                "nothing has changed: {name}{} has these files; --force releases them again\n",
+                audiences::suffix(&parts.audience)
+            );
+            return conclude(parts, text, report, &parts.under_way);
+        }
+        [one] => one.release.clone().into(),
+        several => {
+            combine(
+                &several.iter().map(|part| part.release.clone()).collect::<Vec<_>>(),
+                &[],
+                &session.path("bundle"),
+            )?
+            .bundle
+        }
+    };
+    let status = session.daemon.status()?;
+    for release in set.releases() {
+        report.warnings.extend(check_release(
+            release,
+            &status,
+            &session.fleet,
+            args.force,
+            &context.names(),
+        )?);
+        let Manifest { component, version, bytes, deltas, .. } = Manifest::clone(release.manifest());
+        let part = built.iter().find(|part| part.release.manifest().component == component);
+        let delta_bytes = deltas.first().map(|delta| delta.bytes);
+        report.releases.extend(part.map(|part| ReleaseReport {
+            component,
+            version,
+            rollout: release.rollout(),
+            bytes,
+            delta_bytes,
+            part,
+        }));
+    }
+    let mut seen = std::collections::BTreeSet::new();
+    report.warnings.retain(|warning| seen.insert(warning.clone()));
+    let overview = describe(&set, &report, session);
+    if args.dry_run {
+        let text = overview + "nothing was signed, since this is a dry run\n";
+        return screen.print(&CommandOutput::new(text, &Report { state: State::DryRun, ..report }));
+    }
+    if !screen.json {
+        screen.print(&CommandOutput::new(overview, &()))?;
+    }
+    if !args.yes {
+        prompt::confirm("Sign it and roll it out?", UNDEPLOYED)?;
+    }
+    if let Some(lacking) = sign_all(&mut set, session)? {
+        return hand_over(&set, &lacking, report, session);
+    }
+    publish(&set, session)?;
+    for (release, ReleaseReport { part, .. }) in set.releases().iter().zip(&report.releases) {
+        if let Some((path, is_encrypted)) = &part.note {
+            // Only `swell config publish` needs it, and says so if it is missing.
+            let _ = write_json(path, &Published::of(release, *is_encrypted), 0o644);
+        }
+    }
+    let rollouts: Vec<RolloutId> = report.releases.iter().map(|one| one.rollout).collect();
+    conclude(parts, String::new(), Report { state: State::Published, ..report }, &rollouts)
+}
+
+fn conclude(
+    parts: &Parts<'_>,
+    mut text: String,
+    report: Report<'_>,
+    rollouts: &[RolloutId],
+) -> Result<ExitCode, CliError> {
+    let context = &parts.session.context;
+    let Some(last) = rollouts.last().filter(|_| !parts.args.dry_run) else {
+        return context.screen.print(&CommandOutput::new(text, &report));
+    };
+    if parts.args.detach {
+        text += &context.next(&format!("rollout wait {}", last.0.short()));
+        return context.screen.print(&CommandOutput::new(text, &report));
+    }
+    if !context.screen.json {
+        context.screen.print(&CommandOutput::new(
+            text + &context.screen.faint("rolling out; Ctrl-C leaves it running") + "\n",
+            &(),
+        ))?;
+    }
+    let mut followed = follow(context.daemon()?, rollouts, Until::Wait, context)?;
+    let runs = |part: &Part| {
+        definition_of(part.release.manifest()).is_none_or(|one| one.has_process() || one.is_settings())
+    };
+    if !parts.built.iter().all(runs) {
+        followed = followed.without_rules();
+    }
+    followed.print(String::new(), &Report { result: Some(&followed), ..report }, context)
+}
+
+fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session) -> String {
+    let (screen, mut text) = (session.context.screen, String::new());
+    for (manifest, one) in set.manifests().zip(&report.releases) {
+        let before = one
+            .part
+            .before
+            .as_ref()
+            .map_or_else(|| "its first release".to_owned(), |before| format!("after {before}"));
+        let _ = writeln!(
+            text,
+            "release {}, {before}",
+            screen.strong(&format!("{} {}", one.component, one.version))
+        );
+        text.extend(one.part.changes.iter().flat_map(super::parts::Changes::lines).map(|line| line + "\n"));
+        let _ = match (definition_of(manifest), one.delta_bytes) {
+            (Some(definition), _) if definition.is_removal() => {
+                writeln!(text, "        {}", screen.warn(&manifest.note))
+            }
+            _ if manifest.kind == ComponentKind::Config => Ok(()),
+            (_, Some(delta)) => {
+                writeln!(text, "sends   {} of {} to each machine", bytes(delta), bytes(one.bytes))
+            }
+            (_, None) => writeln!(text, "sends   {} to each machine", bytes(one.bytes)),
+        };
+        text.extend(manifest.migrates.then_some("first   its migration runs, on one machine\n"));
+    }
+    let (Some(last), Some(census)) = (set.manifests().last(), session.fleet.census()) else { return text };
+    let machines = count(members_of(census, &last.select, &last.left_out), "machine");
+    let _ = write!(
+        text,
+        "for     {machines}{}",
+        if last.select.is_everybody() {
+            String::new()
+        } else {
+            format!(" of {}", audiences::describe(&last.select))
+        }
+    );
+    if let Some(estimate) = estimate_for(last, &session.fleet) {
+        let steps: Vec<u32> = estimate
+            .rings
+            .iter()
+            .flat_map(|ring| {
+                ring.steps.iter().scan(0, |before, step| Some(step - std::mem::replace(before, *step)))
+            })
+            .collect();
+        let [least, likely] = [estimate.earliest_end, estimate.likeliest_end]
+            .map(|end| roughly(end.saturating_sub(estimate.begins)));
+        let _ = write!(text, ", in steps of {}; {least} to {likely}", truncated_list(&steps, 8));
+    }
+    text.push('\n');
+    let mut warnings = report.warnings.clone();
+    let left_out = last.left_out.indexes().count() as u64;
+    warnings.extend((left_out > 0).then(|| {
+        format!("it leaves out {} with an agent before {}", count(left_out, "machine"), last.needs_agent)
+    }));
+    warnings.extend(set.manifests().filter_map(|one| exposure::as_root(one, session.fleet.newest_policy())));
+    text + &render_warnings(&warnings, screen) + &render_unwatched(&exposure::unwatched(last), screen)
+}
+
+/// Returns the signatures of a release that lacks some.
+fn sign_all(set: &mut ReleaseSet, session: &Session) -> Result<Option<SignatureReview>, CliError> {
+    let (keys, mut lacking) = (session.context.release_keys(session.fleet.newest_policy())?, None);
+    for release in set.releases_mut() {
+        let signatures = sign(release, &session.fleet, &keys)?.signatures;
+        lacking = lacking.or((!signatures.is_enough()).then_some(signatures));
+    }
+    Ok(lacking)
+}
+
+/// Leaves it in the working directory, for the other signers.
+fn hand_over(
+    set: &ReleaseSet,
+    signatures: &SignatureReview,
+    report: Report<'_>,
+    session: &Session,
+) -> Result<ExitCode, CliError> {
+    let name = report
+        .releases
+        .last()
+        .map(|one| format!("{}-{}", one.component, one.version.replace('/', "_")))
+        .unwrap_or_default();
+    let names =
+        (1..).map(
+            |number| if number == 1 { format!("{name}.release") } else { format!("{name}-{number}.release") },
+        );
+    let path = names.map(PathBuf::from).take(1_000).find(|path| !path.exists()).unwrap_or_default();
+    set.copy_to(&path)?;
+    let text = format!(
+        "waits   it has {}\nnext: another signer runs {}\nthen: swell release publish {} && swell rollout wait\n",
+        signatures.missing().join(", and "),
+        signatures.next_command(&path),
+        path_word(&path)
+    );
+    session.context.screen.print(&CommandOutput::new(
+        text,
+        &Report { state: State::Unsigned, directory: Some(path), ..report },
+    ))?;
+    Ok(ExitCode::from(Code::Waiting as u8))
+}
+
+fn publish(set: &ReleaseSet, session: &Session) -> Result<(), CliError> {
+    let (mut daemon, progress) = (session.context.daemon()?, ProgressDisplay::new(session.context.screen));
+    publish_set(set, &mut daemon, None, &|done, total| progress.set_bytes("sending", done, Some(total)))
+        .map_err(|error| match error.code {
+            Code::Unreachable => CliError {
+                todo: format!("{}; then deploy again: what has arrived is not sent twice", error.todo),
+                ..error
+            },
+            _ => error,
+        })?;
+    drop(progress);
+    watch_for_twin(
+        &daemon,
+        &set.releases().iter().map(|one| (one.rollout(), one.manifest().as_ref())).collect::<Vec<_>>(),
+    )
+}

@@ -1,0 +1,148 @@
+//! Shows on standard error how a rollout advances, and when it should end.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use groundswell_explain::describe::describe_hold;
+use groundswell_protocol::facts::{RolloutId, VoteState};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::rollout::gate::Hold;
+use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::plan_file::estimate::Estimate;
+use groundswell_units::formatting::{bar, span};
+use indicatif::ProgressBar;
+
+use crate::progress::spinner;
+use crate::prompt::print_note;
+use crate::screen::{Screen, literal};
+
+/// In a larger rollout only waves and failures get a line.
+const MACHINES_NAMED_MAX: u32 = 20;
+const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
+
+pub(super) struct Progress {
+    screen: Screen,
+    bar: Option<ProgressBar>,
+    began: Instant,
+    votes: BTreeMap<(RolloutId, NodeId), VoteState>,
+    open: BTreeMap<RolloutId, u32>,
+    hold: Option<(Hold, Instant, bool)>,
+    /// How many machines have passed after each step.
+    steps: Vec<u32>,
+    /// By the plan at first, and then as the last step took.
+    step_time: Duration,
+    /// The steps that are over, and since when.
+    step: Option<(usize, Instant)>,
+}
+
+pub(super) fn passed(rollout: &RolloutStatus) -> u32 {
+    rollout.votes.iter().map(|vote| u32::from(vote.state == Some(VoteState::Healthy))).sum()
+}
+
+impl Progress {
+    pub(super) fn new(estimate: Option<Estimate>, screen: Screen) -> Self {
+        let mut steps: Vec<u32> = Vec::new();
+        for ring in estimate.iter().flat_map(|estimate| &estimate.rings) {
+            let before = steps.last().copied().unwrap_or(0);
+            steps.extend(ring.steps.iter().map(|step| before + step));
+        }
+        let seconds = estimate.map_or(0, |estimate| estimate.likeliest_end.saturating_sub(estimate.begins));
+        Self {
+            screen,
+            bar: spinner("rolling out", screen),
+            began: Instant::now(),
+            votes: BTreeMap::new(),
+            open: BTreeMap::new(),
+            hold: None,
+            step_time: Duration::from_secs(seconds / steps.len().max(1) as u64),
+            steps,
+            step: None,
+        }
+    }
+
+    pub(super) fn seconds(&self) -> u64 {
+        self.began.elapsed().as_secs()
+    }
+
+    fn say(&self, what: &str) {
+        let line = literal(&format!("{:>4}:{:02}  {what}", self.seconds() / 60, self.seconds() % 60));
+        match &self.bar {
+            Some(bar) => bar.println(line),
+            None if self.screen.json => {}
+            None => print_note(&line),
+        }
+    }
+
+    /// `parts` has the one that ends last at its end.
+    pub(super) fn show(&mut self, parts: &[&RolloutStatus], names: &Admitted) {
+        let Some(last) = parts.last() else { return };
+        let left = self.time_left(last);
+        for part in parts {
+            let of = if parts.len() > 1 { format!("{}: ", part.component) } else { String::new() };
+            let (open, is_small) = (part.open.min(part.members), part.members <= MACHINES_NAMED_MAX);
+            if self.open.insert(part.rollout, open).unwrap_or(0) < open && !is_small {
+                self.say(&format!("{of}open on {open} of {} machines{left}", part.members));
+            }
+            for (vote, state) in part.votes.iter().filter_map(|vote| Some((vote, vote.state?))) {
+                let is_news = self.votes.insert((part.rollout, vote.node), state) != Some(state);
+                let what = match state {
+                    VoteState::Trying if is_small => "tries it",
+                    VoteState::Healthy if is_small => &format!("has passed{left}"),
+                    VoteState::Failed(_) => "has failed",
+                    _ => continue,
+                };
+                if is_news {
+                    self.say(&format!(
+                        "{of}{} {what}",
+                        names.name(&vote.node).map_or_else(|| vote.node.short(), str::to_owned)
+                    ));
+                }
+            }
+        }
+        self.note_hold(parts);
+        if let Some(progress) = &self.bar {
+            progress.set_message(format!(
+                "{} {} of {}{left}",
+                bar(passed(last), last.members, 20),
+                passed(last),
+                last.members
+            ));
+        }
+    }
+
+    fn note_hold(&mut self, parts: &[&RolloutStatus]) {
+        let is_usual = |hold| {
+            matches!(
+                hold,
+                Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle | Hold::Ended
+            )
+        };
+        let Some(held) = parts.iter().find(|part| !is_usual(part.hold)) else { return self.hold = None };
+        let (_, since, is_said) =
+            self.hold.filter(|(hold, ..)| *hold == held.hold).unwrap_or((held.hold, Instant::now(), false));
+        let is_due = since.elapsed() >= HELD_NOTE_AFTER;
+        if is_due && !is_said {
+            let (why, id) = (describe_hold(held.hold), held.rollout.0.short());
+            self.say(&format!(
+                "it is held ({why}): `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
+            ));
+        }
+        self.hold = Some((held.hold, since, is_due));
+    }
+
+    /// Goes on a line, or is empty.
+    fn time_left(&mut self, rollout: &RolloutStatus) -> String {
+        let over = self.steps.iter().filter(|step| **step <= passed(rollout)).count();
+        let (before, since) = *self.step.get_or_insert((over, Instant::now()));
+        if over > before {
+            (self.step_time, self.step) =
+                (since.elapsed() / u32::try_from(over - before).unwrap_or(1), Some((over, Instant::now())));
+        }
+        let whole = self.step_time * u32::try_from(self.steps.len() - over).unwrap_or(0);
+        match whole.saturating_sub(self.step.map_or(Duration::ZERO, |(_, since)| since.elapsed())).as_secs() {
+            0 => String::new(),
+            seconds => format!("; about {} left", span(seconds.next_multiple_of(5) * 1000)),
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! A static site: `swell` itself serves a folder of the tree.
+
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use groundswell_proxy::folder::FOLDER_COMMAND;
+use groundswell_release::definition::{Definition, Runs};
+use groundswell_running::service::runner::Program;
+use groundswell_running::service::{OWN_BINARY, own_copy};
+
+use super::{Driver, Observer};
+use crate::error::WorkError;
+use crate::version::Version;
+
+pub(super) struct FolderServer {
+    pub(super) data: PathBuf,
+}
+
+#[async_trait]
+impl Driver for FolderServer {
+    fn handles(&self, definition: &Definition) -> bool {
+        matches!(definition.runs, Runs::Folder(_))
+    }
+
+    async fn program(&self, version: &Version, program: Program) -> Result<Program, WorkError> {
+        let Runs::Folder(folder) = &version.definition.runs else { return Ok(program) };
+        let words = [
+            own_copy(Path::new(OWN_BINARY), &self.data).await?,
+            FOLDER_COMMAND.into(),
+            program.slot.join(folder),
+        ];
+        Ok(Program { command: words.iter().map(|word| word.display().to_string()).collect(), ..program })
+    }
+}
+
+impl Observer for FolderServer {}

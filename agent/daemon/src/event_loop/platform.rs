@@ -1,0 +1,38 @@
+//! Finds out what a build must know of this machine.
+
+use std::time::Duration;
+
+use groundswell_api::calls::Platform;
+use groundswell_running::service::tool;
+use tokio::process::Command;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// Any member may ask, and each look starts three programs.
+const REMEMBERED_FOR: Duration = Duration::from_secs(2);
+
+pub(super) async fn find() -> Platform {
+    static LAST: Mutex<Option<(Instant, Platform)>> = Mutex::const_new(None);
+    let mut last = LAST.lock().await;
+    if let Some((_, platform)) = last.as_ref().filter(|(at, _)| at.elapsed() < REMEMBERED_FOR) {
+        return platform.clone();
+    }
+    let (glibc, python, node) = tokio::join!(
+        version("getconf", "GNU_LIBC_VERSION"),
+        version("python3", "--version"),
+        version("node", "--version")
+    );
+    let platform = Platform {
+        processor: rustix::system::uname().machine().to_string_lossy().into_owned(),
+        glibc: glibc.and_then(|version| version.split('.').nth(1)?.parse().ok()),
+        python: python.map(|version| version.split('.').take(2).collect::<Vec<_>>().join(".")),
+        node,
+    };
+    last.insert((Instant::now(), platform)).1.clone()
+}
+
+/// From the first digit of what it prints.
+async fn version(program: &str, argument: &str) -> Option<String> {
+    let printed = tool::output(Command::new(program).arg(argument), Duration::from_secs(10)).await.ok()?;
+    Some(printed[printed.find(|letter: char| letter.is_ascii_digit())?..].trim().to_owned())
+}

@@ -1,0 +1,60 @@
+//! `swell serve-folder`: the web server of a definition with `serve`. It runs behind the proxy, like any program.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use groundswell_http::Body;
+use groundswell_http::server::{Handler, Limits, serve};
+use groundswell_release::definition::PORT_VARIABLE;
+use hyper::header::{CACHE_CONTROL, HeaderValue, IF_MODIFIED_SINCE};
+use hyper::{Request, Response, StatusCode};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tower_http::services::{ServeDir, ServeFile};
+use tower_service::Service;
+
+/// The hidden subcommand of `swell` that must call [`run`].
+pub const FOLDER_COMMAND: &str = "serve-folder";
+const LIMITS: Limits =
+    Limits { connections: 16_384, buffer: 128 * 1024, head_time: Duration::from_secs(60), unread_time: None };
+
+/// Serves until a signal ends it.
+pub fn run(folder: &Path) -> io::Result<()> {
+    let port = std::env::var(PORT_VARIABLE).ok().and_then(|port| port.parse().ok());
+    let port: u16 = port.ok_or_else(|| io::Error::other("only the proxy starts this"))?;
+    let files = ServeDir::new(folder).precompressed_br().precompressed_gzip();
+    let files = files.not_found_service(ServeFile::new(folder.join("404.html")));
+    let handler = Handler::new(move |mut request: Request<_>| {
+        let mut files = files.clone();
+        // After a rollback the files are older than the client's copy, and still differ from it.
+        request.headers_mut().remove(IF_MODIFIED_SINCE);
+        async move {
+            if is_private(request.uri().path()) {
+                let mut response = Response::new(Body::empty());
+                *response.status_mut() = StatusCode::NOT_FOUND;
+                return response;
+            }
+            let Ok(mut response) = files.call(request).await;
+            response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+            response.map(Body::new)
+        }
+    });
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        serve(
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?,
+            LIMITS,
+            handler,
+            CancellationToken::new(),
+        )
+        .await;
+        Ok(())
+    })
+}
+
+/// The definition and hidden files, which are in the folder if that is the whole tree.
+fn is_private(path: &str) -> bool {
+    let path = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
+    path.split('/').any(|part| part == "component.toml" || part.starts_with('.') && part != ".well-known")
+}

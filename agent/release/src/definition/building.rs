@@ -1,0 +1,65 @@
+//! `[build]`: how `swell deploy` makes a release's files of a project, and where programs find their dependencies.
+
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use super::mistakes::{Mistake, broken, is_outside};
+
+/// In a release: Python's packages, a folder for each kind of machine.
+pub const PYTHON_PACKAGES: &str = ".packages";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Build {
+    /// For `sh`, in the project's folder. What it writes to `$SWELL_OUTPUT` goes into the release.
+    pub command: Option<String>,
+    /// What else goes into it. Default: the whole project, without what git ignores.
+    pub files: Option<Vec<PathBuf>>,
+    pub dependencies: Option<Dependencies>,
+    /// Packages besides the project's own, such as a server.
+    pub add: Vec<String>,
+}
+
+/// Whose packages are installed into the release.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Dependencies {
+    #[serde(alias = "pip")]
+    Python,
+    #[serde(alias = "npm")]
+    Node,
+}
+
+impl Build {
+    pub(super) fn bad_values(&self) -> Vec<Mistake> {
+        broken(&[
+            (
+                self.files.iter().flatten().any(|path| is_outside(path)),
+                "build.files",
+                "these must be inside the project",
+            ),
+            (!self.add.is_empty() && self.dependencies.is_none(), "build.add", "`add` needs `dependencies`"),
+            (self.add.iter().any(|name| name.starts_with('-')), "build.add", "write packages, not options"),
+        ])
+    }
+}
+
+impl Dependencies {
+    /// The variables by which programs find them in `slot`. `path` is the machine's `PATH`.
+    pub fn variables(self, slot: &Path, path: &str) -> Vec<(&'static str, String)> {
+        let inside = |folder: &str| slot.join(folder).display().to_string();
+        match self {
+            Self::Python => vec![
+                ("PATH", format!("{}/bin:{path}", inside(PYTHON_PACKAGES))),
+                ("PYTHONPATH", inside(PYTHON_PACKAGES)),
+                ("PYTHONUNBUFFERED", "1".to_owned()),
+                ("PYTHONDONTWRITEBYTECODE", "1".to_owned()),
+            ],
+            Self::Node => vec![
+                ("PATH", format!("{}:{path}", inside("node_modules/.bin"))),
+                ("NODE_ENV", "production".to_owned()),
+            ],
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! `swell init`, `swell deploy` and what follows them, on real agents that take any component.
+
+mod deploying;
+#[path = "../support/story.rs"]
+mod fixture;
+mod migrations;
+mod project;
+mod switches;

@@ -1,0 +1,32 @@
+"""A web server that knows nothing of the fleet: it opens $PORT, and ends at once on SIGTERM."""
+
+import os
+import pathlib
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+TEXT = pathlib.Path("text").read_text()
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    count = 0
+
+    def do_GET(self) -> None:
+        Handler.count += 1
+        fails = TEXT == "bad" and self.path == "/work" and Handler.count % 3 == 0
+        if fails:
+            print("the basket is None", flush=True)
+        settings = os.environ.get("SWELL_CONFIG_SETTINGS")
+        more = pathlib.Path(settings, "more.txt").read_text() if settings else ""
+        body = (TEXT + more + os.environ.get("SECRET", "")).encode()
+        self.send_response(500 if fails else 200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
+
+
+ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
