@@ -1,30 +1,12 @@
-# .gitlab-ci.yml: builds, signs and publishes on a tag like v1.2.0. Its variables: docs/automation.md.
-default:
+# .gitlab-ci.yml: deploys on a tag like v1.2.0. Its variables: docs/automation.md.
+deploy:
+  # One with the tools that the project's [build] needs.
   image: debian:stable
-
-.on-tag:
   rules:
     - if: $CI_COMMIT_TAG =~ /^v[0-9][0-9A-Za-z.+-]*$/
-
-# A job of its own, so that the build and its dependencies never see the keys.
-build:
-  extends: .on-tag
-  stage: build
-  script:
-    # Replace these with whatever puts the component's files in build/.
-    - apt-get update && apt-get install --yes make
-    - make build
-  artifacts:
-    paths: [build/]
-
-publish:
-  extends: .on-tag
-  stage: deploy
   environment: production
-  # Two releases built at once would get the same sequence number.
+  # Two releases built at once would be refused.
   resource_group: release
-  variables:
-    COMPONENT: web
   before_script:
     - apt-get update && apt-get install --yes --no-install-recommends ca-certificates curl openssh-client
   script:
@@ -44,7 +26,4 @@ publish:
       echo "$SWELL_SHA256  $work/swell" | sha256sum --check
       chmod +x "$work/swell"
 
-      "$work/swell" release build --component "$COMPONENT" --release-version="${CI_COMMIT_TAG#v}" \
-        --tree build --plan plan.toml --out "$work/release"
-      "$work/swell" release sign "$work/release" --key "$work/release.key"
-      "$work/swell" release publish "$work/release"
+      "$work/swell" deploy --yes --key "$work/release.key" --release-version="${CI_COMMIT_TAG#v}"

@@ -57,27 +57,25 @@ echo 'deploy ALL=(root) NOPASSWD: /usr/bin/swell' >/etc/sudoers.d/deploy
 ssh-keygen -q -t ed25519 -N '' -f ~runner/ssh.key
 install -D -m 644 ~runner/ssh.key.pub ~deploy/.ssh/authorized_keys
 echo "127.0.0.1 $(</etc/ssh/ssh_host_ed25519_key.pub)" >~runner/hosts
-install -D fleet/fleet.bundle ~runner/fleet/fleet.bundle
+fleet=$(swell status --json | json 'it["node"]["fleet"]')
 cp fleet/keys/release.key ~runner/
-yaml github.yaml 'it["jobs"]["publish"]["steps"][-1]["run"]' >~runner/github
-yaml gitlab.yaml 'it["publish"]["script"][0]' >~runner/gitlab
+yaml github.yaml 'it["jobs"]["deploy"]["steps"][-1]["run"]' >~runner/github
+yaml gitlab.yaml 'it["deploy"]["script"][0]' >~runner/gitlab
 cd ~runner
 chown -R runner .
 job() {
-    runuser -u runner -- env COMPONENT=web SWELL_AGENT=ssh://deploy@127.0.0.1 \
+    runuser -u runner -- env --chdir build SWELL_FLEET="$fleet" SWELL_AGENT=ssh://deploy@127.0.0.1 \
         SWELL_URL=$url/unpacked/usr/bin/swell SWELL_SHA256="$(checksum /usr/bin/swell)" "$@"
 }
 github() {
-    job GITHUB_REF_NAME="$1" KNOWN_HOSTS="$(<hosts)" SSH_KEY="$(<ssh.key)" RELEASE_KEY="$(<release.key)" bash -e github
+    job GITHUB_REF_NAME="$1" KNOWN_HOSTS="$(<hosts)" SSH_KEY="$(<ssh.key)" RELEASE_KEY="$(<release.key)" bash -e ../github
 }
-gitlab() { job CI_COMMIT_TAG="$1" KNOWN_HOSTS=hosts SSH_KEY=ssh.key RELEASE_KEY=release.key sh gitlab; }
-write_plan 1
-write_service 1.0.0 8080
-mkdir artifact
-tar -cf artifact/build.tar -C build .
+gitlab() { job CI_COMMIT_TAG="$1" KNOWN_HOSTS=../hosts SSH_KEY=../ssh.key RELEASE_KEY=../release.key sh ../gitlab; }
+write_service 1.0.0 8080 'name = "web"'
 quietly github v1.0.0
 eventually confirmed web 1.0.0
-write_service 1.1.0 8080
+write_service 1.1.0 8080 'name = "web"'
+chown runner build
 quietly gitlab v1.1.0
 eventually confirmed web 1.1.0
 
@@ -85,5 +83,5 @@ step "a tag stays text"
 for service in github gitlab; do
     # shellcheck disable=SC2016
     $service 'v2$(>ran)";>ran;"' &>/dev/null || true
-    [ ! -e ran ]
+    [ ! -e build/ran ]
 done
