@@ -165,7 +165,7 @@ async fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signe
     story.says(0, &format!("component task jobs count --machine {other}"), "1\n2\n3\n7\n");
     story.says(1, "component task jobs fail", "exit status: 1");
     story.says(6, "component task jobs cuont", "only count, fail");
-    story.says(6, "component task jobs count --key FLEET/keys/release.key", "operator");
+    story.says(3, "component task jobs count --key FLEET/keys/release.key", "operator");
     story.exits(0, &format!("component stop jobs --machine {other}"));
     until_listed("stopped").await;
     story.exits(0, &format!("component start jobs --machine {other}"));
