@@ -6,6 +6,7 @@
 mod agents;
 pub mod clock;
 mod component;
+mod component_notes;
 pub mod console;
 pub mod context;
 mod copies;

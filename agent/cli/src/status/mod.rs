@@ -27,7 +27,7 @@ use groundswell_units::formatting::{bar, bytes, count, thousandths, truncated_li
 use groundswell_web::feed::Snapshot;
 use groundswell_web::page::status_file;
 
-use crate::component::list::notes;
+use crate::component_notes::notes;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, table};
