@@ -19,7 +19,7 @@ use crate::activity::{Activity, Before};
 use crate::counting::{Counter, Outcome, Sending, Tap, refusal};
 use crate::model::{self, FORWARDED_FOR};
 use crate::shared::Proxy;
-use crate::upstream::Upstream;
+use crate::upstream::{BUFFER_MAX, Upstream};
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
@@ -121,7 +121,13 @@ impl Client {
 /// hyper has refused lengths that differ or are no numbers, and a last encoding that is not `chunked`.
 fn fault(request: &Request<Incoming>, before: &Before) -> Option<(StatusCode, &'static str)> {
     let mut encodings = request.headers().get_all(TRANSFER_ENCODING).iter().flat_map(words);
+    // hyper limits only a head that is still incomplete, and one read may bring a longer one whole.
+    let head_bytes: usize =
+        request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     Some(match () {
+        () if head_bytes > BUFFER_MAX => {
+            (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the headers exceed 64 KiB")
+        }
         () if before.names_length => {
             (StatusCode::BAD_REQUEST, "a request has Content-Length or Transfer-Encoding, not both")
         }
