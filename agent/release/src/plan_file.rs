@@ -360,7 +360,7 @@ mod tests {
         known.sort_unstable();
         assert_eq!(names, known);
         let shown = default_template();
-        let seldom_set = ["hold_permille", "stop_permille", "beacon_ms"];
+        let seldom_set = ["hold_permille", "stop_permille", "beacon_ms", "whole_waves"];
         for field in PLAN_FIELDS.into_iter().filter(|field| !seldom_set.contains(field)) {
             assert!(
                 shown.contains(&format!("{field} = ")) || shown.contains(&format!("[{field}")),

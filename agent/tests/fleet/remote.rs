@@ -27,7 +27,7 @@ fn output_is_for_the_keys_that_its_machine_names() {
     let fleet = Fleet::of(&["a", "b"]);
     fleet.release_web("1", "echo $STATE_DIRECTORY", "");
     fleet.until_prints("logs web --on B @a", "/b/data/state/web");
-    fleet.fails("logs db --on b @a", 4, "db is not in");
+    fleet.fails("logs db --on b @a", 4, "does not have db");
     fleet.fails("logs web --on b --key fleet/keys/release.key @a", 6, "log_readers");
     fleet.edit("b", "operator", fleet.read("fleet/keys/release.key").split_whitespace().last().unwrap());
     fleet.ok("reload @b");
