@@ -151,6 +151,8 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
         plan.is_measured()
             || has_gates
             || is_tied
+            || plan.whole_waves
+            || plan.enough.is_some()
             || !plan.lane.is_normal()
             || !release.select.is_everybody()
             || !release.needs_agent.is_first()
