@@ -97,8 +97,10 @@ pub fn read_text(path: &Path) -> Result<String, Problem> {
 
 /// Whether the file is TOML with none of a definition's keys, as another tool's may be.
 pub fn is_foreign(path: &Path) -> bool {
-    let table = read_text(path).ok().and_then(|text| text.parse::<toml::Table>().ok());
-    table.is_some_and(|table| !table.keys().any(|key| file::is_first_key(key)))
+    let Ok(text) = read_text(path) else { return false };
+    // The later keys are common words, so they count only in a valid definition that does something.
+    let acts = Definition::parse_for(&text, None).is_ok_and(|one| one.is_removal() || one.has_process());
+    !acts && text.parse::<toml::Table>().is_ok_and(|table| !table.keys().any(|key| file::is_first_key(key)))
 }
 
 fn unusable(path: &Path, why: String) -> Problem {
