@@ -151,13 +151,12 @@ impl ComponentStatus {
         let overview = self.overview.as_ref().map(|overview| overview.borrow().clone()).unwrap_or_default();
         let state = match (&self.stopped, overview.status().state) {
             _ if self.is_switching => ComponentState::Switching,
-            _ if self.is_removed => ComponentState::Empty,
             (Some(StoppedBy::Operator), _) => ComponentState::Stopped,
             (Some(StoppedBy::Healing { .. }), _) => ComponentState::Failed,
             (_, ServiceState::Running) => ComponentState::Running,
             (_, ServiceState::Stopped) if !overview.instances.is_empty() => ComponentState::Stopped,
             _ if self.blocked_by.is_some() || !self.is_open => ComponentState::Waiting,
-            _ if self.version.is_none() => ComponentState::Empty,
+            _ if self.version.is_none() || self.is_removed => ComponentState::Empty,
             _ if self.has_process => ComponentState::Waiting,
             _ => ComponentState::Installed,
         };
