@@ -112,7 +112,7 @@ impl OneOffs {
         self.names.retain(|running| *running != name);
         match &outcome {
             Ok(took) => {
-                installed.note(ServiceStep::Hook, format!("{name} took {:.1} s", took.as_secs_f64())).await
+                installed.note(ServiceStep::Hook, format!("{name} took {:.1} s", took.as_secs_f64())).await;
             }
             Err(error) => {
                 installed.outbox().show(|status| &mut status.last_lines, error.last_lines().to_vec());

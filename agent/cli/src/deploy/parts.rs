@@ -193,7 +193,7 @@ impl<'a> Parts<'a> {
         if let Some(old) = old.as_ref().filter(|old| old.tree != new) {
             let folder = session.path("before");
             match old.write(&folder, Some((tree, &new)), &|done| {
-                progress.set_bytes("fetching the version before", done, None)
+                progress.set_bytes("fetching the version before", done, None);
             }) {
                 Ok(()) => args.from.push(folder),
                 Err(error) => self.warnings.push(format!("it has no delta from the version before: {error}")),

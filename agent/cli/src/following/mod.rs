@@ -141,7 +141,8 @@ pub(crate) fn follow(
                 }
             }
             (Err(_), _) => {
-                daemon = context.reconnector()().and_then(|client| Daemon::new(client).ok()).unwrap_or(daemon)
+                daemon =
+                    context.reconnector()().and_then(|client| Daemon::new(client).ok()).unwrap_or(daemon);
             }
         }
         if seen_at.elapsed() >= ABSENCE_MAX {

@@ -87,7 +87,7 @@ impl Project {
                 made.warnings.extend(python::install(&self.folder, &build.add, platforms, tree, &tools)?);
             }
             Some(Dependencies::Node) => {
-                made.warnings.extend(node::install(&build.add, platforms, tree, &tools)?)
+                made.warnings.extend(node::install(&build.add, platforms, tree, &tools)?);
             }
             None if platforms.iter().any(|one| one.processor != platforms[0].processor) => {
                 made.warnings.push(format!(

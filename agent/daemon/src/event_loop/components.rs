@@ -131,7 +131,7 @@ impl Components {
         let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
         let (status, demand) = (watch::Sender::<ComponentStatus>::default(), watch::Sender::default());
         status.send_modify(|status| {
-            (status.jobs, status.demand) = (Some(jobs.downgrade()), Some(demand.subscribe()))
+            (status.jobs, status.demand) = (Some(jobs.downgrade()), Some(demand.subscribe()));
         });
         self.host.statuses.add(config.name.clone(), status.subscribe());
         let setup = Setup {

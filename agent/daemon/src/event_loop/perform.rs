@@ -74,7 +74,7 @@ impl Agent {
                 Effect::RunCheck { .. } | Effect::Migrate { .. } if self.is_drill => {}
                 // The core asks again.
                 Effect::Migrate { rollout, component, .. } => {
-                    drop(self.migrations.try_send((rollout, component)))
+                    drop(self.migrations.try_send((rollout, component)));
                 }
                 Effect::RunCheck { rollout, component, tree, check } => {
                     self.components.check(&component, CheckRequest { rollout, tree, check });

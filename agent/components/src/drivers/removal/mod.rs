@@ -40,7 +40,7 @@ impl Driver for Removal {
             };
             match blocking(purge).await.map_err(io::Error::other).flatten() {
                 Ok(()) => {
-                    site.note(ServiceStep::Command, "its state and snapshots were deleted".to_owned()).await
+                    site.note(ServiceStep::Command, "its state and snapshots were deleted".to_owned()).await;
                 }
                 Err(error) => site.warn(format!("its state was not deleted: {error}")).await,
             }
