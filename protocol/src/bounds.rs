@@ -17,6 +17,10 @@ pub const MESSAGE_MAX: usize = CENSUS_MAX + FRAME_MAX;
 pub const MEMBERS_MAX: usize = 105_000;
 /// Distinct zones, rings or classes in a census.
 pub const LABELS_MAX: usize = 4_096;
+/// Own labels of one machine.
+pub const OWN_LABELS_MAX: usize = 32;
+/// Own labels in an audience. Comparing audiences tries all their combinations.
+pub const AUDIENCE_LABELS_MAX: usize = 8;
 /// Deltas in one chain. Each bridges a skipped version and adds work.
 pub const DELTA_CHAIN_MAX: usize = 4;
 /// Rollouts for one audience that are kept beside the newest that is done.

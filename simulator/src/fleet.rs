@@ -14,6 +14,7 @@ use groundswell_protocol::search::index_of;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::command::{Command, Instruction};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::left_out::LeftOut;
@@ -280,6 +281,7 @@ impl Fleet {
             definition: None,
             rolls_back: false,
             migrates: false,
+            labelled: None,
             uses: spec.uses.clone(),
             bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
         };
@@ -400,5 +402,6 @@ fn enrolment(labels: &Group, key: &KeyPair) -> Enrolment {
         ring: labels.ring.clone(),
         class: labels.class.clone(),
         elector: labels.elector,
+        description: Description::default(),
     }
 }

@@ -165,7 +165,8 @@ impl Client {
 
     /// The policy chain and the newest census as the agent knows them. Read, not verified.
     pub async fn trust(&self) -> Result<Vec<SignedFact>, ClientError> {
-        let bytes = self.bytes(request(Method::GET, "/v1/trust", Body::empty()), BUNDLE_MAX).await?;
+        let bytes =
+            self.bytes(request(Method::GET, "/v1/trust?inventory", Body::empty()), BUNDLE_MAX).await?;
         decode_facts(&bytes).map_err(|why| ClientError::invalid_response(format!("the fleet bundle: {why}")))
     }
 

@@ -16,7 +16,7 @@
 //! | `GET /v1/components/{name}/diff?from=&to=&path=&stat=` | [`VersionDiff`](crate::diff::VersionDiff) |
 //! | `GET /v1/components/{name}/logs?lines=&follow=` | one [`LogItem`](crate::logs::LogItem) a line |
 //! | `POST /v1/clean` with a [`CleanRequest`](crate::versions::CleanRequest) | [`CleanReport`](crate::versions::CleanReport) |
-//! | `GET /v1/trust` | a fleet bundle |
+//! | `GET /v1/trust[?inventory]` | a fleet bundle; on request with the inventory at its end |
 //! | `POST /v1/blobs/missing` with a [`DigestList`] | [`MissingAnswer`] |
 //! | `PUT /v1/blobs/{64 hex digits}` with `Content-Length` | 204; 422 if the digest differs, 507 if the disk is full |
 //! | `POST /v1/blobs` with up to 8,192 blobs in 16 MiB, as `batch.rs` writes them | the same, for all together |

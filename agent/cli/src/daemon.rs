@@ -15,6 +15,7 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::NamedBlob;
 use groundswell_release::problem::Problem;
@@ -136,13 +137,21 @@ impl Daemon {
         Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
-    /// Submits the policies and census that the agent lacks.
+    /// Submits the policies, census and inventory that the agent lacks.
     pub(crate) fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), CliError> {
         let known = self.runtime.block_on(self.client.trust())?;
-        for fact in bundle.facts() {
-            if known.iter().all(|known| known.body != fact.body) {
-                self.submit_fact(&fact)?;
-            }
+        let is_new = |fact: &SignedFact| known.iter().all(|known| known.body != fact.body);
+        for fact in bundle.facts().into_iter().filter(is_new) {
+            self.submit_fact(&fact)?;
+        }
+        // It goes to the fleet with the next change that a later agent takes.
+        let is_old = || {
+            self.status().is_ok_and(|status| {
+                status.version.parse().is_ok_and(|runs: AgentVersion| runs < AgentVersion::DEPLOY)
+            })
+        };
+        if let Some((_, fact)) = bundle.inventory().filter(|(_, fact)| is_new(&fact.signed) && !is_old()) {
+            self.submit_fact(&fact.signed)?;
         }
         Ok(())
     }

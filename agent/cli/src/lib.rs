@@ -19,6 +19,7 @@ mod history;
 mod identity;
 mod incident;
 mod init;
+pub mod labels;
 mod maintenance;
 pub mod members;
 pub mod new_file;

@@ -9,6 +9,8 @@ use groundswell_units::parse;
 
 const DAY_S: u64 = 86_400;
 
+use crate::labels::{LabelKey, parse_label};
+
 /// The machines that a release is for.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct AudienceArgs {
@@ -21,15 +23,42 @@ pub(crate) struct AudienceArgs {
     /// Only for the machines of this class; may be repeated
     #[arg(long, value_name = "CLASS")]
     class: Vec<String>,
+    /// Only for the machines with this label of your own; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_selected)]
+    label: Vec<(LabelKey, String)>,
+}
+
+fn parse_selected(text: &str) -> Result<(LabelKey, String), String> {
+    let (key, value) = text.split_once('=').ok_or("write a label like team=shop")?;
+    Ok((key.parse()?, parse_label(value)?))
 }
 
 impl AudienceArgs {
     pub(crate) fn of(select: Select) -> Self {
-        Self { zone: select.zones, ring: select.rings, class: select.classes }
+        let own = |(key, values): (String, Vec<String>)| {
+            values.into_iter().map(move |value| (LabelKey::Own(key.clone()), value))
+        };
+        let label = select.labels.into_iter().flat_map(own).collect();
+        Self { zone: select.zones, ring: select.rings, class: select.classes, label }
     }
 
     pub(crate) fn select(&self) -> Select {
-        Select { zones: self.zone.clone(), rings: self.ring.clone(), classes: self.class.clone() }
+        let mut select = Select {
+            zones: self.zone.clone(),
+            rings: self.ring.clone(),
+            classes: self.class.clone(),
+            ..Select::default()
+        };
+        for (key, value) in self.label.iter().cloned() {
+            match key {
+                LabelKey::Zone => &mut select.zones,
+                LabelKey::Ring => &mut select.rings,
+                LabelKey::Class => &mut select.classes,
+                LabelKey::Own(key) => select.labels.entry(key).or_default(),
+            }
+            .push(value);
+        }
+        select
     }
 }
 

@@ -16,7 +16,7 @@ use crate::failure::{CliError, Code};
 use crate::members::{Named, find, members_of};
 
 pub(crate) fn find_member(text: &str, status: &Status, context: &Context) -> Result<Named, CliError> {
-    let admitted = Admitted::read(&context.directory)?;
+    let admitted = Admitted::read(&context.directory)?.with_names_in(status);
     Ok(find(text, members_of(status).into_iter().map(|node| Named::of(node, &admitted)), "member")?)
 }
 

@@ -117,6 +117,7 @@ impl fmt::Display for Timetable {
 #[cfg(test)]
 mod tests {
     use groundswell_protocol::identity::PublicKey;
+    use groundswell_protocol::trust::inventory::Description;
     use groundswell_protocol::trust::schedule::Window;
     use jiff::Timestamp;
     use jiff::tz::TimeZone;
@@ -199,6 +200,7 @@ mod tests {
             ring: String::new(),
             class: String::new(),
             elector: true,
+            description: Description::default(),
         };
         let members: Vec<Enrolment> = (0..6).map(member).collect();
         let minutes = |number| {

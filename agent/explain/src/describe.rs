@@ -298,6 +298,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Refused { .. }
         | Event::Policy { .. }
         | Event::Census { .. }
+        | Event::Inventory { .. }
         | Event::Conflict { .. }
         | Event::Cloned
         | Event::Switched { .. }
@@ -331,6 +332,9 @@ pub fn describe_event(event: &Event) -> String {
             )
         }
         Event::Policy { version } => format!("Policy {version} is active."),
+        Event::Inventory { version } => {
+            format!("Inventory {version} gives the machines their names and own labels.")
+        }
         Event::Census { version, members } => {
             format!("Census {version} is active: {}.", count(*members, "member"))
         }

@@ -76,6 +76,9 @@ pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording)
     if rollout.ending.is_some() {
         lines.push(advice_after_ending(status, rollout));
     } else {
+        lines.extend(rollout.awaits_migration().then(|| {
+            "No machine switches before its migration has ended; `swell component list` shows it on the one that runs it.".to_owned()
+        }));
         lines.extend(causes::not_begun(status, rollout, wording).filter(|_| reason.is_none()));
         lines.extend(causes::doubt(rollout));
         lines.extend(causes::shut_down(rollout));

@@ -26,7 +26,7 @@ impl Wording {
     /// Goes by the fleet's time while the agent compares clocks.
     pub fn of(status: &Status) -> Self {
         let now = status.clock.now.unwrap_or_else(unix_seconds);
-        Self { now, zone: TimeZone::system(), names: Admitted::default() }
+        Self { now, zone: TimeZone::system(), names: Admitted::default().with_names_in(status) }
     }
 
     /// `Mon 2027-01-04 09:00 CET`.

@@ -5,10 +5,21 @@ use groundswell_protocol::node::record::{Ending, SlotRecord};
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::census::{Census, Enrolment, Member};
 use groundswell_protocol::trust::left_out::LeftOut;
-use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
 
-/// How many members a release targets.
+/// The first agent that understands the audience.
+pub fn min_agent(audience: &Select) -> AgentVersion {
+    if audience.labels.is_empty() { AgentVersion::FIRST } else { AgentVersion::DEPLOY }
+}
+
+/// How many members its rollout has. `census` is the one that it pins.
+pub fn members_of_release(census: &Census, manifest: &Manifest) -> u32 {
+    manifest.members(census).count().try_into().unwrap_or(u32::MAX)
+}
+
+/// How many members a release would target.
 pub fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
     let takes_part =
         |(index, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*index);
@@ -25,6 +36,7 @@ pub fn describe(audience: &Select) -> String {
     let named = lists.into_iter().filter(|(_, labels)| !labels.is_empty());
     let parts: Vec<String> = named
         .map(|(names, labels)| format!("{} {}", names[usize::from(labels.len() > 1)], labels.join(", ")))
+        .chain(audience.labels.iter().map(|(key, values)| format!("label {key}={}", values.join(" or "))))
         .collect();
     if parts.is_empty() { "all machines".to_owned() } else { parts.join(" and ") }
 }
@@ -38,7 +50,11 @@ pub fn suffix(audience: &Select) -> String {
 pub fn options(audience: &Select) -> String {
     let lists = [("zone", &audience.zones), ("ring", &audience.rings), ("class", &audience.classes)];
     let each = lists.into_iter().flat_map(|(name, labels)| labels.iter().map(move |label| (name, label)));
-    each.map(|(name, label)| [" --", name, " ", label].concat()).collect()
+    let own = audience
+        .labels
+        .iter()
+        .flat_map(|(key, values)| values.iter().map(move |value| format!(" --label {key}={value}")));
+    each.map(|(name, label)| [" --", name, " ", label].concat()).chain(own).collect()
 }
 
 /// The members in an audience.

@@ -18,6 +18,7 @@ use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::UnixSeconds;
+use groundswell_protocol::trust::audience::Labelled;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{
     ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement, Select,
@@ -27,7 +28,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
-use crate::audiences::members_of;
+use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
 use crate::definition::{Definition, DefinitionSource, check_ring_programs};
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
@@ -218,13 +219,15 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         needs_agent: request
             .needs_agent
             .max(min_agent_version(new.has_private()))
-            .max(min_agent_for(definition, &request.plan)),
+            .max(min_agent_for(definition, &request.plan))
+            .max(audiences::min_agent(&request.select)),
         left_out,
         definition: request.definition.map(|source| source.text.clone()),
         rolls_back: false,
         migrates: definition.is_some_and(Definition::migrates),
         uses: request.definition.map(|source| used_components(&source.definition)).unwrap_or_default(),
         bundle: None,
+        labelled: Labelled::of(&request.select, members),
     };
     write_documents(&paths, request, manifest, census, &earlier)?;
     pending.finish()?;
@@ -259,9 +262,10 @@ fn check_selection_not_empty(request: &BuildRequest<'_>, left_out: &LeftOut) -> 
     Err(Problem::refused(
         "cannot build the release",
         format!(
-            "none of the {} nodes of census {} is in the zones, rings and classes chosen",
+            "none of the {} nodes of census {} is in {}",
             census.members.len(),
-            census.version
+            census.version,
+            audiences::describe(&request.select)
         ),
         "see the nodes' labels with `swell fleet show`",
     ))

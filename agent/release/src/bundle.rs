@@ -8,15 +8,19 @@
 //! A [`FleetBundle`] is always verified. The first policy defines the fleet and is signed by its own root role. Each later
 //! one meets both the previous and its own root threshold (The Update Framework 1.0.33, section 5.3.4). The census is
 //! signed by the enrol role of the policy that it names. A bundle contains no secrets.
+//!
+//! Older programs must read the file, so the inventory has one of its own: `fleet.inventory` beside `fleet.bundle`, in the
+//! same form.
 
 use std::cmp::Ordering;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use groundswell_protocol::bounds::POLICIES_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BadFact, Fact, SignedFact, Statement};
 use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::inventory::Inventory;
 use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
 use groundswell_protocol::wire::codec;
 
@@ -24,8 +28,8 @@ use crate::disk::{read_bounded, write_atomic};
 use crate::problem::Problem;
 
 pub const BUNDLE_MAGIC: &[u8] = b"GSWBUNDLE1\n";
-/// In bytes. Fits the largest census and a long policy chain.
-pub const BUNDLE_MAX: usize = 8 << 20;
+/// In bytes. Fits the largest census and inventory, and a long policy chain.
+pub const BUNDLE_MAX: usize = 12 << 20;
 const MODE: u32 = 0o644;
 
 /// Encodes facts as a bundle without verifying them.
@@ -47,7 +51,9 @@ pub fn decode_facts(bytes: &[u8]) -> Result<Vec<SignedFact>, String> {
 pub struct FleetBundle {
     fleet: FleetId,
     policies: Vec<(Arc<Policy>, Fact)>,
+    /// Joined with the inventory.
     census: Option<(Arc<Census>, Fact)>,
+    inventory: Option<(Arc<Inventory>, Fact)>,
 }
 
 impl FleetBundle {
@@ -60,7 +66,7 @@ impl FleetBundle {
         Self::verify(vec![first.signed], fleet)
     }
 
-    /// Verifies untrusted documents: policies in order from version 1, then at most one census.
+    /// Verifies untrusted documents: policies in order from version 1, then at most one census, and an inventory.
     pub fn from_facts(facts: Vec<SignedFact>) -> Result<Self, String> {
         let first = facts.first().ok_or("it is empty")?;
         let (named, statement) = Fact::read_body(&first.body, None).map_err(|why| why.to_string())?;
@@ -73,7 +79,7 @@ impl FleetBundle {
     }
 
     fn verify(facts: Vec<SignedFact>, fleet: FleetId) -> Result<Self, String> {
-        let mut bundle = Self { fleet, policies: Vec::new(), census: None };
+        let mut bundle = Self { fleet, policies: Vec::new(), census: None, inventory: None };
         for signed in facts {
             let fact = Fact::read(fleet, signed).map_err(|why| why.to_string())?;
             bundle.add(fact)?;
@@ -81,7 +87,7 @@ impl FleetBundle {
         if bundle.policies.is_empty() { Err("it has no policy".to_owned()) } else { Ok(bundle) }
     }
 
-    /// Adds the next policy or a newer census. On error the bundle is unchanged.
+    /// Adds the next policy, a newer census, or an inventory, which counts if it is newer. On error the bundle is unchanged.
     pub fn add(&mut self, fact: Fact) -> Result<(), String> {
         match &fact.statement {
             Statement::Policy(policy) => {
@@ -92,11 +98,48 @@ impl FleetBundle {
             Statement::Census(census) => {
                 let census = census.clone();
                 self.check_census(&census, &fact)?;
-                self.census = Some((census, fact));
+                self.census = Some((census.joined(self.inventory().map(|(one, _)| one)), fact));
+            }
+            Statement::Inventory(inventory) => {
+                let inventory = Arc::clone(inventory);
+                self.add_inventory(inventory, fact)?;
             }
             _ => return Err("it holds a document that is neither a policy nor a census".to_owned()),
         }
         Ok(())
+    }
+
+    fn add_inventory(&mut self, inventory: Arc<Inventory>, fact: Fact) -> Result<(), String> {
+        let Inventory { policy, version, .. } = *inventory;
+        if !self.policy(policy).is_some_and(|named| fact.role_signed(named.role(RoleName::Enrol))) {
+            return Err(format!("inventory {version} is not signed by the enrol keys of policy {policy}"));
+        }
+        // As the agents choose.
+        if self
+            .inventory()
+            .is_none_or(|(_, own)| (own.rank, &own.signed.body) < (fact.rank, &fact.signed.body))
+        {
+            self.census = self.census.take().map(|(census, fact)| (census.joined(Some(&inventory)), fact));
+            self.inventory = Some((inventory, fact));
+        }
+        Ok(())
+    }
+
+    pub fn inventory(&self) -> Option<&(Arc<Inventory>, Fact)> {
+        self.inventory.as_ref()
+    }
+
+    /// The bytes of the inventory's file.
+    pub fn encode_inventory(&self) -> Option<Vec<u8>> {
+        self.inventory().map(|(_, fact)| encode_facts(std::slice::from_ref(&fact.signed)))
+    }
+
+    /// Verifies untrusted bytes of [`Self::encode_inventory`].
+    pub fn with_inventory(mut self, bytes: &[u8]) -> Result<Self, String> {
+        for signed in decode_facts(bytes)? {
+            self.add(Fact::read(self.fleet, signed).map_err(|why| why.to_string())?)?;
+        }
+        Ok(self)
     }
 
     fn check_policy(&self, policy: &Policy, fact: &Fact) -> Result<(), String> {
@@ -193,7 +236,7 @@ impl FleetBundle {
         self.census.as_ref().map(|(_, fact)| fact)
     }
 
-    /// All documents in the order in which they can be accepted.
+    /// The policies and the census, in the order in which they can be accepted.
     pub fn facts(&self) -> Vec<SignedFact> {
         let policies = self.policies.iter().map(|(_, fact)| fact.signed.clone());
         policies.chain(self.census.iter().map(|(_, fact)| fact.signed.clone())).collect()
@@ -211,12 +254,20 @@ impl FleetBundle {
     /// Reads and verifies a bundle's file.
     pub fn read(path: &Path) -> Result<Self, Problem> {
         let bytes = read_bounded(path, BUNDLE_MAX)?;
-        Self::decode(&bytes).map_err(|why| {
+        let bundle = Self::decode(&bytes).map_err(|why| {
             Problem::bad_input(
                 format!("cannot use the fleet bundle {}", path.display()),
                 why,
                 "copy the bundle again from where `swell fleet` wrote it",
             )
+        })?;
+        let path = inventory_beside(path);
+        if !path.exists() {
+            return Ok(bundle);
+        }
+        bundle.with_inventory(&read_bounded(&path, BUNDLE_MAX)?).map_err(|why| {
+            let todo = "delete it, and fetch the fleet's with `swell fleet sync`";
+            Problem::bad_input(format!("cannot use {}", path.display()), why, todo)
         })
     }
 
@@ -251,7 +302,8 @@ impl FleetBundle {
                 "shorten labels, or create a second fleet",
             ));
         }
-        write_atomic(path, &bytes, MODE)
+        write_atomic(path, &bytes, MODE)?;
+        self.encode_inventory().map_or(Ok(()), |bytes| write_atomic(&inventory_beside(path), &bytes, MODE))
     }
 
     /// Merges two bundles of one fleet. Fails if they have different documents for the same version.
@@ -277,8 +329,15 @@ impl FleetBundle {
         {
             newer.add(fact.clone())?;
         }
+        if let Some((_, fact)) = other.inventory() {
+            newer.add(fact.clone())?;
+        }
         Ok(newer)
     }
+}
+
+pub(crate) fn inventory_beside(bundle: &Path) -> PathBuf {
+    bundle.with_extension("inventory")
 }
 
 /// Orders by policy first, so that rotating out a stolen enrol key supersedes any census version it signed.

@@ -1,4 +1,4 @@
-//! Enrols and retires nodes by signing a new census into the bundle.
+//! Enrols and retires nodes by signing a new census and inventory into the bundle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
 
 use crate::bundle::FleetBundle;
+use crate::inventory::{self, Rivals};
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
 use crate::restores::version_after_restore;
@@ -71,7 +72,7 @@ pub fn enrol<S: Signer>(
     }
     let mut enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
     enrolments.extend_from_slice(nodes);
-    replace_census(bundle, &enrolments, needs, false, signers)
+    replace_members(bundle, &enrolments, needs, false, signers)
 }
 
 /// Removes `nodes` from the census, after which links to them are refused.
@@ -105,7 +106,7 @@ pub fn retire<S: Signer>(
     if staying.is_empty() {
         return Err(Problem::refused(what, "nobody would be left in the fleet", "enrol another node first"));
     }
-    replace_census(bundle, &staying, needs, false, signers)
+    replace_members(bundle, &staying, needs, false, signers)
 }
 
 /// Enrols and retires in one census, for the same minimum agent version. `may_be_behind`: the bundle comes from
@@ -121,7 +122,7 @@ pub fn exchange<S: Signer>(
         bundle.census().map(|census| (census.enrolments(), census.needs_agent)).unwrap_or_default();
     nodes.retain(|node| !leaving.contains(&node.node));
     nodes.extend_from_slice(coming);
-    replace_census(bundle, &nodes, needs, may_be_behind, signers)
+    replace_members(bundle, &nodes, needs, may_be_behind, signers)
 }
 
 /// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
@@ -129,7 +130,7 @@ pub fn renew<S: Signer>(bundle: &mut FleetBundle, signers: &[S]) -> Result<bool,
     let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {
         return Ok(false);
     };
-    replace_census(bundle, &census.enrolments(), census.needs_agent, false, signers)?;
+    replace_members(bundle, &census.enrolments(), census.needs_agent, false, signers)?;
     Ok(true)
 }
 
@@ -138,13 +139,31 @@ fn has_valid_signers(bundle: &FleetBundle) -> bool {
     bundle.census_fact().is_some_and(|fact| fact.role_signed(role))
 }
 
-fn replace_census<S: Signer>(
+fn replace_members<S: Signer>(
     bundle: &mut FleetBundle,
     nodes: &[Enrolment],
     needs_agent: AgentVersion,
     may_be_behind: bool,
     signers: &[S],
 ) -> Result<CensusChange, Problem> {
+    let before = bundle.census().cloned();
+    let rivals =
+        Rivals { may_be_later: may_be_behind, may_be_forged: before.is_some() && !has_valid_signers(bundle) };
+    let inventory = inventory::sign_next(bundle, nodes, rivals, signers)?;
+    replace_census(bundle, nodes, needs_agent, may_be_behind, signers)?;
+    if let Some(fact) = inventory {
+        bundle.add(fact).expect("BUG: the bundle's own enrol role has signed it");
+    }
+    Ok(bundle.census().map(|after| CensusChange::between(before.as_deref(), after)).unwrap_or_default())
+}
+
+fn replace_census<S: Signer>(
+    bundle: &mut FleetBundle,
+    nodes: &[Enrolment],
+    needs_agent: AgentVersion,
+    may_be_behind: bool,
+    signers: &[S],
+) -> Result<(), Problem> {
     let what = "cannot sign the new census";
     let policy = bundle.newest_policy().clone();
     let (version, previous) = match (bundle.census(), bundle.census_fact()) {
@@ -156,10 +175,13 @@ fn replace_census<S: Signer>(
         _ => (FIRST_VERSION, Digest([0; 32])),
     };
     let census = Census { needs_agent, ..Census::new(version, policy.version, previous, nodes) };
-    let change = CensusChange::between(bundle.census().map(Arc::as_ref), &census);
-    let is_same = bundle.census().is_some_and(|before| before.needs_agent == needs_agent);
-    if change.is_empty() && is_same && has_valid_signers(bundle) {
-        return Ok(change);
+    let is_same = bundle.census().is_some_and(|before| {
+        (before.needs_agent, &before.members) == (needs_agent, &census.members)
+            && [&before.zones, &before.rings, &before.classes]
+                == [&census.zones, &census.rings, &census.classes]
+    });
+    if is_same && has_valid_signers(bundle) {
+        return Ok(());
     }
     if !census.is_valid() {
         return Err(Problem::refused(
@@ -179,10 +201,7 @@ fn replace_census<S: Signer>(
             "use fewer and shorter labels, or create a second fleet",
         ));
     }
-    bundle
-        .add(fact)
-        .map_err(|why| Problem::refused(what, why, "get the newest fleet bundle and try again"))?;
-    Ok(change)
+    bundle.add(fact).map_err(|why| Problem::refused(what, why, "get the newest fleet bundle and try again"))
 }
 
 const FIRST_VERSION: u32 = 1;

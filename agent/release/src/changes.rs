@@ -62,6 +62,7 @@ pub fn describe_selection(select: &Select) -> String {
             .into_iter()
             .filter(|(_, labels)| !labels.is_empty())
             .map(|(name, labels)| format!("{name} {}", labels.join(", ")))
+            .chain(select.labels.iter().map(|(key, values)| format!("label {key}={}", values.join(" or "))))
             .collect();
     if parts.is_empty() { "all nodes of the census".to_owned() } else { parts.join("; ") }
 }

@@ -28,6 +28,7 @@ mod fields;
 pub mod files;
 pub mod fleet;
 pub mod ignoring;
+mod inventory;
 pub mod joining;
 pub mod keys;
 pub mod lanes;

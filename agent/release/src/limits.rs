@@ -16,7 +16,7 @@ use groundswell_protocol::trust::policy::Policy;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use toml::Table;
 
-use crate::audiences::members_of;
+use crate::audiences::members_of_release;
 use crate::definition::{Definition, Ready};
 use crate::disk::read_bounded;
 use crate::fields::check_fields;
@@ -145,7 +145,7 @@ pub(crate) fn check_approvers(policy: &Policy, what: &str) -> Result<(), Problem
 
 /// Checks a release against the policy's limits. Jurors never open a release that violates them.
 pub fn check(policy: &Policy, manifest: &Manifest, census: &Census, what: &str) -> Result<(), Problem> {
-    let members = members_of(census, &manifest.select, &manifest.left_out);
+    let members = members_of_release(census, manifest);
     check_plan(policy, manifest.kind, &manifest.plan, members, what)?;
     let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
     check_contents(policy, definition.as_ref(), &manifest.plan, what)

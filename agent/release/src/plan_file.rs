@@ -28,8 +28,8 @@ use crate::text;
 
 pub use estimate::{estimate, fitting_expiry};
 pub use fleet::{
-    Fleet, boot_warnings, default_boot_plan, default_deploy_plan, default_plan, default_settings_plan,
-    lengthen_trial_for_probe,
+    Fleet, boot_warnings, default_boot_plan, default_deploy_plan, default_plan, default_removal_plan,
+    default_settings_plan, lengthen_trial_for_probe,
 };
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;

@@ -19,7 +19,7 @@ use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
 use groundswell_protocol::trust::schedule::TimeZone;
 use serde::Serialize;
 
-use crate::audiences::members_of;
+use crate::audiences::members_of_release;
 use crate::bundle::FleetBundle;
 use crate::census::CensusChange;
 use crate::changes::Changes;
@@ -238,7 +238,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds
     let policy = policy_of(release, bundle)?;
     let signatures = SignatureReview::of(release, policy, bundle.newest_policy());
     let pinned = pinned_census(release, bundle)?;
-    let members = pinned.as_ref().map(|census| members_of(census, &manifest.select, &manifest.left_out));
+    let members = pinned.as_ref().map(|census| members_of_release(census, manifest));
     let targets = pinned.as_ref().map(|census| Roster::draw(release.rollout(), manifest, census).targets);
     let targets = targets.unwrap_or_default();
     let before = release.manifest_before().and_then(|signed| PastRelease::of(signed, bundle));
@@ -300,7 +300,7 @@ fn pinned_census(release: &ReleaseDirectory, bundle: &FleetBundle) -> Result<Opt
             "do not sign this release; get the newest fleet bundle, or ask who built it",
         )
     })?;
-    Ok(Some(census.clone()))
+    Ok(Some(census.joined(bundle.inventory().map(|(inventory, _)| inventory))))
 }
 
 fn census_review(
@@ -319,6 +319,7 @@ fn census_review(
     });
     // Prefer the signer's own census, because the builder chose the one shipped with the release.
     let other = bundle.census().filter(|census| census.as_ref() != pinned).cloned().or(before);
+    let other = other.map(|census| census.joined(pinned.inventory.as_ref()));
     let change = other.map(|other| {
         let CensusChange { added, changed, removed } = CensusChange::between(Some(&other), pinned);
         CensusComparison { from_version: other.version, added, changed, removed }

@@ -17,6 +17,7 @@ use groundswell_protocol::node::status::{
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::rollout::view::Tally;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
@@ -71,6 +72,7 @@ pub fn rollout(component: &str, sequence: u64) -> RolloutStatus {
         hold: Hold::None,
         signed_by: Vec::new(),
         outside_limits: None,
+        migrates: false,
         trial_wait: None,
         local_error: None,
         requires: Vec::new(),
@@ -128,6 +130,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
             ring: "production".to_owned(),
             class: "server".to_owned(),
             elector: true,
+            description: Description::default(),
         },
         silent_ms: Some(400),
         linked: true,

@@ -7,6 +7,7 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::census::{Census, Enrolment};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
@@ -76,6 +77,7 @@ pub fn enrolment(number: u8) -> Enrolment {
         ring: "production".to_owned(),
         class: "server".to_owned(),
         elector: true,
+        description: Description::default(),
     }
 }
 
@@ -121,6 +123,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         definition: None,
         rolls_back: false,
         migrates: false,
+        labelled: None,
         uses: Vec::new(),
         bundle: None,
     };

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::census::{Census, Enrolment, Labels};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::definition::Definition;
@@ -44,7 +45,14 @@ fn machine(number: u8) -> Machine {
 fn census() -> Census {
     let enrol = |number| {
         let Labels { zone, ring, class } = machine(number).labels;
-        Enrolment { node: key(number).public(), zone, ring, class, elector: true }
+        Enrolment {
+            node: key(number).public(),
+            zone,
+            ring,
+            class,
+            elector: true,
+            description: Description::default(),
+        }
     };
     Census::new(1, 1, Digest([0; 32]), &[1, 2, 3].map(enrol))
 }

@@ -17,7 +17,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
 use groundswell_cli::daemon::Daemon;
 use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::fleet::arguments::{LabelChanges, parse_label};
+use groundswell_cli::labels::{LabelChanges, parse_label};
 use groundswell_cli::members::fingerprint;
 use groundswell_cli::progress::spinner;
 use groundswell_cli::screen::{CommandOutput, Screen};
@@ -66,7 +66,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, alias = "components", value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
     component: Vec<List<ComponentName>>,
     /// The labels to ask for
-    #[arg(long, alias = "label", value_name = "zone=Z,ring=R,class=C")]
+    #[arg(long, alias = "label", value_name = "zone=Z,ring=R,class=C", value_parser = LabelChanges::parse_without_own)]
     labels: Vec<LabelChanges>,
     /// What operators call this machine [default: its host name]
     #[arg(long, value_parser = parse_label)]

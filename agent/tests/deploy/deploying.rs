@@ -25,10 +25,11 @@ async fn by_default_an_update_loses_no_request_and_a_bad_one_is_stopped_on_one_m
         return;
     }
     let story = begin(3).await;
+    story.says(1, "deploy web --yes --release-version 0", "FileNotFoundError");
     story.write(&[("web/text", "1")]);
     ["init", "add .", "commit -m first", "tag v1.0.0"].iter().for_each(|line| git(&story, line));
     story.says(2, "deploy web", "--yes");
-    story.says(0, "deploy web --dry-run", "web 1.0.0, its first release");
+    story.says(0, "deploy web --dry-run", "web 1.0.0");
     story.says(0, "deploy web --yes", "on 3 of 3 machines");
     story.says(0, "deploy web --yes", "nothing has changed");
 
@@ -72,6 +73,10 @@ async fn mistakes_are_named_and_the_old_version_serves_on() {
     story.write(&[("web/component.toml", &deaf)]);
     story.says(1, DEPLOY, "PORT");
     assert_eq!(story.get(0, "/").as_deref(), Ok("1"));
+    story.write(&[("wed/component.toml", &SERVER.replace("'web'", "'wed'"))]);
+    story.says(6, "deploy wed --yes", "web has the port 8080");
+    story.write(&[("wed/component.toml", "name = 'wed'\nrun = ['sleep', '600']")]);
+    story.says(0, "deploy wed --dry-run", "its first release");
 
     story.write(&[("web/component.toml", SERVER), ("web/text", "2")]);
     story.write(&[(
@@ -119,6 +124,7 @@ async fn production_gets_the_bytes_of_staging_with_settings_and_secrets_that_go_
         ("word", "hushed"),
     ]);
     story.exits(0, "secret set word --file word --tree web/settings");
+    story.says(2, DEPLOY, "has the environments production, staging");
     story.says(6, &format!("{DEPLOY} --environment production --same-as staging"), "deploy it there first");
     story.exits(0, &format!("{DEPLOY} --environment staging"));
     assert_eq!((story.get(0, "/").is_err(), story.get(1, "/").as_deref()), (true, Ok("1 a hushed")));
@@ -146,7 +152,7 @@ async fn production_gets_the_bytes_of_staging_with_settings_and_secrets_that_go_
 async fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signed_commands() {
     let mut story = begin(2).await;
     let definition = "name = 'jobs'\nrun = ['sh', '-c', 'echo kept > $STATE_DIRECTORY/file; exec sleep 600']\n\
-                      tasks = { count = ['sh', '-c', 'seq 3; echo $SWELL_VERSION >&2'], fail = ['false'] }";
+                      tasks = { count = ['sh', '-c', 'seq 3; echo $SWELL_VERSION >&2'], fail = ['false'], none = ['none'] }";
     story.write(&[("jobs/component.toml", definition)]);
     story.exits(0, "deploy jobs --yes --plan quick.toml --release-version 7");
     story.fleet.machine(1).kill();
@@ -165,6 +171,7 @@ async fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signe
     story.says(0, &format!("component task jobs count --machine {other}"), "1\n2\n3\n7\n");
     story.says(1, "component task jobs fail", "exit status: 1");
     story.says(6, "component task jobs cuont", "only count, fail");
+    story.says(1, "component task jobs none", "cannot run none");
     story.says(3, "component task jobs count --key FLEET/keys/release.key", "operator");
     story.exits(0, &format!("component stop jobs --machine {other}"));
     until_listed("stopped").await;

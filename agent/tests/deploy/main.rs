@@ -3,6 +3,7 @@
 mod deploying;
 #[path = "../support/story.rs"]
 mod fixture;
+mod labels;
 mod migrations;
 mod project;
 mod switches;

@@ -19,7 +19,7 @@ fn write_version(story: &Story, migrate: &str) {
 async fn it_runs_once_and_if_it_fails_nothing_switches() {
     let story = begin(3).await;
     write_version(&story, "sleep 2; echo migrate $SWELL_VERSION >> $LOG");
-    story.exits(0, "deploy jobs --yes --plan quick.toml --release-version 1");
+    story.says(0, "deploy jobs --yes --plan quick.toml --release-version 1", "its migration runs\n");
     let first = "migrate 1\nrun 1\nrun 1\nrun 1\n";
     assert_eq!(read(story.path("log")), first);
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use super::extension::{
     BEHIND, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LEAST_AGENT,
-    LEFT_OUT, LIMITS, MIGRATES, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES,
-    WHOLE_WAVES, min_agent_extension, min_agent_of, since,
+    LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC,
+    UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
+use crate::trust::audience::Labelled;
 use crate::trust::command::CommandKind;
 use crate::trust::manifest::Manifest;
 use crate::version::AgentVersion;
@@ -21,6 +22,9 @@ fn manifest_values(manifest: &Manifest) -> Values {
     let plan = &manifest.plan;
     let traffic = || codec::encode(&(plan.traffic.clone(), plan.traffic_by, plan.keep_old_s));
     let rules = || codec::encode(&(plan.rules.clone(), plan.without.clone(), plan.objective));
+    let own_labels = |labelled: &Labelled| {
+        codec::encode(&(Vec::from_iter(manifest.select.labels.clone()), labelled.clone()))
+    };
     vec![
         (LEFT_OUT, (!manifest.left_out.is_empty()).then(|| codec::encode(&manifest.left_out))),
         (DEFINITION, manifest.definition.as_ref().map(codec::encode)),
@@ -36,6 +40,7 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (ENOUGH, plan.enough.as_ref().map(codec::encode)),
         (WHOLE_WAVES, plan.whole_waves.then(Vec::new)),
         (MIGRATES, manifest.migrates.then(Vec::new)),
+        (OWN_LABELS, manifest.labelled.as_ref().map(own_labels)),
     ]
 }
 
@@ -57,6 +62,10 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         ENOUGH => plan.enough = Some(codec::decode(value)?),
         WHOLE_WAVES if value.is_empty() => plan.whole_waves = true,
         MIGRATES if value.is_empty() => manifest.migrates = true,
+        OWN_LABELS => {
+            let (labels, labelled): (Vec<(String, Vec<String>)>, _) = codec::decode(value)?;
+            (manifest.select.labels, manifest.labelled) = (labels.into_iter().collect(), Some(labelled));
+        }
         _ => return Ok(false),
     }
     Ok(true)
@@ -83,6 +92,7 @@ impl Statement {
                 (AgentVersion::FIRST, vec![readings, (CHECK, x.check.as_deref().map(codec::encode))])
             }
             Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
+            Self::Inventory(_) => (AgentVersion::DEPLOY, Vec::new()),
             Self::Command(x) if x.kind() == CommandKind::Waive => (AgentVersion::WAIVERS, Vec::new()),
             Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => (AgentVersion::FIRST, Vec::new()),
         };
@@ -151,7 +161,8 @@ impl Statement {
             | Self::Propose(_)
             | Self::Command(_)
             | Self::Pin(_)
-            | Self::Kill(_) => {}
+            | Self::Kill(_)
+            | Self::Inventory(_) => {}
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::identity::{KeyPair, NodeId, PublicKey, Signature};
 use crate::mutations::swappable;
 use crate::trust::census::Census;
 use crate::trust::command::Command;
+use crate::trust::inventory::Inventory;
 use crate::trust::kill::Kill;
 use crate::trust::manifest::Manifest;
 use crate::trust::names::{is_label, is_note};
@@ -73,6 +74,7 @@ pub enum Statement {
     Beacon(Beacon),
     Pin(Arc<Pin>),
     Kill(Arc<Kill>),
+    Inventory(Arc<Inventory>),
 }
 
 /// A decoded fact. It has not necessarily been accepted.
@@ -126,6 +128,7 @@ impl Statement {
             Self::Beacon(_) => 8,
             Self::Pin(_) => 9,
             Self::Kill(_) => 10,
+            Self::Inventory(_) => 11,
         }
     }
 
@@ -141,6 +144,7 @@ impl Statement {
             Self::Beacon(x) => codec::encode(x),
             Self::Pin(x) => codec::encode(x.as_ref()),
             Self::Kill(x) => codec::encode(x.as_ref()),
+            Self::Inventory(x) => codec::encode(x.as_ref()),
         }
     }
 
@@ -170,6 +174,7 @@ impl Statement {
             8 => Self::Beacon(codec::decode(payload).map_err(bad)?),
             9 => Self::Pin(Arc::new(codec::decode(payload).map_err(bad)?)),
             10 => Self::Kill(Arc::new(codec::decode(payload).map_err(bad)?)),
+            11 => Self::Inventory(Arc::new(codec::decode(payload).map_err(bad)?)),
             _ => return Err(BadFact::UnknownFormat),
         })
     }
@@ -184,6 +189,7 @@ impl Statement {
             Self::Beacon(x) => x.is_valid(),
             Self::Pin(x) => x.is_valid(),
             Self::Kill(x) => x.is_valid(),
+            Self::Inventory(x) => x.is_valid(),
             Self::Ballot(_) | Self::Propose(_) => true,
         }
     }
@@ -200,7 +206,8 @@ impl Statement {
             | Self::Manifest(_)
             | Self::Command(_)
             | Self::Pin(_)
-            | Self::Kill(_) => None,
+            | Self::Kill(_)
+            | Self::Inventory(_) => None,
         }
     }
 
@@ -223,6 +230,7 @@ impl Statement {
             Self::Beacon(x) => Key::LaterBeacon(x.node, x.needs_agent),
             Self::Pin(x) => Key::Pin(x.register),
             Self::Kill(x) => Key::Kill(x.register),
+            Self::Inventory(_) => Key::Inventory,
         }
     }
 
@@ -236,6 +244,7 @@ impl Statement {
             Self::Beacon(x) => x.rank(),
             Self::Pin(x) => x.rank(),
             Self::Kill(x) => x.rank(),
+            Self::Inventory(x) => x.rank(),
         }
     }
 }
@@ -243,7 +252,7 @@ impl Statement {
 fn body_max(tag: u8) -> usize {
     match tag {
         1 => POLICY_MAX,
-        2 => CENSUS_MAX,
+        2 | 11 => CENSUS_MAX,
         3 => MANIFEST_MAX,
         _ => STATEMENT_MAX,
     }
@@ -330,7 +339,7 @@ impl Fact {
             (Some(tag), Some(version)) => (tag, version),
             _ => return Err(BadFact::Malformed),
         };
-        if !matches!(version, PLAIN | EXTENDED) || !(1..=10).contains(&tag) {
+        if !matches!(version, PLAIN | EXTENDED) || !(1..=11).contains(&tag) {
             return Err(BadFact::UnknownFormat);
         }
         if body.len() > body_max(tag) {
@@ -350,7 +359,7 @@ impl Fact {
         let hides_its_needs = match &statement {
             Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
             Statement::Pin(_) | Statement::Kill(_) => needs.is_first(),
-            Statement::Command(_) => needs < statement.needs(),
+            Statement::Command(_) | Statement::Inventory(_) => needs < statement.needs(),
             Statement::Beacon(x) => x.clock.is_some() && x.needs_agent.is_first(),
             _ => false,
         };

@@ -13,6 +13,7 @@ use crate::version::AgentVersion;
 pub enum Key {
     Policy(u32, Digest),
     Census(u32, Digest),
+    Inventory,
     Manifest(ComponentName, ReleaseOrder, RolloutId),
     Command(RolloutId, CommandKind),
     Ballot(RolloutId, NodeId, BallotKind),
@@ -33,6 +34,7 @@ impl Key {
         let (class, parts): (u64, Vec<&[u8]>) = match self {
             Self::Policy(_, id) => (0, vec![b"p", &id.0]),
             Self::Census(_, id) => (1, vec![b"c", &id.0]),
+            Self::Inventory => (1, vec![b"i"]),
             Self::Manifest(_, _, id) => (2, vec![b"m", &id.0.0]),
             Self::Command(rollout, kind) => (3, vec![b"o", &rollout.0.0, command_tag(*kind)]),
             Self::Ballot(rollout, node, kind) => (3, vec![b"b", &rollout.0.0, &node.0, ballot_tag(*kind)]),
@@ -65,6 +67,7 @@ impl Key {
             | Self::Vote(rollout, _) => Some(*rollout),
             Self::Policy(..)
             | Self::Census(..)
+            | Self::Inventory
             | Self::Beacon(_)
             | Self::LaterBeacon(..)
             | Self::Pin(_)
@@ -72,7 +75,7 @@ impl Key {
         }
     }
 
-    /// The policy, census or manifest that the register is about; `None` for beacons, pins and kills.
+    /// The policy, census or manifest that the register is about; `None` for the inventory, beacons, pins and kills.
     pub fn document(&self) -> Option<Digest> {
         match self {
             Self::Policy(_, id) | Self::Census(_, id) => Some(*id),

@@ -30,6 +30,7 @@ fn sort_key(key: &Key, unsynced: &[RolloutId]) -> u64 {
     let (names, which, category) = match key {
         Key::Policy(_, id) => (prefix_u64(&id.0), 0, 0),
         Key::Census(_, id) => (prefix_u64(&id.0), 0, 1),
+        Key::Inventory => (0, 1, 1),
         Key::Manifest(_, _, rollout) => (prefix_u64(&rollout.0.0), 0, 2),
         Key::Command(rollout, kind) => (prefix_u64(&rollout.0.0), *kind as u64 % 4, 3),
         Key::Ballot(rollout, juror, kind) => (both(rollout, juror), *kind as u64, 4),
@@ -198,6 +199,7 @@ impl Registers {
             Statement::Command(command) => self.policy_versions.get(&command.policy).copied(),
             Statement::Pin(pin) => self.policy_versions.get(&pin.policy).copied(),
             Statement::Kill(kill) => self.policy_versions.get(&kill.policy).copied(),
+            Statement::Inventory(inventory) => self.policy_versions.get(&inventory.policy).copied(),
             _ => None,
         };
         let document = fact.key.document();

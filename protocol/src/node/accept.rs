@@ -61,6 +61,10 @@ impl Node {
                 }
                 self.signed_by(fact, policy, RoleName::Enrol)
             }
+            Statement::Inventory(inventory) => {
+                let policy = self.trust.policy(inventory.policy).ok_or(Refusal::MissingParent)?;
+                self.signed_by(fact, policy, RoleName::Enrol)
+            }
             Statement::Manifest(manifest) => self.check_manifest(fact, manifest),
             Statement::Command(command) => self.check_command(fact, command),
             Statement::Pin(pin) => self.check_operators(fact, pin.policy),
@@ -147,6 +151,9 @@ impl Node {
             return Err(Refusal::OutOfRange);
         }
         self.trust.census(manifest.census).ok_or(Refusal::MissingParent)?;
+        if manifest.labelled.as_ref().is_some_and(|one| one.inventory > self.trust.inventory_rank()) {
+            return Err(Refusal::MissingParent);
+        }
         if self.is_withdrawn(fact, Some(*rollout), RoleName::Release) {
             return Err(Refusal::StalePolicy);
         }

@@ -333,6 +333,10 @@ pub enum Event {
     Killed {
         kill: Box<Kill>,
     },
+    /// Names or own labels of machines have changed.
+    Inventory {
+        version: u32,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]

@@ -94,6 +94,11 @@ impl Node {
                 }
                 self.report_conflict(out);
             }
+            Statement::Inventory(inventory) => {
+                self.trust.set_inventory(Arc::clone(inventory));
+                self.rollouts.review_all_at(now);
+                out.report(Event::Inventory { version: inventory.version });
+            }
             Statement::Manifest(manifest) => self.track(now, fact, manifest, out),
             Statement::Vote(vote) => {
                 if !repeats {
@@ -320,6 +325,7 @@ fn must_persist(statement: &Statement) -> bool {
     match statement {
         Statement::Policy(_)
         | Statement::Census(_)
+        | Statement::Inventory(_)
         | Statement::Manifest(_)
         | Statement::Command(_)
         | Statement::Pin(_)

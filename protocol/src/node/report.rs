@@ -85,10 +85,11 @@ impl Node {
         Some(RolloutProgress { open, term, stage: tracked.install.stage })
     }
 
-    /// The policy chain and the newest census, which a new node needs to trust this fleet.
+    /// The policy chain and the newest census, which a new node needs to trust this fleet; then the inventory.
     pub fn trust_facts(&self) -> Vec<SignedFact> {
         let newest = self.trust.newest_census().map(|(id, census)| Key::Census(census.version, id));
-        let wanted = |key: &Key| matches!(key, Key::Policy(..)) || Some(key) == newest.as_ref();
+        let wanted =
+            |key: &Key| matches!(key, Key::Policy(..) | Key::Inventory) || Some(key) == newest.as_ref();
         let mut facts: Vec<_> = self.registers.iter().filter(|(key, _)| wanted(key)).collect();
         facts.sort_unstable_by_key(|(key, _)| *key);
         facts.into_iter().map(|(_, fact)| fact.signed.clone()).collect()
@@ -246,6 +247,7 @@ impl Node {
             version: manifest.version.clone(),
             order: manifest.order,
             select: manifest.select.clone(),
+            migrates: manifest.migrates,
             note: manifest.note.clone(),
             bytes: manifest.bytes,
             ending,

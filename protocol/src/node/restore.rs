@@ -146,6 +146,7 @@ impl Node {
                     self.rollouts.insert(rollout);
                 }
             }
+            Statement::Inventory(inventory) => self.trust.set_inventory(Arc::clone(inventory)),
             Statement::Pin(pin) => self.add_pin(pin),
             Statement::Kill(kill) => drop(self.kills.insert(kill.register, Arc::clone(fact))),
             statement => {

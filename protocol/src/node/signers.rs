@@ -48,6 +48,7 @@ impl Node {
                 key,
                 Key::Policy(..)
                     | Key::Census(..)
+                    | Key::Inventory
                     | Key::Manifest(..)
                     | Key::Command(..)
                     | Key::Pin(_)
@@ -89,6 +90,7 @@ impl Node {
                 let (id, _) = self.trust.censuses(*version).max_by_key(|(_, census)| census.policy)?;
                 self.registers.get(&Key::Census(*version, *id))
             }
+            Event::Inventory { .. } => self.registers.get(&Key::Inventory),
             Event::Rollout { rollout, .. } => Some(&self.rollouts.get(*rollout)?.fact),
             Event::Commanded { rollout, instruction, .. } => {
                 let fact = self.registers.get(&Key::Command(*rollout, instruction.kind()))?;
@@ -112,6 +114,7 @@ impl Node {
         let (role, versions) = match &fact.statement {
             Statement::Policy(policy) => (RoleName::Root, [policy.version.saturating_sub(1), policy.version]),
             Statement::Census(census) => (RoleName::Enrol, [census.policy, newest]),
+            Statement::Inventory(inventory) => (RoleName::Enrol, [inventory.policy, newest]),
             Statement::Manifest(manifest) => (RoleName::Release, [manifest.policy, newest]),
             Statement::Command(command) => (RoleName::Operator, [command.policy, newest]),
             Statement::Pin(pin) => (RoleName::Operator, [pin.policy, newest]),

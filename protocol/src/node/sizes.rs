@@ -87,6 +87,7 @@ impl Node {
             + members
             + self.pins.len()
             + self.kills.len()
+            + usize::from(self.trust.inventory_rank() > 0)
             + self.trust.policy_count()
             + self.censuses_max()
     }

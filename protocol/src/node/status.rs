@@ -223,6 +223,20 @@ pub struct RolloutStatus {
     pub measured: Option<Summary>,
     #[serde(default)]
     pub gates: Gates,
+    /// Whether a migration precedes the first switch in each ring.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub migrates: bool,
+}
+
+impl RolloutStatus {
+    /// Whether an open machine has its files, and nothing but the migration can keep all open ones from beginning.
+    pub fn awaits_migration(&self) -> bool {
+        let open = || self.votes.iter().filter(|vote| vote.rank < self.open).filter_map(|vote| vote.state);
+        self.migrates
+            && self.ending.is_none()
+            && open().any(|state| state == VoteState::Staged)
+            && open().all(|state| matches!(state, VoteState::Staged | VoteState::Skip(_)))
+    }
 }
 
 /// The last failure to fetch or build a release on this node.

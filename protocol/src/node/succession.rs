@@ -54,7 +54,7 @@ impl Node {
             return true;
         }
         if let Some(labels) = self.guest_labels() {
-            return audience.matches(labels);
+            return audience.labels.is_empty() && audience.matches(labels);
         }
         let Some((_, census)) = self.trust.newest_census() else { return true };
         census.member(&self.me).is_none_or(|me| audience.includes(census, me))
@@ -93,6 +93,8 @@ impl Node {
         if audiences.clone().any(|audience| audience.covers(own)) {
             return true;
         }
+        // Own labels may change, so only those count that the rollout itself asks for.
+        let audiences = audiences.filter(|audience| audience.covers_own_labels_of(own));
         audiences.clone().any(|audience| audience.overlaps(own))
             && self
                 .labels_of_members(rollout)

@@ -1,6 +1,6 @@
 //! The outcomes of retired rollouts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::record::{Ending, Record};
@@ -22,7 +22,8 @@ pub(super) struct Tombstone {
 
 impl Tombstone {
     pub(super) fn audience(&self) -> &Select {
-        static EVERYBODY: Select = Select { zones: Vec::new(), rings: Vec::new(), classes: Vec::new() };
+        static EVERYBODY: Select =
+            Select { zones: Vec::new(), rings: Vec::new(), classes: Vec::new(), labels: BTreeMap::new() };
         self.manifest.as_ref().map_or(&EVERYBODY, |manifest| &manifest.select)
     }
 

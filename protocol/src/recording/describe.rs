@@ -159,6 +159,7 @@ fn describe_fact(signed: &SignedFact) -> String {
             format!("the command {:?} on {}", command.instruction, command.rollout.0.short())
         }
         Statement::Pin(pin) => format!("pin {}", pin.register),
+        Statement::Inventory(inventory) => format!("inventory {}", inventory.version),
         Statement::Kill(kill) => format!("kill {}", kill.register),
         Statement::Beacon(beacon) => format!("the beacon of {}", beacon.node.short()),
     }

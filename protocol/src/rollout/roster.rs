@@ -73,10 +73,7 @@ impl Roster {
         jury.sort_by_cached_key(|node| order(seed, b"jury", *node));
         jury.truncate(JURY_MAX);
         let seats = NodeIndex::of(&jury);
-        let mut ranked: Vec<&Member> = members()
-            .map(|(_, member)| member)
-            .filter(|member| manifest.select.includes(census, member))
-            .collect();
+        let mut ranked: Vec<&Member> = manifest.members(census).collect();
         let plan = &manifest.plan;
         let positions: Vec<usize> =
             census.rings.iter().map(|label| rings::position(&plan.rings, label)).collect();

@@ -1,8 +1,11 @@
 //! The census: the signed list of the fleet's nodes.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
+use super::inventory::{Description, Inventory};
 use super::names::is_label;
 use crate::bounds::{LABELS_MAX, MEMBERS_MAX};
 use crate::digest::Digest;
@@ -38,6 +41,9 @@ pub struct Census {
     /// Minimum agent version; [`AgentVersion::FIRST`] by default.
     #[wincode(skip)]
     pub needs_agent: AgentVersion,
+    /// No part of the signed census: whoever holds both documents joins them.
+    #[wincode(skip)]
+    pub inventory: Option<Arc<Inventory>>,
 }
 
 /// A census' node ids, sorted.
@@ -60,6 +66,8 @@ pub struct Enrolment {
     pub class: String,
     /// Whether it may sit on juries.
     pub elector: bool,
+    #[serde(flatten)]
+    pub description: Description,
 }
 
 /// The labels of a node that is not enrolled.
@@ -101,7 +109,16 @@ impl Census {
                 elector: n.elector,
             })
             .collect();
-        Self { version, policy, previous, zones, rings, classes, members, needs_agent: AgentVersion::FIRST }
+        let needs_agent = AgentVersion::FIRST;
+        Self { version, policy, previous, zones, rings, classes, members, needs_agent, inventory: None }
+    }
+
+    #[must_use]
+    pub fn joined(self: &Arc<Self>, inventory: Option<&Arc<Inventory>>) -> Arc<Self> {
+        match inventory {
+            Some(_) => Arc::new(Self { inventory: inventory.cloned(), ..Self::clone(self) }),
+            None => Arc::clone(self),
+        }
     }
 
     /// Checks order, bounds and label indexes, but not signatures.
@@ -152,6 +169,7 @@ impl Census {
             ring: self.rings.get(usize::from(member.ring))?.clone(),
             class: self.classes.get(usize::from(member.class))?.clone(),
             elector: member.elector,
+            description: self.inventory.as_ref().map(|all| all.describe(&member.node)).unwrap_or_default(),
         })
     }
 

@@ -1,4 +1,4 @@
-//! Members that a release leaves out.
+//! Sets of a census' members, such as those that a release leaves out.
 
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -6,12 +6,15 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::bounds::MEMBERS_MAX;
 
 /// Census indexes of members whose agents are too old for a rollout. They neither run nor judge it, and it does not
-/// wait for them. A bitmap, because a list for a large census would not fit a manifest.
+/// wait for them.
+pub type LeftOut = MemberSet;
+
+/// Census indexes. A bitmap, because a list for a large census would not fit a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(from = "Vec<usize>", into = "Vec<usize>")]
-pub struct LeftOut(Vec<u8>);
+pub struct MemberSet(Vec<u8>);
 
-impl LeftOut {
+impl MemberSet {
     pub fn contains(&self, index: usize) -> bool {
         self.0.get(index / 8).is_some_and(|byte| byte & (1 << (index % 8)) != 0)
     }
@@ -30,7 +33,7 @@ impl LeftOut {
     }
 }
 
-impl FromIterator<usize> for LeftOut {
+impl FromIterator<usize> for MemberSet {
     fn from_iter<I: IntoIterator<Item = usize>>(indices: I) -> Self {
         let mut bits = Vec::new();
         for index in indices.into_iter().filter(|position| *position < MEMBERS_MAX) {
@@ -43,15 +46,15 @@ impl FromIterator<usize> for LeftOut {
     }
 }
 
-impl From<Vec<usize>> for LeftOut {
+impl From<Vec<usize>> for MemberSet {
     fn from(indices: Vec<usize>) -> Self {
         indices.into_iter().collect()
     }
 }
 
-impl From<LeftOut> for Vec<usize> {
-    fn from(left_out: LeftOut) -> Self {
-        left_out.indexes().collect()
+impl From<MemberSet> for Vec<usize> {
+    fn from(set: MemberSet) -> Self {
+        set.indexes().collect()
     }
 }
 
@@ -61,14 +64,14 @@ mod tests {
 
     #[test]
     fn indexes_round_trip_sorted_in_a_minimal_bitmap() {
-        let left_out: LeftOut = [17, 3, 3, 8, MEMBERS_MAX].into_iter().collect();
-        assert_eq!(left_out.indexes().collect::<Vec<_>>(), [3, 8, 17]);
-        assert!(left_out.is_valid() && !left_out.is_empty() && left_out.0.len() == 3);
-        assert!(left_out.contains(8) && !left_out.contains(9) && !left_out.contains(usize::MAX));
-        assert!(LeftOut::default().is_valid() && LeftOut::default().is_empty());
-        assert!(!LeftOut(vec![1, 0]).is_valid() && !LeftOut(vec![1; MEMBERS_MAX]).is_valid());
-        let indices = Vec::from(left_out.clone());
+        let set: MemberSet = [17, 3, 3, 8, MEMBERS_MAX].into_iter().collect();
+        assert_eq!(set.indexes().collect::<Vec<_>>(), [3, 8, 17]);
+        assert!(set.is_valid() && !set.is_empty() && set.0.len() == 3);
+        assert!(set.contains(8) && !set.contains(9) && !set.contains(usize::MAX));
+        assert!(MemberSet::default().is_valid() && MemberSet::default().is_empty());
+        assert!(!MemberSet(vec![1, 0]).is_valid() && !MemberSet(vec![1; MEMBERS_MAX]).is_valid());
+        let indices = Vec::from(set.clone());
         assert_eq!(indices, [3, 8, 17]);
-        assert_eq!(LeftOut::from(indices), left_out);
+        assert_eq!(MemberSet::from(indices), set);
     }
 }

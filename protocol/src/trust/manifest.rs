@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 pub use super::audience::Select;
+use super::audience::{Labelled, names_in};
 use super::bundle::Bundle;
+use super::census::{Census, Member};
 use super::left_out::LeftOut;
 use super::names::{ComponentName, is_label, is_note};
 use super::plan::{BadPlan, Plan};
@@ -154,6 +156,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub migrates: bool,
+    /// Exactly if its audience has own labels.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labelled: Option<Labelled>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -162,7 +168,7 @@ pub enum BadManifest {
     Text,
     /// A list is too long, or a requirement names the component itself.
     #[error(
-        "at most 32 deltas, requirements and labels of each type; a component cannot require itself, and a release can only leave out members of its census"
+        "at most 32 deltas, requirements and labels of each type, and 8 own labels; a component cannot require itself, and a release can only leave out members of its census"
     )]
     List,
     #[error("the plan is out of bounds: {0}")]
@@ -177,17 +183,28 @@ impl Manifest {
         self.kind == ComponentKind::Kernel && self.definition.is_some()
     }
 
+    /// The members of its rollout. `census` is the one that it pins.
+    pub fn members<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = &'a Member> {
+        let is_member = move |(index, one): &(usize, &Member)| {
+            !self.left_out.contains(*index)
+                && self.labelled.as_ref().is_none_or(|labelled| labelled.members.contains(*index))
+                && self.select.contains(names_in(census, [one.zone, one.ring, one.class]))
+        };
+        census.members.iter().enumerate().filter(is_member).map(|(_, member)| member)
+    }
+
     /// Checks bounds only, not signatures or the documents that it refers to.
     pub fn check(&self) -> Result<(), BadManifest> {
         if !self.component.is_valid() || !is_label(&self.version) || !is_note(&self.note) {
             return Err(BadManifest::Text);
         }
-        let labels = [&self.select.zones, &self.select.rings, &self.select.classes];
         let requires_ok =
             self.requires.iter().all(|r| r.component.is_valid() && r.component != self.component);
         if self.deltas.len() > MANIFEST_LIST_MAX
             || self.requires.len() > MANIFEST_LIST_MAX
-            || labels.iter().any(|l| l.len() > MANIFEST_LIST_MAX || !l.iter().all(|x| is_label(x)))
+            || !self.select.is_valid()
+            || self.select.labels.is_empty() != self.labelled.is_none()
+            || self.labelled.as_ref().is_some_and(|labelled| !labelled.members.is_valid())
             || !requires_ok
             || self.uses.len() > MANIFEST_LIST_MAX
             || !self.uses.iter().all(ComponentName::is_valid)

@@ -1,7 +1,7 @@
 //! What the fleet trusts: documents that people sign.
 //!
-//! A [`policy`] assigns keys to roles, a [`census`] lists the nodes, a [`manifest`] announces a release with its
-//! [`plan`], a [`command`] steers a rollout, and a [`pin`] keeps releases from machines.
+//! A [`policy`] assigns keys to roles, a [`census`] lists the nodes, the [`inventory`] names them, a [`manifest`]
+//! announces a release with its [`plan`], a [`command`] steers a rollout, and a [`pin`] keeps releases from machines.
 //! This module checks each in isolation; `node/accept.rs` checks
 //! signatures and references.
 
@@ -9,6 +9,7 @@ pub mod audience;
 pub mod bundle;
 pub mod census;
 pub mod command;
+pub mod inventory;
 pub mod kill;
 pub mod lane;
 pub mod left_out;

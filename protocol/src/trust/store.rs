@@ -1,8 +1,9 @@
-//! The policies and censuses that a node holds.
+//! The policies, the censuses and the inventory that a node holds.
 
 use std::sync::Arc;
 
 use super::census::Census;
+use super::inventory::Inventory;
 use super::policy::Policy;
 use crate::digest::Digest;
 
@@ -30,6 +31,7 @@ fn of_version<T>(documents: &Documents<T>, version: u32) -> impl Iterator<Item =
 pub struct Trust {
     policies: Documents<Policy>,
     censuses: Documents<Census>,
+    inventory: Option<Arc<Inventory>>,
     /// Cached, because every fact needs them.
     newest_policy: Option<Arc<Policy>>,
     newest_census: Option<(Digest, Arc<Census>)>,
@@ -47,6 +49,17 @@ impl Trust {
     pub fn add_census(&mut self, id: Digest, census: Arc<Census>) {
         put(&mut self.censuses, (census.version, id), census);
         self.find_newest_census();
+    }
+
+    /// Takes an inventory that has won its register. Only [`Self::newest_census`] is joined with it.
+    pub fn set_inventory(&mut self, inventory: Arc<Inventory>) {
+        self.inventory = Some(inventory);
+        self.find_newest_census();
+    }
+
+    /// 0 if there is none.
+    pub fn inventory_rank(&self) -> u64 {
+        self.inventory.as_ref().map_or(0, |inventory| inventory.rank())
     }
 
     pub fn remove_census(&mut self, version: u32, id: Digest) {
@@ -107,7 +120,7 @@ impl Trust {
             let mut of_version = self.censuses(version);
             of_version
                 .find(|(_, census)| census.policy == policy)
-                .map(|(id, census)| (*id, Arc::clone(census)))
+                .map(|(id, census)| (*id, census.joined(self.inventory.as_ref())))
         });
     }
 

@@ -1,13 +1,17 @@
 //! Releases for parts of the fleet: each machine gets the newest that is for it.
 
+use std::sync::Arc;
+
 use groundswell_protocol::bounds::{AUDIENCES_MAX, ROLLOUTS_KEPT_MAX};
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::{Event, InputVerdict, Refusal};
 use groundswell_protocol::time::Span;
+use groundswell_protocol::trust::audience::Labelled;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::inventory::{Description, Inventory};
 use groundswell_protocol::trust::manifest::{Manifest, Requirement, Select};
 use groundswell_protocol::version::AgentVersion;
 
@@ -249,4 +253,48 @@ fn beyond_the_bound_the_oldest_audience_is_dropped_and_stays_out() {
     assert_eq!((core.manifests_of(&web()).count(), lowest), (AUDIENCES_MAX, Some(2)));
     let (_, first) = fleet.sign(of(&fleet, 1));
     assert_eq!(fleet.submit(0, first), InputVerdict::Refused(Refusal::Collected));
+}
+
+/// In which these machines have `gpu=yes`.
+fn inventory(fleet: &Fleet, version: u32, nodes: &[usize]) -> Arc<Inventory> {
+    let described = Description { name: None, labels: [("gpu".to_owned(), "yes".to_owned())].into() };
+    let machines = nodes.iter().map(|node| (fleet.machines[*node].id, described.clone())).collect();
+    Arc::new(Inventory::new(1, version, &machines))
+}
+
+fn submit_inventory(fleet: &mut Fleet, inventory: Arc<Inventory>) -> InputVerdict {
+    fleet.submit(
+        5,
+        Fact::sign(fleet.fixtures.fleet, Statement::Inventory(inventory), &[&fleet.fixtures.enrol]).signed,
+    )
+}
+
+#[test]
+fn a_release_for_own_labels_needs_its_inventory_and_follows_later_ones() {
+    let mut fleet = fleet();
+    let (first, later) = (inventory(&fleet, 1, &[0, 3]), inventory(&fleet, 2, &[0, 4]));
+    let Statement::Census(census) = &fleet.fixtures.census.statement else { unreachable!() };
+    let select = Select { labels: [("gpu".to_owned(), vec!["yes".to_owned()])].into(), ..Select::default() };
+    let labelled = Labelled::of(&select, &census.joined(Some(&first)));
+    let for_gpus = Manifest { select, labelled, ..manifest(&fleet, "", 2) };
+    let (_, signed) = fleet.sign(for_gpus.clone());
+    assert_eq!(fleet.submit(5, signed), InputVerdict::Refused(Refusal::MissingParent));
+    let forged = Fact::sign(
+        fleet.fixtures.fleet,
+        Statement::Inventory(Arc::clone(&first)),
+        &[&fleet.fixtures.nodes[0]],
+    );
+    assert_eq!(fleet.submit(5, forged.signed), InputVerdict::Refused(Refusal::Unsigned));
+
+    submit_inventory(&mut fleet, Arc::clone(&first));
+    let rollout = fleet.publish_manifest(for_gpus);
+    await_ending(&mut fleet, rollout, Ending::Done);
+    assert_eq!((fleet.seen(rollout).members, fleet.tried(rollout)), (2, [0, 3].into()));
+
+    submit_inventory(&mut fleet, later);
+    restart_all(&mut fleet);
+    assert_ne!(submit_inventory(&mut fleet, first), InputVerdict::Accepted);
+    let expected = ["2", FIRST, FIRST, "2", "2", FIRST];
+    assert!(fleet.run_until(MINUTE.times(3), |fleet| versions(fleet) == expected), "{:?}", versions(&fleet));
+    assert_eq!(fleet.seen(rollout).members, 2);
 }

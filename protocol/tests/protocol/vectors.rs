@@ -32,7 +32,8 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     let digest = |text: &str| Digest::of(text.as_bytes());
     manifest.deltas = vec![DeltaOffer { from: digest("from"), blob: digest("blob"), bytes: 99 }];
     manifest.requires = vec![Requirement { component: ComponentName::new("base").unwrap(), min_sequence: 3 }];
-    manifest.select = Select { zones: vec!["z".into()], rings: vec![], classes: vec!["c".into()] };
+    manifest.select =
+        Select { zones: vec!["z".into()], rings: vec![], classes: vec!["c".into()], ..Select::default() };
     manifest.note = "Smaller, faster — naïve no more".into();
     let mut probes = plan().probes;
     probes.push(probes[0].clone());

@@ -168,6 +168,7 @@ fn describe_event(event: &Event) -> Option<String> {
             format!("{component}: {}", words::alert(rule, *firing, *value))
         }
         Event::Compared { rollout, what, .. } => format!("{}: {what}", rollout.0.short()),
+        Event::Inventory { version } => format!("inventory {version} is in force"),
         Event::Killed { kill } => {
             format!("kill {} of {}, lifted: {}", kill.register, kill.flag, kill.is_lifted)
         }

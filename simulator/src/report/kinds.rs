@@ -93,7 +93,7 @@ impl EventKind {
         match decoded {
             None => Self::Lost,
             Some(Ok(DecodedFrame::Gossip(Ok(fact)))) => match &fact.key {
-                Key::Policy(..) | Key::Census(..) | Key::Manifest(..) => Self::Document,
+                Key::Policy(..) | Key::Census(..) | Key::Inventory | Key::Manifest(..) => Self::Document,
                 Key::Vote(..) => Self::Vote,
                 Key::Ballot(..) => Self::Ballot,
                 Key::Propose(..) => Self::Propose,

@@ -55,6 +55,7 @@ fn audience(labels: &[Group], draw: &mut Generator) -> Select {
         if draw.chance(permille) { all } else { Vec::new() }
     };
     let select = Select {
+        labels: std::collections::BTreeMap::new(),
         zones: list(850, |group| &group.zone),
         rings: list(300, |group| &group.ring),
         classes: list(300, |group| &group.class),

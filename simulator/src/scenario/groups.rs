@@ -46,6 +46,7 @@ impl Group {
         [(&audience.zones, &self.zone), (&audience.rings, &self.ring), (&audience.classes, &self.class)]
             .iter()
             .all(|(listed, label)| listed.is_empty() || listed.contains(label))
+            && audience.labels.is_empty()
     }
 
     /// So many machines, evenly over the default zones.

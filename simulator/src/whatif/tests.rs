@@ -2,6 +2,7 @@
 
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::plan::{Enough, Plan, Rung};
 
 use super::{
@@ -115,6 +116,7 @@ fn rehearsal(plan: &str) -> Rehearsal {
         ring: if index < 2 { "staging" } else { "production" }.to_owned(),
         class: "server".to_owned(),
         elector: index != 6,
+        description: Description::default(),
     };
     let plan = format!("trial = \"10 s\"\nbake = \"10 s\"\nrings = [\"staging\", \"production\"]\n{plan}");
     let start = moment("2026-12-04T15:58:00Z").expect("a moment");

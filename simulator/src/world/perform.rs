@@ -337,6 +337,7 @@ fn is_activity(event: &Event) -> bool {
         event,
         Event::Opened { .. }
             | Event::Killed { .. }
+            | Event::Inventory { .. }
             | Event::Term { .. }
             | Event::Proposed { .. }
             | Event::StopBallot { .. }

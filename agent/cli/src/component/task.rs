@@ -103,9 +103,11 @@ impl TaskArgs {
                 .any(|slot| releases.iter().any(|release| release.rollout == slot.rollout));
             (runs_it, member.enrolment.node == status.node, member.linked)
         });
-        chosen.map(|member| Named::of(member.enrolment.node, &context.names())).ok_or_else(|| {
-            let why = format!("no machine that answers has a release of {} that is done", self.component);
-            CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine")
-        })
+        chosen.map(|member| Named::of(member.enrolment.node, &context.wording(status).names)).ok_or_else(
+            || {
+                let why = format!("no machine that answers has a release of {} that is done", self.component);
+                CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine")
+            },
+        )
     }
 }

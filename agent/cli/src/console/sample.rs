@@ -14,6 +14,7 @@ use groundswell_protocol::node::status::{
     VoteStatus,
 };
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::manifest::{ComponentKind, ReleaseOrder};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -150,6 +151,7 @@ impl SampleFleet {
             hold: Hold::WaitingForLeader,
             signed_by: Vec::new(),
             outside_limits: None,
+            migrates: false,
             trial_wait: None,
             local_error: None,
             requires: Vec::new(),
@@ -240,6 +242,7 @@ fn member(number: u32, active: &SlotRecord) -> MemberStatus {
             ring: "production".into(),
             class: "web".into(),
             elector: true,
+            description: Description::default(),
         },
         silent_ms: Some(u64::from(number) * 130),
         linked: number != 0,

@@ -116,7 +116,7 @@ impl Context {
     }
 
     pub fn wording(&self, status: &Status) -> Wording {
-        Wording { names: self.names(), ..Wording::of(status) }
+        Wording { names: self.names().with_names_in(status), ..Wording::of(status) }
     }
 
     /// For a command that sets up the machine that it runs on, where these options would seem to configure it.

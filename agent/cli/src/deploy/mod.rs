@@ -53,7 +53,7 @@ pub struct DeployArgs {
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     release_version: Option<String>,
     /// Build nothing, and release the bytes that are done in this environment
-    #[arg(long, value_name = "ENVIRONMENT", requires = "ring", conflicts_with = "release_version")]
+    #[arg(long, value_name = "ENVIRONMENT", conflicts_with = "release_version")]
     same_as: Option<String>,
     /// How it is built and run [default: component.toml in the folder]
     #[arg(long, value_name = "FILE")]
@@ -73,7 +73,7 @@ struct FleetArgs {
     #[command(flatten)]
     audience: AudienceArgs,
     /// For all machines [default: for those that its last release was for]
-    #[arg(long, conflicts_with_all = ["zone", "ring", "class"])]
+    #[arg(long, conflicts_with_all = ["zone", "ring", "class", "label"])]
     everywhere: bool,
     /// The rollout plan [default: one in which requests decide as soon as they can]
     #[arg(long, value_name = "FILE")]
@@ -102,6 +102,15 @@ struct FleetArgs {
 }
 
 pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
+    if args.same_as.is_some() && args.fleet.audience.select().rings.is_empty() {
+        let todo = "name that with --environment";
+        return Err(CliError::new(
+            Code::Usage,
+            UNDEPLOYED,
+            "--same-as does not say where it should go",
+            todo,
+        ));
+    }
     // Releasing again what the fleet has takes no project.
     let needs_none =
         args.same_as.is_some() && args.component.is_some() && !args.folder.join(DEFINITION_FILE).exists();
@@ -138,6 +147,7 @@ impl DeployArgs {
         project: &Project,
     ) -> Result<(), CliError> {
         let (session, tree) = (parts.session, parts.session.path("tree"));
+        parts.refuse_taken_port(name, &project.definition)?;
         let platforms =
             if project.needs_platforms() { session.platforms(&parts.audience)? } else { Vec::new() };
         self.add_settings(parts, &project.definition)?;
@@ -204,7 +214,9 @@ impl DeployArgs {
             )
         })?;
         drop(progress);
-        self.add_settings(parts, &definition_of(manifest).unwrap_or_default())?;
+        let definition = definition_of(manifest).unwrap_or_default();
+        parts.refuse_taken_port(name, &definition)?;
+        self.add_settings(parts, &definition)?;
         parts.add_code(name, &tree, |digest, build, _| {
             (build.release_version, build.kind) = (manifest.version.clone(), Some(manifest.kind));
             build.no_definition = manifest.definition.is_none();

@@ -1,6 +1,7 @@
 //! Builds the releases that a deployment needs: of the project's code and of its settings, each only if it has changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use groundswell_delta::{EntryKind, Tree};
@@ -23,10 +24,10 @@ use serde::Serialize;
 use super::session::Session;
 use super::{FleetArgs, UNDEPLOYED};
 use crate::failure::{CliError, Code};
-use crate::following::is_failing;
+use crate::following::{has_only_failed, is_failing};
 use crate::options::AudienceArgs;
 use crate::progress::ProgressDisplay;
-use crate::release::build::{build_release, report_progress};
+use crate::release::build::{QUICKER_DELTA, build_release, report_progress};
 use crate::release::build_args::{BuildArgs, DefaultPlan};
 use crate::release::predecessors::{Encrypted, Predecessors};
 use crate::release::released_files::ReleasedFiles;
@@ -104,7 +105,7 @@ impl<'a> Parts<'a> {
                 one.hold,
                 Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle
             );
-            one.ending.is_none() && one.stopped_why.is_none() && is_usual && !is_failing(one)
+            one.ending.is_none() && one.stopped_why.is_none() && is_usual && !has_only_failed(one)
         };
         let Some(other) = self.present(component).into_iter().find(is_at_work).filter(|_| !self.args.force)
         else {
@@ -122,6 +123,37 @@ impl<'a> Parts<'a> {
         ))
     }
 
+    /// A machine would refuse it only after the signing, and could not say whose the port is.
+    pub(super) fn refuse_taken_port(
+        &self,
+        component: &ComponentName,
+        own: &Definition,
+    ) -> Result<(), CliError> {
+        let ports_of = |name: &ComponentName| -> Vec<SocketAddr> {
+            let in_force = self.session.predecessors(name, &self.audience).in_force;
+            let definitions = in_force.iter().filter_map(|one| definition_of(&one.manifest));
+            definitions.flat_map(|one| one.ports).map(|port| port.address).collect()
+        };
+        let had = ports_of(component);
+        let new: Vec<_> =
+            own.ports.iter().map(|port| port.address).filter(|address| !had.contains(address)).collect();
+        let clashes = |other: &SocketAddr| {
+            new.iter().any(|own| {
+                own.port() == other.port()
+                    && (own.ip() == other.ip() || own.ip().is_unspecified() || other.ip().is_unspecified())
+            })
+        };
+        let others: BTreeSet<_> = self.session.node.rollouts.iter().map(|one| &one.component).collect();
+        let others =
+            others.into_iter().filter(|other| *other != component && !new.is_empty() && !self.args.force);
+        let holds =
+            |other: &'a ComponentName| Some((other, ports_of(other).into_iter().find(clashes)?.port()));
+        others.into_iter().find_map(holds).map_or(Ok(()), |(other, port)| {
+            let todo = "choose another `address` in [ports]; or add --force, if each machine's agent.toml moves one of them";
+            Err(CliError::new(Code::Refused, UNDEPLOYED, format!("{other} has the port {port} on these machines"), todo))
+        })
+    }
+
     /// With all that the options and the fleet decide.
     pub(super) fn build_args(
         &self,
@@ -136,7 +168,7 @@ impl<'a> Parts<'a> {
                 && !self
                     .present(component)
                     .iter()
-                    .any(|known| known.rollout == one.rollout && is_failing(known))
+                    .any(|known| known.rollout == one.rollout && has_only_failed(known))
         };
         let has_done = !audiences::done(&self.session.node, component, &self.audience).is_empty();
         let is_first = !before.in_force.iter().any(runs)
@@ -161,8 +193,11 @@ impl<'a> Parts<'a> {
         before: &Predecessors<'_>,
     ) -> Result<&mut Part, CliError> {
         self.refuse_second(&args.component)?;
-        let built = build_release(args, Some(&self.session.daemon), &self.session.context)?;
-        self.warnings.extend(built.warnings);
+        let built = build_release(args, Some(&self.session.daemon), &self.session.context)
+            .map_err(|error| self.session.reword(error))?;
+        // The overview says what is sent, and nothing here could make that less.
+        let warnings = built.warnings.iter().filter(|warning| !warning.starts_with(QUICKER_DELTA));
+        self.warnings.extend(warnings.map(|warning| self.session.with_project_paths(warning)));
         let before = before.in_force.first().map(|one| one.manifest.version.clone());
         Ok(self.built.push_mut(Part { release: built.release.release, before, changes: None, note: None }))
     }
@@ -176,7 +211,8 @@ impl<'a> Parts<'a> {
     ) -> Result<(), CliError> {
         let (session, progress) = (self.session, ProgressDisplay::new(self.session.context.screen));
         let (new, before) = (
-            scan_tree(tree, &|at| report_progress(&progress, at))?,
+            scan_tree(tree, &|at| report_progress(&progress, at))
+                .map_err(|problem| session.reword(problem.into()))?,
             session.predecessors(component, &self.audience),
         );
         let digest = Digest(*new.digest().as_bytes());
@@ -229,7 +265,7 @@ impl<'a> Parts<'a> {
 
     /// The release that is done in another environment, and its files.
     pub(super) fn done_in(
-        &self,
+        &mut self,
         component: &ComponentName,
         environment: &str,
     ) -> Result<(PastRelease, ReleasedFiles<'a>), CliError> {
@@ -258,6 +294,13 @@ impl<'a> Parts<'a> {
                 ));
             }
         };
+        let newest = audiences::newest_for_members(&session.node, component, &there, |_| true);
+        self.warnings.extend(newest.iter().filter(|one| one.rollout != rollout).map(|one| {
+            format!(
+                "{component} {} was stopped in {environment}, so this is the version before it",
+                one.version
+            )
+        }));
         let before = session.predecessors(component, &there);
         let release = before.in_force.iter().find(|one| one.rollout == rollout && !one.withdrawn);
         match release.and_then(|release| Some((release.clone(), before.holders.open(release)?))) {

@@ -41,6 +41,10 @@ pub struct RemoveArgs {
 
 pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliError> {
     let (session, name) = (&Session::open(&args.fleet, Path::new("."), context)?, &args.component);
+    if !session.node.rollouts.iter().any(|one| one.component == *name) {
+        let (what, why) = (format!("cannot remove {name}"), "the fleet has no release of it");
+        return Err(CliError::new(Code::NotFound, what, why, "see `swell status`"));
+    }
     let mut parts = Parts::new(session, &args.fleet, session.audience(&args.fleet, name)?);
     let before = session.predecessors(name, &parts.audience);
     args.check(session, &before.in_force, &parts.audience)?;

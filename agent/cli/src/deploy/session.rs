@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Call, Platform};
 use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -25,6 +26,7 @@ use crate::release::predecessors::Predecessors;
 use crate::release::released_files::Holders;
 
 const FLEET_VARIABLE: &str = "SWELL_FLEET";
+const LABELS_SHOWN: usize = 8;
 const MACHINES_ASKED_MAX: usize = 48;
 
 pub(super) struct Session {
@@ -33,6 +35,7 @@ pub(super) struct Session {
     pub(super) fleet: FleetBundle,
     /// As it was at the start.
     pub(super) node: Status,
+    project: PathBuf,
     scratch: TempDir,
 }
 
@@ -77,11 +80,30 @@ impl Session {
             of_agent.write(&context.directory.bundle_path())?;
         }
         let fleet = newest_documents(context.directory.read_bundle()?, &daemon)?;
-        Ok(Self { node: daemon.settled_status()?.node, context, daemon, fleet, scratch })
+        Ok(Self {
+            node: daemon.settled_status()?.node,
+            context,
+            daemon,
+            fleet,
+            project: project.to_owned(),
+            scratch,
+        })
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
         self.scratch.path().join(name)
+    }
+
+    /// The copy of the project is gone by the time that anybody reads it.
+    pub(super) fn with_project_paths(&self, text: &str) -> String {
+        text.replace(&self.path("tree").display().to_string(), &self.project.display().to_string())
+    }
+
+    /// For what `swell release build` would say.
+    pub(super) fn reword(&self, CliError { what, why, todo, code }: CliError) -> CliError {
+        let todo = todo.replace("build with --end-service", "use `swell component remove`");
+        let [what, why, todo] = [what, why, todo].map(|text| self.with_project_paths(&text));
+        CliError { what, why, todo, code }
     }
 
     pub(super) fn predecessors(&self, component: &ComponentName, audience: &Select) -> Predecessors<'_> {
@@ -95,14 +117,24 @@ impl Session {
         if audience.is_everybody() && !args.everywhere {
             // One that was stopped shows as well whom the component is meant for.
             let all = audiences::newest_for_members(&self.node, component, &audience, |_| true);
-            if let [_, _, ..] = &all[..] {
-                let names: Vec<String> = all.iter().map(|one| describe(&one.select)).collect();
-                let why = format!("{component} has releases for {}", names.join(", and for "));
+            let rings = self.values_of(|one| Some(&one.ring));
+            let doubt = match &all[..] {
+                [] if rings.len() > 1 => Some(format!(
+                    "{component} is new, and the fleet has the environments {}",
+                    truncated_list(&rings, LABELS_SHOWN)
+                )),
+                [] | [_] => None,
+                _ => {
+                    let names: Vec<String> = all.iter().map(|one| describe(&one.select)).collect();
+                    Some(format!("{component} has releases for {}", names.join(", and for ")))
+                }
+            };
+            if let Some(why) = doubt {
                 return Err(CliError::new(
                     Code::Usage,
                     UNDEPLOYED,
                     why,
-                    "choose with --environment, --zone or --class, or add --everywhere",
+                    "choose with --environment, --zone, --class or --label, or add --everywhere",
                 ));
             }
             audience = all.first().map(|one| one.select.clone()).unwrap_or_default();
@@ -110,20 +142,39 @@ impl Session {
         if audiences::members(&self.node, &audience).next().is_some() {
             return Ok(audience);
         }
-        let labels = self.node.members.iter().map(|member| &member.enrolment);
-        let labels: BTreeSet<String> =
-            labels.map(|one| format!("ring={},zone={},class={}", one.ring, one.zone, one.class)).collect();
-        let why = format!(
-            "no machine is in {}; there are: {}",
-            describe(&audience),
-            truncated_list(&Vec::from_iter(labels), 6)
-        );
+        let named = |is_named: &[String], what: &str, values: Vec<&String>| {
+            (!is_named.is_empty()).then(|| match &values[..] {
+                [] => format!("none has the label {what}"),
+                _ => format!("their {what} is {}", truncated_list(&values, LABELS_SHOWN)),
+            })
+        };
+        let own = audience
+            .labels
+            .iter()
+            .map(|(key, wanted)| named(wanted, key, self.values_of(|one| one.description.labels.get(key))));
+        let there_are: Vec<String> = [
+            named(&audience.rings, "environment", self.values_of(|one| Some(&one.ring))),
+            named(&audience.zones, "zone", self.values_of(|one| Some(&one.zone))),
+            named(&audience.classes, "class", self.values_of(|one| Some(&one.class))),
+        ]
+        .into_iter()
+        .chain(own)
+        .flatten()
+        .collect();
+        let why = format!("no machine is in {}; {}", describe(&audience), there_are.join("; "));
         Err(CliError::new(
             Code::NotFound,
             UNDEPLOYED,
             why,
-            "check the spelling, or label machines with `swell fleet enrol`",
+            "check the spelling, or label machines with `swell fleet enrol MACHINE --labels KEY=VALUE`",
         ))
+    }
+
+    /// Those of one label among the members, each once.
+    fn values_of(&self, label: impl Fn(&Enrolment) -> Option<&String>) -> Vec<&String> {
+        let all: BTreeSet<_> =
+            self.node.members.iter().filter_map(|member| label(&member.enrolment)).collect();
+        all.into_iter().collect()
     }
 
     /// Each once. In a large fleet, as far as a sample of each class shows them.

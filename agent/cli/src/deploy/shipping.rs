@@ -225,7 +225,10 @@ fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session) -> String 
     warnings.extend((left_out > 0).then(|| {
         format!("it leaves out {} with an agent before {}", count(left_out, "machine"), last.needs_agent)
     }));
-    warnings.extend(set.manifests().filter_map(|one| exposure::as_root(one, session.fleet.newest_policy())));
+    let refusal =
+        if session.node.takes_all { "; machines that joined without --component refuse root" } else { "" };
+    let as_root = set.manifests().filter_map(|one| exposure::as_root(one, session.fleet.newest_policy()));
+    warnings.extend(as_root.map(|warning| warning + refusal));
     text + &render_warnings(&warnings, screen) + &render_unwatched(&exposure::unwatched(last), screen)
 }
 

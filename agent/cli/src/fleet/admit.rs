@@ -11,10 +11,11 @@ use groundswell_units::formatting::count;
 use serde::Serialize;
 use serde_json::json;
 
-use super::arguments::LabelChanges;
 use super::editor::{Applicant, Editor};
+use super::enrol::describe_own_labels;
 use crate::context::Context;
 use crate::failure::CliError;
+use crate::labels::LabelChanges;
 use crate::members::{find, fingerprint};
 use crate::progress::spinner;
 use crate::prompt;
@@ -29,7 +30,7 @@ proves which one it is.
 EXAMPLES:
   swell fleet admit --agent ssh://web-1            # lists, and asks
   swell fleet admit --all
-  swell fleet admit web-4 3b1f09c2 --labels ring=staging"
+  swell fleet admit web-4 3b1f09c2 --labels ring=staging,team=shop"
 )]
 pub struct AdmitArgs {
     /// The machines to admit, by name or fingerprint
@@ -38,9 +39,9 @@ pub struct AdmitArgs {
     /// Admit all whose tokens are good
     #[arg(long)]
     all: bool,
-    /// Labels to give them, instead of those that they ask for
-    #[arg(long, value_name = "zone=Z,ring=R,class=C")]
-    labels: Option<LabelChanges>,
+    /// Labels to give them, instead of those that they ask for; keys besides zone, ring and class are your own
+    #[arg(long, value_name = "KEY=VALUE,...")]
+    labels: Vec<LabelChanges>,
     /// They may not sit on juries
     #[arg(long)]
     no_elector: bool,
@@ -68,8 +69,11 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
         args.labels.iter().for_each(|changes| changes.apply(&mut applicant.request.machine.labels));
         applicant.request.machine.elector &= !args.no_elector;
     }
+    let mut coming: Vec<_> = chosen.iter().map(|one| one.request.machine.enrolment()).collect();
+    for changes in &args.labels {
+        coming.iter_mut().for_each(|one| changes.apply_to_member(one));
+    }
     if !chosen.is_empty() {
-        let coming: Vec<_> = chosen.iter().map(|one| one.request.machine.enrolment()).collect();
         editor.change(&coming, &BTreeSet::new(), &context.keys(RoleName::Enrol)?)?;
     } else if (args.all || !args.machines.is_empty()) && editor.is_member(&editor.status.node.node) {
         // An earlier run may have been cut off after it had signed.
@@ -77,7 +81,7 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
     }
     let census = editor.bundle.census().map(|census| census.version);
     let report = json!({ "admitted": listed(&chosen), "waiting": listed(&left), "census": census, "nodes": editor.members().len() });
-    let mut text = render(&chosen, &left, &editor, screen);
+    let mut text = render(&chosen, &left, &editor, screen) + &describe_own_labels(&coming, &editor.admitted);
     if editor.is_member(&editor.status.node.node) {
         text += &agent::remember_first(context);
     }

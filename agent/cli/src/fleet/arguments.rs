@@ -1,9 +1,6 @@
-//! Parsers for arguments such as `release=2` and `zone=rack-7`.
+//! Parsers for arguments about roles, such as `release=2`.
 
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::trust::census::Labels;
-use groundswell_protocol::trust::names::is_label;
-
 use groundswell_release::nearest::nearest;
 use groundswell_release::roles::KeyRole;
 
@@ -33,42 +30,6 @@ pub(super) fn parse_role_number(text: &str) -> Result<(KeyRole, u8), String> {
 pub(super) fn parse_role_key(text: &str) -> Result<(KeyRole, PublicKey), String> {
     let (role, key) = split(text)?;
     Ok((role, key.parse().map_err(|_| "a public key is 64 hexadecimal digits".to_owned())?))
-}
-
-pub fn parse_label(text: &str) -> Result<String, String> {
-    Some(text.trim().to_owned())
-        .filter(|label| is_label(label))
-        .ok_or_else(|| "it must be 1 to 64 bytes without spaces".to_owned())
-}
-
-/// `zone=Z,ring=R,class=C`, or some of them. An empty value changes nothing.
-#[derive(Clone, Debug, Default)]
-pub struct LabelChanges([Option<String>; 3]);
-
-impl std::str::FromStr for LabelChanges {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (mut changes, text) = (Self::default(), text.replace(" = ", "="));
-        for pair in text.split([',', ';']).flat_map(str::split_whitespace) {
-            let (key, value) = pair.split_once('=').ok_or("write labels like zone=rack-7,ring=production")?;
-            let key = if key.eq_ignore_ascii_case("environment") { "ring" } else { key };
-            let index = ["zone", "ring", "class"].iter().position(|known| known.eq_ignore_ascii_case(key));
-            changes.0[index.ok_or_else(|| format!("the labels are zone, ring and class, not {key:?}"))?] =
-                (!value.is_empty()).then(|| parse_label(value)).transpose()?;
-        }
-        Ok(changes)
-    }
-}
-
-impl LabelChanges {
-    pub fn apply(&self, Labels { zone, ring, class }: &mut Labels) {
-        for (label, change) in [zone, ring, class].into_iter().zip(&self.0) {
-            if let Some(change) = change {
-                label.clone_from(change);
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -150,7 +150,11 @@ impl Editor {
         keys: &[AnySigner],
     ) -> Result<(), CliError> {
         self.lock.as_ref().map_err(Problem::clone)?;
-        exchange(&mut self.bundle, coming, leaving, std::mem::take(&mut self.may_be_behind), keys)?;
+        let mut all = self.members();
+        all.retain(|member| !leaving.contains(&member.node));
+        all.extend_from_slice(coming);
+        all.iter_mut().for_each(|one| self.admitted.fill_in_name(one));
+        exchange(&mut self.bundle, &all, leaving, std::mem::take(&mut self.may_be_behind), keys)?;
         self.bundle.write(&self.directory.bundle_path())?;
         self.admitted.write(&self.directory)?;
         self.hand_over()

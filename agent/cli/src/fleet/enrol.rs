@@ -4,28 +4,31 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::census::{CensusChange, enrol};
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
-use super::arguments::LabelChanges;
 use super::handover::{self, Handover};
 use super::min_agent::MinAgentArgs;
 use crate::context::Context;
-use crate::failure::CliError;
+use crate::failure::{CliError, Code};
+use crate::labels::{LabelChanges, own_labels, parse_label};
 use crate::members::find_nodes;
 use crate::screen::CommandOutput;
 
 const DEFAULT_LABEL: &str = "default";
+const MACHINES_SHOWN: usize = 20;
 
 /// Enrols nodes, or changes the labels of enrolled ones
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell fleet enrol 3b1f...                        # as swell identity prints it
   swell fleet enrol 12D3KooW... --labels zone=rack-7,ring=production
+  swell fleet enrol web-1 web-2 --labels team=shop,gpu=   # your own; empty takes one off
   swell fleet enrol web-4 --no-elector
 
 The change goes to the fleet's agent. If none answers, the last line says how to send it.")]
@@ -33,10 +36,13 @@ pub struct EnrolArgs {
     /// Nodes: 64 hexadecimal digits, or libp2p peer ids; members also by name
     #[arg(required = true, value_name = "MACHINE")]
     nodes: Vec<String>,
-    /// Labels to give them: zone is a rack or a site, ring an environment, class a type [default: as before, else
-    /// `default`]
-    #[arg(long, value_name = "zone=Z,ring=R,class=C")]
-    labels: Option<LabelChanges>,
+    /// Labels to give them: zone is a rack or a site, ring an environment, class a type; other keys are your own
+    /// [default: as before, else `default`]
+    #[arg(long, value_name = "KEY=VALUE,...")]
+    labels: Vec<LabelChanges>,
+    /// The machine's name [default: as before]
+    #[arg(long, value_parser = parse_label)]
+    name: Option<String>,
     // These three are older spellings of --labels.
     #[arg(long, hide = true)]
     zone: Option<String>,
@@ -73,18 +79,39 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
     let keys = context.keys(RoleName::Enrol)?;
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
     let needs = args.least_agent.resolve(before, &handover, &[], &context.names())?;
-    let nodes: Vec<Enrolment> = find_nodes(&args.nodes, &bundle, directory)?
+    let named: Vec<Enrolment> = find_nodes(&args.nodes, &bundle, directory)?
         .iter()
         .map(|node| args.enrolment(*node, &bundle))
         .collect();
+    if args.name.is_some() && named.len() > 1 {
+        return Err(CliError::new(
+            Code::Usage,
+            "cannot use --name",
+            "it is for one machine",
+            "name each by itself",
+        ));
+    }
+    let (mut nodes, names) =
+        (bundle.census().map(|census| census.enrolments()).unwrap_or_default(), context.names());
+    nodes.extend_from_slice(&named);
+    nodes.iter_mut().for_each(|one| names.fill_in_name(one));
     let change = enrol(&mut bundle, &nodes, needs, &keys)?;
-    finish(&bundle, change, &handover, context)
+    finish(&bundle, (change, describe_own_labels(&named, &names.with_names_of(&named))), &handover, context)
+}
+
+/// So that a misspelt `zone` is seen.
+pub(super) fn describe_own_labels(machines: &[Enrolment], names: &Admitted) -> String {
+    let labelled = machines.iter().filter(|one| !one.description.labels.is_empty());
+    let line = |one: &Enrolment| {
+        [&names.name_or_id(&one.node), " has the own labels ", &own_labels(one), "\n"].concat()
+    };
+    labelled.take(MACHINES_SHOWN).map(line).collect()
 }
 
 /// Writes the bundle, submits it to the agent and reports the changes.
 pub(super) fn finish(
     bundle: &FleetBundle,
-    change: CensusChange,
+    (change, details): (CensusChange, String),
     handover: &Handover,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
@@ -101,7 +128,10 @@ pub(super) fn finish(
         bundle: directory.bundle_path(),
         handed_over,
     };
-    Ok(CommandOutput::new(render(&answer, change) + &handover::describe(handed_over, context), &answer))
+    Ok(CommandOutput::new(
+        details + &render(&answer, change) + &handover::describe(handed_over, context),
+        &answer,
+    ))
 }
 
 fn render(answer: &CensusReport, change: CensusChange) -> String {
@@ -133,14 +163,16 @@ impl EnrolArgs {
             given.as_ref().or(before).cloned().unwrap_or_else(|| DEFAULT_LABEL.to_owned())
         };
         let before = before.as_ref();
-        let mut labels = Labels {
+        let mut after = Enrolment {
+            node,
             zone: label(&self.zone, before.map(|before| &before.zone)),
             ring: label(&self.ring, before.map(|before| &before.ring)),
             class: label(&self.class, before.map(|before| &before.class)),
+            elector: self.elector || (!self.no_elector && before.is_none_or(|before| before.elector)),
+            description: before.map(|before| before.description.clone()).unwrap_or_default(),
         };
-        self.labels.iter().for_each(|changes| changes.apply(&mut labels));
-        let Labels { zone, ring, class } = labels;
-        let elector = self.elector || (!self.no_elector && before.is_none_or(|before| before.elector));
-        Enrolment { node, zone, ring, class, elector }
+        after.description.name = self.name.clone().or(after.description.name);
+        self.labels.iter().for_each(|changes| changes.apply_to_member(&mut after));
+        after
     }
 }

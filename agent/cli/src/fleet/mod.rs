@@ -2,7 +2,7 @@
 
 mod admit;
 mod agent;
-pub mod arguments;
+mod arguments;
 mod editor;
 mod ended_rollouts;
 mod enrol;

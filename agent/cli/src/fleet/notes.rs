@@ -2,7 +2,7 @@
 
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 use groundswell_release::bundle::FleetBundle;
@@ -24,7 +24,23 @@ pub(super) fn of_census(own: &FleetBundle, newest: &FleetBundle) -> Vec<String> 
             )
         })
     };
-    note(newest, own, "enrolled", "retire").into_iter().chain(note(own, newest, "retired", "enrol")).collect()
+    let is_relabelled = |now: &Enrolment| {
+        let before = own.member(&now.node).and_then(|member| own.enrolment(member));
+        let labels = |one: Enrolment| (one.zone, one.ring, one.class, one.description.labels);
+        before.is_some_and(|before| labels(before) != labels(now.clone()))
+    };
+    let relabelled: Vec<_> =
+        newest.enrolments().into_iter().filter(is_relabelled).map(|one| one.node).collect();
+    let relabelled = (!relabelled.is_empty()).then(|| {
+        format!(
+            "given other labels from elsewhere: {}. `swell fleet show` has them",
+            truncated_join(&relabelled, " ", NAMED_MAX)
+        )
+    });
+    [note(newest, own, "enrolled", "retire"), note(own, newest, "retired", "enrol"), relabelled]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Says what it means that the emergency role has come or gone.

@@ -39,7 +39,7 @@ pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput,
     let needs = args.least_agent.resolve(before, &handover, &nodes, &context.names())?;
     let change = retire(&mut bundle, &nodes, needs, &keys)?;
     let retires_agent = handover.status()?.is_some_and(|agent| nodes.contains(&agent.node.node));
-    let output = finish(&bundle, change, &handover, context)?;
+    let output = finish(&bundle, (change, String::new()), &handover, context)?;
     if retires_agent && context.uses_remembered_agent() && !context.screen.json {
         print_note(
             "note: this retires the machine of the remembered agent: choose another with `swell fleet agent AGENT`",

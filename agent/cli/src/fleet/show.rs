@@ -23,6 +23,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::CliError;
+use crate::labels::own_labels;
 use crate::screen::{CommandOutput, Screen, table};
 
 /// Shows who may sign what, and who belongs to the fleet
@@ -178,7 +179,7 @@ fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
         count(report.nodes.len() as u64, "node"),
         count(electors as u64, "elector")
     );
-    let rows: Vec<[String; 6]> = report
+    let rows: Vec<[String; 7]> = report
         .nodes
         .iter()
         .map(|node| {
@@ -190,9 +191,10 @@ fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
                 node.ring.clone(),
                 node.class.clone(),
                 elector.to_owned(),
+                own_labels(node),
             ]
         })
         .collect();
-    text.push_str(&table(screen, ["NAME", "NODE", "ZONE", "RING", "CLASS", "ELECTOR"], &rows));
+    text.push_str(&table(screen, ["NAME", "NODE", "ZONE", "RING", "CLASS", "ELECTOR", "OWN LABELS"], &rows));
     text
 }

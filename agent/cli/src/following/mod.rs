@@ -41,6 +41,8 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 const HOLD_MIN: Duration = Duration::from_secs(3);
 /// The fleet stops a release once the version before has proved healthy where it failed.
 const STOP_WITHIN: Duration = Duration::from_secs(45);
+/// How agents end the note of a failure.
+const OUTPUT_ELSEWHERE: &str = "; its output is on the machine where it ran";
 const MACHINES_SHOWN: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -108,14 +110,14 @@ pub(crate) fn follow(
 ) -> Result<Followed, CliError> {
     let mut progress =
         Progress::new(rollouts.last().and_then(|last| estimate_of(&daemon, *last)), context.screen);
-    let (names, mut seen_at, mut held_since) = (context.names(), Instant::now(), None);
+    let (mut names, mut seen_at, mut held_since) = (None, Instant::now(), None);
     loop {
         let status = daemon.status().map(|status| status.node);
         let find = |id: &RolloutId| status.as_ref().ok()?.rollouts.iter().find(|one| one.rollout == *id);
         match (&status, rollouts.iter().map(find).collect::<Option<Vec<_>>>()) {
             (Ok(status), Some(parts)) => {
                 seen_at = Instant::now();
-                progress.show(&parts, &names);
+                progress.show(&parts, status, names.get_or_insert_with(|| context.wording(status).names));
                 let found =
                     judge(&parts).filter(|(outcome, _)| *outcome != Outcome::Waiting || until == Until::Wait);
                 held_since = found.map(|_| held_since.unwrap_or(seen_at));
@@ -162,6 +164,11 @@ fn has_ended(part: &RolloutStatus) -> bool {
 
 fn has_failed(vote: &VoteStatus) -> bool {
     matches!(vote.state, Some(VoteState::Failed(_)))
+}
+
+/// Whether a machine has failed with it, and none has passed. Others may still be trying it.
+pub(crate) fn has_only_failed(part: &RolloutStatus) -> bool {
+    is_failing(part) || part.ending.is_none() && passed(part) == 0 && part.votes.iter().any(has_failed)
 }
 
 /// Whether it can get no further without a change: no machine has passed, and each that was opened has failed or refused.
@@ -270,7 +277,12 @@ impl Followed {
             daemon.call(machine.node, call).map_err(|error| CliError::of_call("", &error))
         };
         match read() {
-            Ok(lines) => self.last_lines = lines,
+            Ok(lines) => {
+                for Exception { why, .. } in self.exceptions.iter_mut().filter(|_| !lines.is_empty()) {
+                    *why = why.replace(OUTPUT_ELSEWHERE, "");
+                }
+                self.last_lines = lines;
+            }
             Err(error) => self.unread = Some(format!("its output cannot be shown: {}", error.why)),
         }
     }

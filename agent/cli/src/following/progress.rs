@@ -1,31 +1,38 @@
 //! Shows on standard error how a rollout advances, and when it should end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
 use groundswell_explain::describe::describe_hold;
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::gate::Hold;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::plan_file::estimate::Estimate;
 use groundswell_units::formatting::{bar, span};
 use indicatif::ProgressBar;
 
+use crate::members::is_heard;
 use crate::progress::spinner;
 use crate::prompt::print_note;
 use crate::screen::{Screen, literal};
 
 /// In a larger rollout only waves and failures get a line.
 const MACHINES_NAMED_MAX: u32 = 20;
+const MIGRATION_NOTE_EVERY: Duration = Duration::from_secs(30);
 const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
 
 pub(super) struct Progress {
     screen: Screen,
     bar: Option<ProgressBar>,
     began: Instant,
-    votes: BTreeMap<(RolloutId, NodeId), VoteState>,
+    votes: BTreeMap<(RolloutId, NodeId), Discriminant<VoteState>>,
+    /// Open machines that were said to be silent.
+    silent: BTreeSet<NodeId>,
+    /// When it was last said that the migration runs.
+    migration: Option<Instant>,
     open: BTreeMap<RolloutId, u32>,
     hold: Option<(Hold, Instant, bool)>,
     /// How many machines have passed after each step.
@@ -53,6 +60,8 @@ impl Progress {
             bar: spinner("rolling out", screen),
             began: Instant::now(),
             votes: BTreeMap::new(),
+            silent: BTreeSet::new(),
+            migration: None,
             open: BTreeMap::new(),
             hold: None,
             step_time: Duration::from_secs(seconds / steps.len().max(1) as u64),
@@ -75,7 +84,7 @@ impl Progress {
     }
 
     /// `parts` has the one that ends last at its end.
-    pub(super) fn show(&mut self, parts: &[&RolloutStatus], names: &Admitted) {
+    pub(super) fn show(&mut self, parts: &[&RolloutStatus], status: &Status, names: &Admitted) {
         let Some(last) = parts.last() else { return };
         let left = self.time_left(last);
         for part in parts {
@@ -85,7 +94,8 @@ impl Progress {
                 self.say(&format!("{of}open on {open} of {} machines{left}", part.members));
             }
             for (vote, state) in part.votes.iter().filter_map(|vote| Some((vote, vote.state?))) {
-                let is_news = self.votes.insert((part.rollout, vote.node), state) != Some(state);
+                let is_news = self.votes.insert((part.rollout, vote.node), discriminant(&state))
+                    != Some(discriminant(&state));
                 let what = match state {
                     VoteState::Trying if is_small => "tries it",
                     VoteState::Healthy if is_small => &format!("has passed{left}"),
@@ -93,13 +103,14 @@ impl Progress {
                     _ => continue,
                 };
                 if is_news {
-                    self.say(&format!(
-                        "{of}{} {what}",
-                        names.name(&vote.node).map_or_else(|| vote.node.short(), str::to_owned)
-                    ));
+                    self.say(&format!("{of}{} {what}", names.name_or_id(&vote.node)));
                 }
             }
+            if is_small {
+                self.note_silent(part, status, names);
+            }
         }
+        self.note_migration(parts);
         self.note_hold(parts);
         if let Some(progress) = &self.bar {
             progress.set_message(format!(
@@ -108,6 +119,34 @@ impl Progress {
                 passed(last),
                 last.members
             ));
+        }
+    }
+
+    fn note_silent(&mut self, part: &RolloutStatus, status: &Status, names: &Admitted) {
+        let is_awaited = |node| {
+            part.votes.iter().any(|vote| vote.node == node && vote.rank < part.open && vote.state.is_none())
+        };
+        for member in status.members.iter().filter(|member| !is_heard(member, status)) {
+            let node = member.enrolment.node;
+            if is_awaited(node) && self.silent.insert(node) {
+                let most = span(u64::from(part.plan.stage_s) * 1000);
+                self.say(&format!(
+                    "{} does not answer: it is waited for at most {most}",
+                    names.name_or_id(&node)
+                ));
+            }
+        }
+    }
+
+    fn note_migration(&mut self, parts: &[&RolloutStatus]) {
+        let is_due = self.migration.is_none_or(|said| said.elapsed() >= MIGRATION_NOTE_EVERY);
+        if is_due && parts.iter().any(|part| part.awaits_migration()) {
+            self.say(if self.migration.is_some() {
+                "its migration still runs"
+            } else {
+                "its migration runs"
+            });
+            self.migration = Some(Instant::now());
         }
     }
 

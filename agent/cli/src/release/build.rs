@@ -14,7 +14,7 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement, Select};
 use groundswell_protocol::trust::plan::{Enough, Plan};
 use groundswell_protocol::version::AgentVersion;
-use groundswell_release::audiences::members_of;
+use groundswell_release::audiences::{self, members_of};
 use groundswell_release::build::{
     BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for, min_agent_for_tree,
 };
@@ -39,7 +39,9 @@ use crate::failure::{CliError, Code};
 use crate::members::find_nodes;
 use crate::progress::ProgressDisplay;
 use crate::release::build_args::{BuildArgs, DefaultPlan, Required};
-use crate::release::component_checks::{check_component, check_needed, check_required, check_written};
+use crate::release::component_checks::{
+    check_component, check_needed, check_required, check_written, is_named_by,
+};
 use crate::release::predecessors::Predecessors;
 use crate::release::surroundings::Surroundings;
 use crate::release::{check_agent_knows_all_releases, known_releases, precautions, render_warnings, sealed};
@@ -103,6 +105,9 @@ pub(crate) fn run(args: &BuildArgs, context: &Context) -> Result<CommandOutput, 
     Ok(build_output(&build_release(args, daemon.as_ref(), context)?, args, context))
 }
 
+/// Begins a warning.
+pub(crate) const QUICKER_DELTA: &str = "the smallest delta";
+
 pub(crate) fn build_release(
     args: &BuildArgs,
     daemon: Option<&Daemon>,
@@ -138,8 +143,10 @@ pub(crate) fn build_release(
     let of_deploy = written.is_none() && matches!(args.default_plan, DefaultPlan::OfDeploy { .. });
     asked.enough = asked.enough.or(of_deploy.then(Enough::default));
     let extended = Some(min_agent_for(defined, &asked)).max(args.encrypt.then_some(AgentVersion::EXTENSIBLE));
-    let needs_agent =
-        min_agent(args.needs_agent.max(extended), &fleet).max(required).max(min_agent_for_tree(&args.tree)?);
+    let needs_agent = min_agent(args.needs_agent.max(extended), &fleet)
+        .max(required)
+        .max(audiences::min_agent(&select))
+        .max(min_agent_for_tree(&args.tree)?);
     let leave_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
     if needs_agent.is_first() && !args.leave_out.is_empty() {
         return Err(CliError::new(
@@ -191,7 +198,7 @@ pub(crate) fn build_release(
     losses::note(&built.release, &precautions.losses)?;
     warnings.extend(built.deltas.iter().filter_map(|delta| {
         let (from, why) = (delta.from.display(), delta.why_quick.as_ref()?);
-        Some(format!("the smallest delta from {from} was not made, so a quicker one was tried: {why}"))
+        Some(format!("{QUICKER_DELTA} from {from} was not made, so a quicker one was tried: {why}"))
     }));
     let manifest = built.release.manifest().as_ref();
     warnings.extend(surroundings.check([manifest].into_iter()).iter().map(ToString::to_string));
@@ -213,7 +220,8 @@ fn check_against_agent(
     if args.sequence.is_none() {
         check_agent_knows_all_releases(status, "cannot number the release")?;
     }
-    let unknown = check_component(&status.node, &args.component, WHAT, args.force)?;
+    let is_meant = args.force || is_named_by(definition, &args.component, &status.node);
+    let unknown = check_component(&status.node, &args.component, WHAT, is_meant)?;
     for required in args.requires.iter().filter(|_| !args.force) {
         check_required(&status.node, required.component(), WHAT)?;
     }
@@ -245,6 +253,9 @@ fn choose_plan(
     let is_measured = definition.is_some() || args.lane.is_some_and(|lane| !lane.is_normal());
     let default = || match (definition, args.default_plan) {
         (Some(definition), _) if definition.installs.needs_reboot() => plan_file::default_boot_plan(&members),
+        (Some(definition), DefaultPlan::OfDeploy { .. }) if definition.is_removal() => {
+            plan_file::default_removal_plan(&members)
+        }
         (_, DefaultPlan::OfDeploy { is_first }) => plan_file::default_deploy_plan(&members, is_first),
         (Some(definition), _) if definition.is_settings() => plan_file::default_settings_plan(&members),
         _ => plan_file::default_plan(&members, is_measured),

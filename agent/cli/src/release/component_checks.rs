@@ -6,6 +6,7 @@ use std::fmt;
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Definition;
 use groundswell_release::nearest::nearest;
 
 use crate::failure::{CliError, Code};
@@ -28,6 +29,11 @@ pub(super) fn check_component(
                 .refuse(what, format!("use --component {near}, or --force if {component} is a new one")))
         }
     }
+}
+
+/// Whether the name comes from a file or a folder of settings, and so was not mistyped just now.
+pub(super) fn is_named_by(definition: Option<&Definition>, component: &ComponentName, node: &Status) -> bool {
+    node.takes_all && definition.is_some_and(|one| one.name.as_ref() == Some(component) || one.is_settings())
 }
 
 /// Rejects a requirement on an unknown component that looks like a typo.

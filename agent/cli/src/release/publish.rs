@@ -10,6 +10,7 @@ use groundswell_protocol::transfer::egress::{PERMILLE_MAX, PERMILLE_MIN};
 use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::publish::{PublishSummary, publish_set};
@@ -21,7 +22,7 @@ use serde::Serialize;
 use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::progress::ProgressDisplay;
-use crate::release::component_checks::{check_component, check_written};
+use crate::release::component_checks::{check_component, check_written, is_named_by};
 use crate::release::predecessors::check_losses;
 use crate::release::review::output;
 use crate::release::surroundings::{Surroundings, refuse_fatal};
@@ -157,7 +158,9 @@ pub(crate) fn check_release(
         limits::check(fleet.newest_policy(), manifest, census, UNPUBLISHED)?;
     }
     super::sealed::check_recipients(release, fleet, UNPUBLISHED, names)?;
-    let unknown = check_component(&status.node, &manifest.component, UNPUBLISHED, force)?;
+    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+    let is_meant = force || is_named_by(definition.as_ref(), &manifest.component, &status.node);
+    let unknown = check_component(&status.node, &manifest.component, UNPUBLISHED, is_meant)?;
     let warnings = unknown.into_iter().chain(check_written(status, &manifest.component));
     Ok(warnings.chain(obstacles::warnings(&status.node, manifest, names)).collect())
 }

@@ -17,7 +17,6 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::MemberStatus;
-use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::read_bounded;
@@ -82,10 +81,9 @@ fn may_be_encrypted(manifest: &Manifest) -> bool {
 /// The agent itself, then those that run it, then others that it was for.
 fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
     let may_have = |member: &&MemberStatus| {
-        let Enrolment { node: id, zone, ring, class, .. } = member.enrolment.clone();
-        id != node.node
+        member.enrolment.node != node.node
             && is_heard(member, node)
-            && release.manifest.select.matches(&Labels { zone, ring, class })
+            && release.manifest.select.selects(&member.enrolment)
     };
     let mut members: Vec<_> = node.members.iter().filter(may_have).collect();
     members.sort_by_key(|one| {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::extract::{Path, Query, Request, State};
+use axum::extract::{Path, Query, RawQuery, Request, State};
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
@@ -26,7 +26,7 @@ use groundswell_api::messages::{
 use groundswell_api::rollouts::RolloutsAnswer;
 use groundswell_http::budget::{Budget, Share};
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::encode_facts;
@@ -155,8 +155,13 @@ async fn submit(State(shared): State<RouterState>, request: Request) -> Result<J
     }
 }
 
-async fn trust(State(shared): State<RouterState>) -> Response {
-    let bundle = encode_facts(&shared.backend.trust().await);
+async fn trust(State(shared): State<RouterState>, RawQuery(query): RawQuery) -> Response {
+    let mut facts = shared.backend.trust().await;
+    // Older tools cannot read an inventory.
+    let is_inventory =
+        |fact: &mut SignedFact| matches!(Fact::read_body(&fact.body, None), Ok((_, Statement::Inventory(_))));
+    facts.pop_if(|last| query.as_deref() != Some("inventory") && is_inventory(last));
+    let bundle = encode_facts(&facts);
     ([(CONTENT_TYPE, "application/octet-stream")], bundle).into_response()
 }
 

@@ -126,6 +126,7 @@ pub fn rollout() -> RolloutStatus {
         hold: Hold::None,
         signed_by: Vec::new(),
         outside_limits: None,
+        migrates: false,
         trial_wait: None,
         local_error: None,
         requires: Vec::new(),

@@ -138,7 +138,9 @@ impl Agent {
 
     pub(super) fn follow_membership(&mut self, event: &Event) {
         match event {
-            Event::Policy { .. } | Event::Census { .. } => self.membership.update(&self.node),
+            Event::Policy { .. } | Event::Census { .. } | Event::Inventory { .. } => {
+                self.membership.update(&self.node);
+            }
             Event::Synced { .. } => self.has_synced = true,
             _ => {}
         }

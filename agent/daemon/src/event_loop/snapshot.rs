@@ -115,6 +115,7 @@ pub(super) fn needs_snapshot(event: &Event) -> bool {
             | Event::Clock { .. }
             | Event::Policy { .. }
             | Event::Census { .. }
+            | Event::Inventory { .. }
             | Event::Stage {
                 to: Stage::Healthy | Stage::Confirmed | Stage::Reverted | Stage::Failed | Stage::Stuck,
                 ..

@@ -134,8 +134,8 @@ pub(super) fn check_signers(
 pub(super) fn check_without_document(entry: &Entry, bundle: &FleetBundle) -> Result<bool, String> {
     match entry.kind {
         Kind::Census => check_census(entry, bundle).map(|()| false),
-        // A later agent may keep its documents elsewhere.
-        Kind::Other => Ok(!entry.signed_by.is_empty()),
+        // An inventory is too large for the log, and a later agent may keep its documents elsewhere.
+        Kind::Inventory | Kind::Other => Ok(!entry.signed_by.is_empty()),
         _ if entry.kind == Kind::Policy || entry.rolls_back || !entry.signed_by.is_empty() => {
             Err("it tells what people signed, and lacks their document".to_owned())
         }

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 pub enum Kind {
     Policy,
     Census,
+    Inventory,
     Release,
     Command,
     Pin,
@@ -59,6 +60,7 @@ impl Kind {
         match self {
             Self::Policy => "policy",
             Self::Census => "census",
+            Self::Inventory => "inventory",
             Self::Release => "release",
             Self::Command => "command",
             Self::Pin => "pin",
@@ -154,7 +156,7 @@ impl Entry {
         Self { kind, what, unix_ms: groundswell_units::clock::unix_ms(), ..Self::default() }
     }
 
-    /// `None` unless people signed it. A census can have megabytes, so only its id is kept.
+    /// `None` unless people signed it. A census or inventory can have megabytes, so only its id is kept.
     ///
     /// Verifying compares the words with those in old logs, so they never change for a document that an old agent took.
     pub fn of_document(fact: &Fact, signed_by: Vec<SignedBy>) -> Option<Self> {
@@ -165,6 +167,9 @@ impl Entry {
             Statement::Census(census) => {
                 let members = u32::try_from(census.members.len()).unwrap_or(u32::MAX);
                 Self::new(Kind::Census, describe_event(&Event::Census { version: census.version, members }))
+            }
+            Statement::Inventory(inventory) => {
+                Self::new(Kind::Inventory, describe_event(&Event::Inventory { version: inventory.version }))
             }
             Statement::Manifest(manifest) => {
                 let (component, version) = (&manifest.component, &manifest.version);
@@ -197,7 +202,8 @@ impl Entry {
             ),
             _ => return None,
         };
-        let document = (entry.kind != Kind::Census).then(|| encode_document(&fact.signed));
+        let document =
+            (!matches!(entry.kind, Kind::Census | Kind::Inventory)).then(|| encode_document(&fact.signed));
         Some(Self { signed_by, key: Some(fact.id), document, ..entry })
     }
 

@@ -8,6 +8,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Signing;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::census::enrol;
@@ -193,6 +194,7 @@ pub fn enrolment(node: NodeId) -> Enrolment {
         ring: "production".to_owned(),
         class: "demo".to_owned(),
         elector: true,
+        description: Description::default(),
     }
 }
 

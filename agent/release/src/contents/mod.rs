@@ -134,7 +134,11 @@ impl Survey {
                 survey.links_out.push(path.to_owned());
             }
         }
-        for entry in listing.found.iter().filter(|entry| matches!(entry.kind, ListedKind::File { .. })) {
+        // Public packages come with keys for their tests.
+        let is_of_package =
+            |path: &str| [".packages/", "node_modules/"].iter().any(|folder| path.starts_with(folder));
+        let own = listing.found.iter().filter(|entry| !is_of_package(entry.path.as_str()));
+        for entry in own.filter(|entry| matches!(entry.kind, ListedKind::File { .. })) {
             let (path, mut content) = (entry.path.as_str(), Vec::new());
             if let Some(file) =
                 files.open(&entry.path).ok().filter(|file| file.size() <= credentials::BYTES_MAX)

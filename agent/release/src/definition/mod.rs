@@ -107,6 +107,6 @@ fn unusable(path: &Path, why: String) -> Problem {
     Problem::bad_input(
         format!("cannot use the definition {}", path.display()),
         why,
-        "correct it with the help of `swell component check`; if it is another tool's file, build with --no-definition",
+        "correct it with the help of `swell component check`; if it is another tool's file, `swell release build --no-definition` leaves it alone",
     )
 }

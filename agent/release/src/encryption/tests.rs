@@ -6,6 +6,7 @@ use std::rc::Rc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::census::{Census, Enrolment};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::policy::FleetId;
 
@@ -27,6 +28,7 @@ fn census() -> Census {
         ring: "a".to_owned(),
         class: if number < 3 { "db" } else { "web" }.to_owned(),
         elector: true,
+        description: Description::default(),
     };
     Census::new(1, 1, Digest([0; 32]), &[1, 2, 3].map(enrol))
 }

@@ -1,11 +1,16 @@
 //! `machines.json` in the fleet directory: the name of each admitted machine, and the token that it used.
+//!
+//! Names that others gave come from the inventory.
 
 use std::collections::BTreeMap;
 
 use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::census::Enrolment;
 use serde::{Deserialize, Serialize};
 
 use super::{BadToken, Request};
+use crate::bundle::inventory_beside;
 use crate::disk::{read_json, write_json};
 use crate::fleet::FleetDirectory;
 use crate::problem::Problem;
@@ -14,7 +19,13 @@ const FILE: &str = "machines.json";
 
 /// Retired machines stay in it, since they have used their tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Admitted(BTreeMap<NodeId, Entry>);
+#[serde(transparent)]
+pub struct Admitted {
+    entries: BTreeMap<NodeId, Entry>,
+    /// The inventory's.
+    #[serde(skip)]
+    names: BTreeMap<NodeId, String>,
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Entry {
@@ -26,7 +37,30 @@ struct Entry {
 
 impl Admitted {
     pub fn read(directory: &FleetDirectory) -> Result<Self, Problem> {
-        Ok(read_json(&directory.path().join(FILE))?.unwrap_or_default())
+        let own: Self = read_json(&directory.path().join(FILE))?.unwrap_or_default();
+        let bundle =
+            inventory_beside(&directory.bundle_path()).exists().then(|| directory.read_bundle().ok());
+        let members = bundle.flatten().and_then(|bundle| Some(bundle.census()?.enrolments()));
+        Ok(own.with_names_of(members.iter().flatten()))
+    }
+
+    #[must_use]
+    pub fn with_names_of<'a>(mut self, members: impl IntoIterator<Item = &'a Enrolment>) -> Self {
+        self.names
+            .extend(members.into_iter().filter_map(|one| Some((one.node, one.description.name.clone()?))));
+        self
+    }
+
+    /// With the names that the agent knows.
+    #[must_use]
+    pub fn with_names_in(self, status: &Status) -> Self {
+        self.with_names_of(status.members.iter().map(|member| &member.enrolment))
+    }
+
+    /// For machines that were admitted before the fleet had an inventory.
+    pub fn fill_in_name(&self, member: &mut Enrolment) {
+        let name = &mut member.description.name;
+        *name = name.take().or_else(|| self.name(&member.node).map(str::to_owned));
     }
 
     pub fn write(&self, directory: &FleetDirectory) -> Result<(), Problem> {
@@ -34,7 +68,7 @@ impl Admitted {
     }
 
     pub fn name(&self, node: &NodeId) -> Option<&str> {
-        self.0.get(node).map(|entry| entry.name.as_str())
+        self.names.get(node).or_else(|| Some(&self.entries.get(node)?.name)).map(String::as_str)
     }
 
     /// `web-1 (1a2b3c4d)`, or only the digits if it has no name here.
@@ -54,9 +88,11 @@ impl Admitted {
             let start: [u8; 4] =
                 u32::from_str_radix(word, 16).ok().filter(|_| word.len() == 8)?.to_be_bytes();
             bounds.iter_mut().for_each(|bound| bound[..4].copy_from_slice(&start));
-            let mut found = self.0.range(PublicKey(bounds[0])..=PublicKey(bounds[1]));
-            let (node, _) = found.next()?;
-            found.next().is_none().then(|| self.describe(node))
+            let range = PublicKey(bounds[0])..=PublicKey(bounds[1]);
+            let admitted = self.entries.range(range.clone()).map(|(node, _)| node);
+            let mut found = admitted.chain(self.names.range(range).map(|(node, _)| node));
+            let node = found.next()?;
+            found.all(|other| other == node).then(|| self.describe(node))
         };
         let is_gap = |letter: char| !letter.is_alphanumeric();
         let name = |part: &str| {
@@ -69,9 +105,9 @@ impl Admitted {
     /// Whether the token is still good for this machine, which is not a member.
     pub fn check(&self, Request { machine, invitation, .. }: &Request) -> Result<(), BadToken> {
         let uses_it = |entry: &&Entry| entry.token == invitation.key;
-        if self.0.get(&machine.node).filter(uses_it).is_some() {
+        if self.entries.get(&machine.node).filter(uses_it).is_some() {
             Err(BadToken::Retired)
-        } else if self.0.values().filter(uses_it).count() >= invitation.machines as usize {
+        } else if self.entries.values().filter(uses_it).count() >= invitation.machines as usize {
             Err(BadToken::UsedUp)
         } else {
             Ok(())
@@ -79,25 +115,26 @@ impl Admitted {
     }
 
     pub fn add(&mut self, Request { machine, invitation, .. }: &Request) {
-        self.0.insert(
+        self.entries.insert(
             machine.node,
             Entry { name: machine.name.clone(), token: invitation.key, replaces: None },
         );
     }
 
     pub fn record_replacement(&mut self, old: NodeId, new: NodeId) {
-        self.0.entry(new).and_modify(|entry| entry.replaces = Some(old));
+        self.entries.entry(new).and_modify(|entry| entry.replaces = Some(old));
     }
 
     /// The machine, then the one whose state it took, and so on.
     pub fn with_predecessors(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
-        std::iter::successors(Some(node), |node| self.0.get(node)?.replaces).take(self.0.len() + 1)
+        std::iter::successors(Some(node), |node| self.entries.get(node)?.replaces)
+            .take(self.entries.len() + 1)
     }
 
     /// Adds the machines that only `other` knows.
     pub fn merge(&mut self, other: &Self) {
-        for (node, entry) in &other.0 {
-            self.0.entry(*node).or_insert_with(|| entry.clone());
+        for (node, entry) in &other.entries {
+            self.entries.entry(*node).or_insert_with(|| entry.clone());
         }
     }
 }
@@ -112,7 +149,8 @@ mod tests {
         twin[31] = 0;
         let entry = |name: &str| Entry { name: name.to_owned(), token: PublicKey([0; 32]), replaces: None };
         let all = [([0xab; 32], "web-1"), ([0xcd; 32], "db-1"), (twin, "db-2")];
-        let names = Admitted(all.map(|(key, name)| (PublicKey(key), entry(name))).into());
+        let entries = all.map(|(key, name)| (PublicKey(key), entry(name))).into();
+        let names = Admitted { entries, ..Admitted::default() };
         assert_eq!(
             names.add_names("Failed on abababab: é abababab"),
             "Failed on web-1 (abababab): é web-1 (abababab)"

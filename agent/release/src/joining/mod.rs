@@ -12,6 +12,7 @@ mod token;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
 use serde::{Deserialize, Serialize};
@@ -57,7 +58,8 @@ pub struct Machine {
 impl Machine {
     pub fn enrolment(&self) -> Enrolment {
         let Labels { zone, ring, class } = self.labels.clone();
-        Enrolment { node: self.node, zone, ring, class, elector: self.elector }
+        let description = Description { name: Some(self.name.clone()), ..Description::default() };
+        Enrolment { node: self.node, zone, ring, class, elector: self.elector, description }
     }
 }
 

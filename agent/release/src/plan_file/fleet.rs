@@ -171,6 +171,14 @@ pub fn default_deploy_plan(fleet: &Fleet, is_first: bool) -> Plan {
     plan
 }
 
+/// The default of `swell component remove`. No request comes that a longer trial could wait for.
+pub fn default_removal_plan(fleet: &Fleet) -> Plan {
+    let plan = default_deploy_plan(fleet, false);
+    let mut plan = Plan { trial_s: plan.enough.map_or(plan.trial_s, |enough| enough.after_s), ..plan };
+    plan.lengthen_trial(fleet.limits.trial_s);
+    plan
+}
+
 /// The default for kernels and systems: a machine that is silent for longer than its trial counts as bad.
 pub fn default_boot_plan(fleet: &Fleet) -> Plan {
     let usual = default_plan(fleet, true);

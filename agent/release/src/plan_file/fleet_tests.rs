@@ -3,6 +3,7 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::{Census, Enrolment};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::lane::Emergency;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
@@ -34,6 +35,7 @@ fn census(machines: u32) -> Census {
         ring: if number < machines / 4 { "staging" } else { "production" }.to_owned(),
         class: "default".to_owned(),
         elector: true,
+        description: Description::default(),
     };
     Census::new(1, 1, Digest([0; 32]), &(0..machines).map(enrol).collect::<Vec<_>>())
 }

@@ -14,7 +14,6 @@ use groundswell_protocol::trust::schedule::DAY;
 use groundswell_protocol::version::AgentVersion;
 
 use super::{ReleaseSet, mismatch, name_of, part_path};
-use crate::audiences::members_of;
 use crate::dependencies::{Dependency, KnownRelease, Standing};
 use crate::directory::ReleaseDirectory;
 use crate::disk::NewDirectory;
@@ -128,7 +127,13 @@ fn all_left_out(given: &[ReleaseDirectory], more: &[NodeId]) -> Result<LeftOut, 
     let left_out: LeftOut = more.iter().filter_map(|node| census.index_of(node)).chain(of_parts).collect();
     let has_jury =
         census.members.iter().enumerate().any(|(index, one)| one.elector && !left_out.contains(index));
-    if has_jury && given.iter().all(|one| members_of(&census, &one.manifest().select, &left_out) > 0) {
+    let has_members = |one: &ReleaseDirectory| {
+        Manifest { left_out: left_out.clone(), ..Manifest::clone(one.manifest()) }
+            .members(&census)
+            .next()
+            .is_some()
+    };
+    if has_jury && given.iter().all(has_members) {
         return Ok(left_out);
     }
     let why = "it would leave out all electors, or all members that a part selects";

@@ -15,6 +15,7 @@ use groundswell_protocol::facts::{SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Metric;
 use groundswell_protocol::time::UnixSeconds;
+use groundswell_protocol::trust::audience::Labelled;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
@@ -27,7 +28,7 @@ use groundswell_protocol::trust::unavailable::Unavailable;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
-use crate::audiences::members_of;
+use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
@@ -67,7 +68,11 @@ impl Rollback<'_> {
     pub fn needs_agent(&self) -> AgentVersion {
         let old = Manifest { rolls_back: self.rolls_back(), ..self.target.manifest.as_ref().clone() };
         let census = self.bundle.census().map(|census| census.needs_agent).unwrap_or_default();
-        Statement::Manifest(Arc::new(old)).needs().max(self.bundle.newest_policy().needs_agent).max(census)
+        Statement::Manifest(Arc::new(old))
+            .needs()
+            .max(self.bundle.newest_policy().needs_agent)
+            .max(census)
+            .max(audiences::min_agent(self.audience))
     }
 
     /// Without a definition there are no hooks and no state, so the mark is not worth excluding old agents.
@@ -128,6 +133,7 @@ impl Rollback<'_> {
             bundle: None,
             migrates: false,
             select: self.audience.clone(),
+            labelled: Labelled::of(self.audience, census),
             ..old.clone()
         };
         limits::check(policy, &manifest, census, WHAT)?;

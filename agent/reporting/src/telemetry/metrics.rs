@@ -354,6 +354,7 @@ impl EventMetrics {
             }
             // These are visible in the node's status.
             Event::Recovered { .. }
+            | Event::Inventory { .. }
             | Event::Holding { .. }
             | Event::Stage { .. }
             | Event::Alert { .. }

@@ -19,7 +19,11 @@ pub(super) fn describe_owner(address: SocketAddr) -> String {
         || "another process".to_owned(),
         |pid| {
             let name = proc::command_name(pid).unwrap_or_else(|| "a process".to_owned());
-            let holds_for = if name.starts_with("swell") { ", for another component" } else { "" };
+            let holds_for = match name.as_str() {
+                "systemd" => ", for another component or a socket unit",
+                own if own.starts_with("swell") => ", for another component",
+                _ => "",
+            };
             format!("{name:?} (process {}{holds_for})", pid.as_raw_nonzero())
         },
     )

@@ -118,8 +118,12 @@ pub(super) async fn run(words: &[OsString]) -> io::Result<u8> {
     }
     let (output, input) = io::pipe()?;
     let child = Command::new(program).args(arguments).stdout(input.try_clone()?).stderr(input).spawn();
-    let cannot_run =
-        |error| io::Error::other(format!("cannot run {}: {error}", Path::new(program).display()));
+    let cannot_run = |error| {
+        let why = format!("cannot run {}: {error}", Path::new(program).display());
+        // Whoever asked for a task sees only what goes this way.
+        let _ = writeln!(&agent, "{why}");
+        io::Error::other(why)
+    };
     let main = Pid::from_child(&child.map_err(cannot_run)?);
     let copying = std::thread::spawn(move || copy_output(output, agent));
     let (mut status, mut was_late) = (None, false);

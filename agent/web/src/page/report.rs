@@ -83,7 +83,7 @@ impl Report<'_> {
                 ]))
                 (titled("Delivery figures (DORA)", &Figures::HEADINGS, self.dora.iter().map(|month| month.cells().map(cell))))
                 (titled("Releases", &["Time", "Release", "Result", "What happened"], self.releases()))
-                (list("Keys, members and pins", &[Kind::Policy, Kind::Census, Kind::Pin, Kind::Flag]))
+                (list("Keys, members and pins", &[Kind::Policy, Kind::Census, Kind::Inventory, Kind::Pin, Kind::Flag]))
                 (list("Alarms and gaps", &[Kind::Alarm, Kind::Gap]))
                 (titled(&format!("Who may sign under policy {}", policy.version), &["Role", "Keys needed", "Keys"], roles))
             }

@@ -108,6 +108,7 @@ mod tests {
             definition: None,
             rolls_back: false,
             migrates: false,
+            labelled: None,
             uses: Vec::new(),
             bundle: None,
         }

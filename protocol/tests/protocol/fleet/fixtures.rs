@@ -7,6 +7,7 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::command::{Command, Instruction};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
@@ -67,7 +68,14 @@ fn role(key: &KeyPair) -> Role {
 
 /// A node's enrolment as an elector of the only zone, ring and class.
 pub(crate) fn enrolment(node: NodeId) -> Enrolment {
-    Enrolment { node, zone: "z".into(), ring: "r".into(), class: "c".into(), elector: true }
+    Enrolment {
+        node,
+        zone: "z".into(),
+        ring: "r".into(),
+        class: "c".into(),
+        elector: true,
+        description: Description::default(),
+    }
 }
 
 impl Fixtures {
@@ -157,6 +165,7 @@ impl Fixtures {
             definition: None,
             rolls_back: false,
             migrates: false,
+            labelled: None,
             uses: Vec::new(),
             bundle: None,
         }

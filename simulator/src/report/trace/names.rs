@@ -47,6 +47,7 @@ impl Names {
             Statement::Pin(pin) => format!("pin {}", pin.register),
             Statement::Kill(kill) => format!("kill {}", kill.register),
             Statement::Policy(policy) => format!("policy {}", policy.version),
+            Statement::Inventory(inventory) => format!("inventory {}", inventory.version),
             Statement::Census(census) => format!("census {}", census.version),
             Statement::Manifest(manifest) => clipped(&format!("manifest of {}", manifest.version)),
             Statement::Vote(vote) => {
@@ -146,6 +147,7 @@ impl Names {
             | Event::Refused { .. }
             | Event::Policy { .. }
             | Event::Census { .. }
+            | Event::Inventory { .. }
             | Event::Synced { .. } => return None,
         };
         Some(clipped(&text))

@@ -52,7 +52,7 @@ fn weight(statement: &Statement) -> u8 {
         Statement::Propose(_) | Statement::Ballot(_) => 3,
         Statement::Vote(_) => 2,
         Statement::Manifest(_) => 1,
-        Statement::Policy(_) | Statement::Census(_) | Statement::Beacon(_) => 0,
+        Statement::Policy(_) | Statement::Census(_) | Statement::Inventory(_) | Statement::Beacon(_) => 0,
     }
 }
 

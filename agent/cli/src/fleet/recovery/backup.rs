@@ -145,6 +145,7 @@ impl Run<'_> {
         Ok(Contents {
             unix_ms: unix_seconds() * 1_000,
             bundle: self.folder.add([&bundle.encode()[..]])?[0],
+            inventory: self.folder.add(bundle.encode_inventory().as_deref())?.pop(),
             releases,
             history,
             machines,

@@ -43,6 +43,8 @@ pub(super) struct BackupFolder {
 pub(super) struct Contents {
     pub(super) unix_ms: u64,
     pub(super) bundle: Digest,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) inventory: Option<Digest>,
     pub(super) releases: Vec<SavedRelease>,
     /// The newest first.
     pub(super) history: Vec<RolloutRecord>,
@@ -124,6 +126,7 @@ impl BackupFolder {
     /// Also removes the blobs that it no longer needs. Returns the size of those that it does.
     pub(super) fn finish(&self, contents: &Contents) -> Result<u64, Problem> {
         let mut needed = BTreeSet::from([contents.bundle]);
+        needed.extend(contents.inventory);
         for release in &contents.releases {
             needed.extend(self.files_of(release)?.into_iter().chain([release.facts]));
         }
@@ -171,7 +174,9 @@ impl BackupFolder {
     }
 
     pub(super) fn bundle(&self, contents: &Contents) -> Result<FleetBundle, Problem> {
-        FleetBundle::decode(&self.read(&contents.bundle)?).map_err(|why| self.damage(why))
+        let bundle = FleetBundle::decode(&self.read(&contents.bundle)?).map_err(|why| self.damage(why))?;
+        let Some(inventory) = &contents.inventory else { return Ok(bundle) };
+        bundle.with_inventory(&self.read(inventory)?).map_err(|why| self.damage(why))
     }
 
     pub(super) fn facts(&self, release: &SavedRelease) -> Result<Vec<SignedFact>, Problem> {

@@ -13,6 +13,7 @@ use groundswell_api::calls::permit::Permit;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::keys::AnySigner;
@@ -235,6 +236,7 @@ impl Plan {
         let heirs = self.replaced.iter().map(|(lost, new)| Enrolment {
             node: new.named.node,
             elector: new.enrolment.elector,
+            description: Description { name: new.named.name.clone(), ..lost.enrolment.description.clone() },
             ..lost.enrolment.clone()
         });
         let (kept, leaving) = (self.kept.iter().map(unseated), leaving().map(|lost| lost.named.node));

@@ -4,6 +4,7 @@ use crate::context::Context;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
+use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 
@@ -59,6 +60,7 @@ impl KnownFleet {
                 ring,
                 class,
                 elector: true,
+                description: Description::default(),
             }
         };
         match self.bundle.as_ref().and_then(FleetBundle::census) {

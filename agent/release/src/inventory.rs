@@ -1,0 +1,76 @@
+//! Signs the machines' names and own labels into the bundle.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use groundswell_protocol::bounds::{CENSUS_MAX, LABELS_MAX, OWN_LABELS_MAX};
+use groundswell_protocol::facts::{Fact, Statement};
+use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::inventory::Inventory;
+use groundswell_protocol::trust::policy::RoleName;
+
+use crate::bundle::FleetBundle;
+use crate::keys::{self, Signer};
+use crate::problem::Problem;
+use crate::restores::version_after_restore;
+use crate::signers::choose_signers;
+
+const WHAT: &str = "cannot sign the machines' names and labels";
+
+/// What is known of the inventories that the fleet may hold.
+#[derive(Clone, Copy)]
+pub(crate) struct Rivals {
+    /// The bundle comes from a backup.
+    pub(crate) may_be_later: bool,
+    /// A key that was removed may sign one.
+    pub(crate) may_be_forged: bool,
+}
+
+/// The inventory of `nodes`, unless the bundle's will do. Of a node that is named twice, the last counts.
+pub(crate) fn sign_next<S: Signer>(
+    bundle: &FleetBundle,
+    nodes: &[Enrolment],
+    rivals: Rivals,
+    signers: &[S],
+) -> Result<Option<Fact>, Problem> {
+    let (policy, before) = (bundle.newest_policy(), bundle.inventory());
+    let under_this_policy = before.filter(|(one, _)| one.policy == policy.version);
+    let version = under_this_policy.map_or(0, |(one, _)| one.version).checked_add(1);
+    let version = version.ok_or_else(|| {
+        Problem::refused(
+            WHAT,
+            "its version numbers are used up",
+            "replace the enrol key with `swell fleet rotate`",
+        )
+    })?;
+    let version = if rivals.may_be_later { version_after_restore(version) } else { version };
+    let mut machines: BTreeMap<_, _> = nodes.iter().map(|one| (one.node, one.description.clone())).collect();
+    let fits =
+        |one: &Arc<Inventory>| Statement::Inventory(Arc::clone(one)).body(bundle.fleet()).len() <= CENSUS_MAX;
+    let mut next = Arc::new(Inventory::new(policy.version, version, &machines));
+    if !fits(&next) {
+        // Labels decide what runs where, and the fleet directory has the names too.
+        for one in machines.values_mut() {
+            one.name = None;
+        }
+        next = Arc::new(Inventory::new(policy.version, version, &machines));
+    }
+    let is_same = before.map_or(next.is_empty(), |(one, fact)| {
+        one.says_the_same_as(&next) && fact.role_signed(policy.role(RoleName::Enrol))
+    });
+    if is_same && !rivals.may_be_forged {
+        return Ok(None);
+    }
+    if !next.is_valid() || !fits(&next) {
+        let why = format!(
+            "a machine has at most {OWN_LABELS_MAX} own labels, and a fleet {LABELS_MAX} combinations of them in 4 MiB"
+        );
+        return Err(Problem::refused(
+            WHAT,
+            why,
+            "take labels off with `swell fleet enrol MACHINE --labels KEY=`",
+        ));
+    }
+    let chosen = choose_signers(policy, RoleName::Enrol, signers, WHAT)?;
+    keys::sign_statement(bundle.fleet(), Statement::Inventory(next), &chosen).map(Some)
+}
