@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::template;
+use groundswell_release::definition::{Definition, read_text, template};
 use groundswell_release::disk::write_new;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -13,6 +13,8 @@ use crate::context::{Context, path_word};
 use crate::failure::{CliError, Code};
 use crate::project::recognition::{heading, recognise};
 use crate::screen::CommandOutput;
+
+const FIRST_PORT: u16 = 8080;
 
 /// Writes a project's component.toml: how to build and run it
 #[derive(Args, Debug)]
@@ -30,9 +32,9 @@ pub struct InitArgs {
     /// What the fleet calls it [default: the folder's name]
     #[arg(long, alias = "component", value_parser = ComponentName::new)]
     name: Option<ComponentName>,
-    /// The port to which its clients come
-    #[arg(long, default_value_t = 8080, value_parser = value_parser!(u16).range(1..))]
-    port: u16,
+    /// The port to which its clients come [default: the first from 8080 that no project beside it has]
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    port: Option<u16>,
 }
 
 pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -41,7 +43,20 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         CliError::new(Code::Usage, "cannot name the component", "the folder's name will not do", "add --name")
     })?;
     let (what, text, notes) = match recognise(&folder) {
-        Some(found) => (found.what.clone(), found.definition(&name, args.port), found.notes),
+        Some(found) => {
+            let port = args.port.unwrap_or_else(|| free_port_beside(&folder));
+            let what = if found.has_no_port {
+                found.what.clone()
+            } else {
+                format!("{}, for clients on port {port}", found.what)
+            };
+            (what, found.definition(&name, port), found.notes)
+        }
+        None if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) => {
+            let (what, todo) =
+                (format!("cannot describe {}", folder.display()), "name the folder of your project");
+            return Err(CliError::new(Code::BadInput, what, "it is empty", todo));
+        }
         None => {
             let note = "say in it what to run, and how; its comments show the keys".to_owned();
             (
@@ -59,6 +74,14 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
     let report = serde_json::json!({ "file": file.to_string_lossy(), "name": name, "found": what, "text": text, "notes": notes });
     Ok(CommandOutput::new(lines + &context.next(&format!("deploy{place}")), &report))
+}
+
+fn free_port_beside(folder: &Path) -> u16 {
+    let others = folder.parent().and_then(|above| above.read_dir().ok()).into_iter().flatten().flatten();
+    let definitions = others
+        .filter_map(|other| Definition::parse(&read_text(&other.path().join(DEFINITION_FILE)).ok()?).ok());
+    let taken: Vec<u16> = definitions.flat_map(|one| one.ports).map(|port| port.address.port()).collect();
+    (FIRST_PORT..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(FIRST_PORT)
 }
 
 fn name_of(folder: &Path) -> Option<ComponentName> {

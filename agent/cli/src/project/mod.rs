@@ -5,6 +5,7 @@ pub(crate) mod git;
 mod node;
 mod python;
 pub(crate) mod recognition;
+mod requirements;
 mod tools;
 
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-"""Runs pip with the markers of another machine: pip itself takes only the wheels' tags from its options.
+"""Runs pip for another machine: pip itself takes only the wheels' tags from its options.
 
 Arguments: the Python version, the processor, then pip's own.
 """
@@ -6,6 +6,7 @@ Arguments: the Python version, the processor, then pip's own.
 import importlib
 import runpy
 import sys
+from collections.abc import Iterator
 
 _, version, processor, *arguments = sys.argv
 markers = importlib.import_module("pip._vendor.packaging.markers")
@@ -21,5 +22,29 @@ theirs.update(
     platform_machine=processor,
 )
 vars(markers)["default_environment"] = theirs.copy
+
+files = importlib.import_module("pip._internal.req.req_file")
+parse = files.parse_requirements
+
+
+def parse_as_copies(*given: object, **named: object) -> Iterator[object]:
+    """An editable package would only point to this machine's folder."""
+    for requirement in parse(*given, **named):
+        object.__setattr__(requirement, "is_editable", False)
+        yield requirement
+
+
+vars(files)["parse_requirements"] = parse_as_copies
+
+factory = importlib.import_module("pip._internal.resolution.resolvelib.factory").Factory
+make = factory.__init__
+
+
+def make_for_their_python(*given: object, **named: object) -> None:
+    """Older pips check Requires-Python against their own."""
+    make(*given, **{**named, "py_version_info": (*map(int, version.split(".")), 99)})
+
+
+factory.__init__ = make_for_their_python
 sys.argv = ["pip", *arguments]
 runpy.run_module("pip", run_name="__main__")

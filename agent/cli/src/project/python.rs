@@ -12,10 +12,10 @@ use groundswell_api::calls::Platform;
 use groundswell_release::definition::PYTHON_PACKAGES;
 use groundswell_release::problem::Problem;
 
-use super::recognition::{read, read_toml};
+use super::requirements::requirements;
 use super::tools::Tools;
-use super::{UNBUILT, files, missing_on_machines};
-use crate::failure::{CliError, Code};
+use super::{files, missing_on_machines};
+use crate::failure::CliError;
 
 const LABEL: &str = "installing Python packages";
 const QUIET: [&str; 3] = ["--quiet", "--disable-pip-version-check", "--no-input"];
@@ -65,31 +65,6 @@ fn by_kind(platforms: &[Platform]) -> Result<BTreeMap<String, &Platform>, CliErr
     Ok(kinds)
 }
 
-/// As arguments of pip.
-fn requirements(project: &Path, scratch: &Path, tools: &Tools) -> Result<Vec<OsString>, CliError> {
-    let has = |name: &str| project.join(name).is_file();
-    if has("requirements.txt") {
-        return Ok(vec!["-r".into(), "requirements.txt".into()]);
-    }
-    if has("uv.lock") {
-        let (mut uv, file) = (Tools::command("uv", project), scratch.join("requirements.txt"));
-        uv.args(["export", "--frozen", "--no-dev", "--no-hashes", "--no-emit-project", "--output-file"])
-            .arg(&file);
-        tools.run("reading uv.lock", &mut uv, "see whether `uv export` works")?;
-        return Ok(vec!["-r".into(), file.into()]);
-    }
-    let exports =
-        [("poetry.lock", "poetry export"), ("Pipfile", "pipenv requirements"), ("pdm.lock", "pdm export")];
-    let is_poetry = read(project, "pyproject.toml").contains("[tool.poetry.dependencies]");
-    if let Some((file, export)) = exports.into_iter().find(|(file, _)| has(file) || is_poetry) {
-        let todo = format!("write command = \"{export} > requirements.txt\" in [build]");
-        return Err(CliError::new(Code::BadInput, UNBUILT, format!("pip cannot read {file}"), todo));
-    }
-    let table = read_toml(project, "pyproject.toml");
-    let listed = table.get("project").and_then(|project| project.get("dependencies")?.as_array());
-    Ok(listed.into_iter().flatten().filter_map(|one| Some(one.as_str()?.into())).collect())
-}
-
 struct Pip<'a> {
     project: &'a Path,
     /// For those that are built here.
@@ -105,7 +80,12 @@ impl Pip<'_> {
         let Err(first) = self.install_wheels(wanted, &[]) else { return Ok(None) };
         // Some packages come only as source. Most of those are pure Python, and their wheels fit any machine.
         let mut build = Tools::command("python3", self.project);
-        build.args(["-m", "pip", "wheel"]).args(QUIET).arg("--wheel-dir").arg(self.wheels).args(wanted);
+        build
+            .args(["-m", "pip", "wheel", "--ignore-requires-python"])
+            .args(QUIET)
+            .arg("--wheel-dir")
+            .arg(self.wheels)
+            .args(wanted);
         self.tools.run(LABEL, &mut build, &first.todo)?;
         let mut more: Vec<OsString> = vec!["--find-links".into(), self.wheels.into()];
         // A package that is named by a path or a URL would be built again, which pip refuses for another machine.

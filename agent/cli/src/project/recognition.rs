@@ -31,7 +31,7 @@ pub(crate) struct Recognised {
     migrate: Option<Vec<String>>,
     /// A path that it answers.
     live: Option<&'static str>,
-    has_no_port: bool,
+    pub(crate) has_no_port: bool,
 }
 
 /// Empty if it is not there, or no text.
@@ -180,6 +180,15 @@ fn python(folder: &Path) -> Option<Recognised> {
         (found.what, found.run) = ("a Python program".to_owned(), words(&format!("python3 {script}")));
         check_port(&sources, &mut found);
     }
+    if serde_json::from_str(&read(folder, "package.json"))
+        .is_ok_and(|package: serde_json::Value| package["scripts"]["build"].is_string())
+    {
+        found.notes.push(
+            "package.json has a build script: if the release needs what that makes, add `npm ci && npm run build` to `command` \
+             in [build], and its folder to `files`"
+                .to_owned(),
+        );
+    }
     let wanted = server
         .into_iter()
         .flat_map(|(server, framework)| [Some(server.to_owned()), (!has_list).then_some(framework)]);
@@ -212,6 +221,17 @@ fn django(folder: &Path, sources: &[(String, String)], found: &mut Recognised) -
              migrate = [\"python3\", \"manage.py\", \"migrate\"] in [hooks]"
                 .to_owned(),
         );
+    }
+    let root = settings
+        .lines()
+        .find(|line| line.starts_with("STATIC_ROOT"))
+        .and_then(|line| line.rsplit(['"', '\'']).nth(1));
+    if let Some(root) = root.filter(|root| settings.contains("whitenoise") && !root.starts_with('/')) {
+        found.build.push(("command", "python3 manage.py collectstatic --noinput".into()));
+        found.build.push(("files", vec![".", root].into()));
+        found
+            .notes
+            .push("its static files are collected here, so deploy from its virtual environment".to_owned());
     }
     if settings.contains("ALLOWED_HOSTS = []") {
         found
@@ -420,7 +440,16 @@ mod tests {
     #[test]
     fn usual_projects_get_a_definition_that_is_valid() {
         let flask = ("app.py", "import flask\r\napp = flask.Flask(__name__)\r\n@app.get('/health')\r\n");
-        let cases: [Case<'_>; 11] = [
+        let cases: [Case<'_>; 12] = [
+            (
+                &[
+                    ("manage.py", ""),
+                    ("shop/wsgi.py", ""),
+                    ("requirements.txt", ""),
+                    ("shop/settings.py", "'whitenoise'\nSTATIC_ROOT = BASE_DIR / \"out\""),
+                ],
+                &["collectstatic", "files = [\".\", \"out\"]"],
+            ),
             (
                 &[flask, ("requirements.txt", "Flask")],
                 &["\"app:app\"", "add = [\"gunicorn\"]", "\nhttp = \"/health\""],

@@ -13,6 +13,8 @@ use crate::prompt::print_note;
 use crate::screen::{Screen, literal};
 
 const LINES_KEPT: usize = 40;
+/// Where there is no spinner, as in CI.
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
 const QUIET_FOR: Duration = Duration::from_secs(20);
 
 pub(super) struct Tools {
@@ -61,8 +63,12 @@ impl Tools {
         std::thread::spawn(move || {
             BufReader::new(output).split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        let mut last = VecDeque::new();
+        let (mut last, mut is_announced) = (VecDeque::new(), progress.is_some() || self.screen.json);
         let status = loop {
+            if !is_announced && began.elapsed() >= ANNOUNCE_AFTER {
+                is_announced = true;
+                print_note(label);
+            }
             match lines.recv_timeout(Duration::from_millis(200)) {
                 Ok(line) => {
                     let line = literal(console::strip_ansi_codes(&String::from_utf8_lossy(&line)).trim_end());
