@@ -11,6 +11,7 @@ use groundswell_running::service::print_error;
 use hyper::header::HeaderValue;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use crate::activity::{Activity, Watched};
@@ -50,8 +51,15 @@ pub(crate) fn accept(proxy: &Arc<Proxy>, listener: TcpListener, target: Target) 
     let proxy = Arc::clone(proxy);
     let unread_time = LIMITS.unread_time.filter(|_| target.passing.protocol == Protocol::Http);
     tokio::spawn(async move {
+        let speaks_http2 = Arc::default();
         let accepting = server::accept(listener, Limits { unread_time, ..LIMITS }, |stream, peer, place| {
-            proxy.work.spawn(serve(Arc::clone(&proxy), stream, peer, target, place));
+            proxy.work.spawn(serve(
+                Arc::clone(&proxy),
+                stream,
+                peer,
+                (target, Arc::clone(&speaks_http2)),
+                place,
+            ));
         });
         proxy.ending.run_until_cancelled(accepting).await;
     });
@@ -61,13 +69,14 @@ async fn serve(
     proxy: Arc<Proxy>,
     stream: TcpStream,
     peer: SocketAddr,
-    target: Target,
+    (target, speaks_http2): (Target, Arc<OnceCell<bool>>),
     place: Place,
 ) -> io::Result<()> {
     socket2::SockRef::from(&stream).set_keepalive(true)?;
     let own = stream.local_addr()?;
     let upstream =
-        Upstream::new(target.address, target.passing.proxy_protocol.then(|| proxy_header(Some([peer, own]))));
+        Upstream::new(target.address, target.passing.proxy_protocol.then(|| proxy_header(Some([peer, own]))))
+            .of_program(speaks_http2);
     let (activity, is_http) = (Activity::new(), target.passing.protocol == Protocol::Http);
     let mut first = [0; HTTP2_PREFACE.len()];
     if is_http {

@@ -32,4 +32,5 @@ mod readiness;
 mod shared;
 #[cfg(test)]
 mod tests;
+mod translating;
 mod upstream;

@@ -199,8 +199,14 @@ async fn grpc_passes_with_its_trailers_and_is_judged_by_its_status() {
     });
     let limits = Limits { connections: 1, buffer: 1 << 16, head_time: PATIENCE, unread_time: None };
     tokio::spawn(async move {
-        let (stream, _) = server.accept().await.unwrap();
-        server::serve_http2(Box::new(stream), limits, handler, Box::pin(std::future::pending())).await;
+        while let Ok((stream, _)) = server.accept().await {
+            tokio::spawn(server::serve_http2(
+                Box::new(stream),
+                limits,
+                handler.clone(),
+                Box::pin(std::future::pending()),
+            ));
+        }
     });
     let client = Upstream::new(address, None);
     for status in ["0", "5", "13"] {
@@ -212,6 +218,28 @@ async fn grpc_passes_with_its_trailers_and_is_judged_by_its_status() {
     timeout(PATIENCE, proxy.finish(2 * PATIENCE)).await.expect("it ends");
     let served = &proxy.state().report.served;
     assert_eq!((served.requests, served.errors), (3, 1));
+}
+
+#[tokio::test]
+async fn a_client_of_http2_reaches_a_program_that_speaks_only_http1() {
+    let pair = Pair::new().await;
+    let request = Request::get("http://shop.example/a?b")
+        .version(Version::HTTP_2)
+        .header("cookie", "c=1")
+        .header("cookie", "d=2");
+    let client = Upstream::new(pair.address, None);
+    let program = async {
+        let (mut greeted, _) = pair.arrival().await;
+        say(&mut greeted, "HTTP/1.1 400 Bad Request\r\n\r\n").await;
+        let (mut asked, head) = pair.arrival().await;
+        say(&mut asked, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n").await;
+        head
+    };
+    let (answer, head) = tokio::join!(client.send(request.body(Body::empty()).unwrap(), PATIENCE), program);
+    assert_eq!(answer.unwrap().into_body().collect().await.unwrap().to_bytes(), "ok");
+    let lines = ["get /a?b http/1.1\r\n", "host: shop.example\r\n", "cookie: c=1; d=2\r\n"];
+    assert!(lines.iter().all(|line| head.contains(line)), "{head}");
+    assert_eq!(pair.counts().await, (1, 0));
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Connections to the program, or to another proxy on this machine.
 //!
-//! Each client has its own, in the client's version of HTTP. So the program sees what it would see without a proxy.
+//! Each client has its own, in the client's version of HTTP if the program speaks that. So the program sees what it would see without a proxy.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -13,10 +13,13 @@ use groundswell_http::Body;
 use groundswell_http::connection::{Connection, Failure};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body as _, Incoming};
+use hyper::header::TRANSFER_ENCODING;
 use hyper::{Request, Response, StatusCode, Version};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
+
+use crate::translating::{speaks_http2, to_http1};
 
 /// Of a head, and of what is read or written at once, on either side of the proxy.
 pub(crate) const BUFFER_MAX: usize = 64 << 10;
@@ -69,6 +72,8 @@ pub(crate) struct Upstream {
     /// Sent first on each connection.
     proxy_header: Option<Arc<str>>,
     kept: Mutex<Option<Connection>>,
+    /// Found out once for all clients of a port. `None` for another proxy.
+    speaks_http2: Option<Arc<OnceCell<bool>>>,
 }
 
 /// Version 1 of the PROXY protocol. `None` stands for the proxy itself.
@@ -81,7 +86,20 @@ pub(crate) fn proxy_header(client_and_server: Option<[SocketAddr; 2]>) -> Arc<st
 
 impl Upstream {
     pub(crate) fn new(address: SocketAddr, proxy_header: Option<Arc<str>>) -> Self {
-        Self { address, proxy_header, kept: Mutex::default() }
+        Self { address, proxy_header, kept: Mutex::default(), speaks_http2: None }
+    }
+
+    pub(crate) fn of_program(self, speaks_http2: Arc<OnceCell<bool>>) -> Self {
+        Self { speaks_http2: Some(speaks_http2), ..self }
+    }
+
+    async fn needs_http1(&self) -> bool {
+        let Some(known) = &self.speaks_http2 else { return false };
+        // A server of HTTP/2 would not have kept silent.
+        !known
+            .get_or_try_init(|| async { speaks_http2(self.connect().await?).await })
+            .await
+            .is_ok_and(|speaks| *speaks)
     }
 
     pub(crate) async fn connect(&self) -> io::Result<TcpStream> {
@@ -113,8 +131,15 @@ impl Upstream {
         mut request: Request<Body>,
         idle: Duration,
     ) -> io::Result<Response<Incoming>> {
-        let mut kept = self.kept.lock().await;
         let is_shared = request.version() == Version::HTTP_2;
+        if is_shared && Box::pin(self.needs_http1()).await {
+            to_http1(&mut request);
+            // Its client's other requests must not wait for it.
+            let mut response = Box::pin(self.send_once(request)).await?;
+            response.headers_mut().remove(TRANSFER_ENCODING);
+            return Ok(response);
+        }
+        let mut kept = self.kept.lock().await;
         kept.take_if(|connection| !connection.is_ready() || !is_shared && idle >= REUSE_WITHIN);
         let is_reused = kept.is_some();
         let connection = match &mut *kept {

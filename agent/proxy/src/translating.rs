@@ -1,0 +1,41 @@
+//! Lets a client of HTTP/2 reach a program that speaks only HTTP/1.
+
+use std::io;
+use std::time::Duration;
+
+use groundswell_http::Body;
+use hyper::header::{COOKIE, HOST, HeaderValue, TE};
+use hyper::{Request, Uri, Version};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// The preface, and an empty SETTINGS frame.
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const SETTINGS: u8 = 4;
+const ANSWER_TIME: Duration = Duration::from_secs(5);
+
+/// A server of HTTP/2 begins with SETTINGS. Any other answers with an error, or hangs up.
+pub(crate) async fn speaks_http2(mut stream: TcpStream) -> io::Result<bool> {
+    stream.write_all(GREETING).await?;
+    let mut head = [0; 4];
+    let read = tokio::time::timeout(ANSWER_TIME, stream.read_exact(&mut head)).await?;
+    Ok(read.is_ok() && head[0] == 0 && head[3] == SETTINGS)
+}
+
+pub(crate) fn to_http1(request: &mut Request<Body>) {
+    *request.version_mut() = Version::HTTP_11;
+    let whole = std::mem::take(request.uri_mut());
+    *request.uri_mut() = whole.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    let headers = request.headers_mut();
+    if let Some(host) = whole.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
+        headers.insert(HOST, host);
+    }
+    headers.remove(TE);
+    // HTTP/2 may split the one header that HTTP/1 allows.
+    let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+    if let Some(joined) =
+        HeaderValue::from_bytes(&cookies.join(&b"; "[..])).ok().filter(|_| cookies.len() > 1)
+    {
+        headers.insert(COOKIE, joined);
+    }
+}
