@@ -42,7 +42,7 @@ async fn a_release_goes_to_own_labels_and_to_a_machine_that_gets_them_while_it_i
 
     story.fleet.machine(2).kill();
     story.exits(0, &format!("fleet enrol {third} --labels team=shop"));
-    story.write(&[("jobs/more", "")]);
+    story.write(&[("jobs/more", ""), ("quick.toml", &(read(story.path("quick.toml")) + "stage_s = 5"))]);
     story.says(0, &format!("{DEPLOY} --label team=shop --release-version 2"), "on 1 of 2 machines");
     story.start_again(2).await;
     until_it_runs(&story, 2, "2 hushed").await;

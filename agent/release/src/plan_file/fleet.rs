@@ -137,7 +137,9 @@ impl Fleet {
 pub fn default_settings_plan(fleet: &Fleet) -> Plan {
     let (usual, limits) = (default_plan(fleet, true), &fleet.limits);
     let mut plan = match fleet.machines() {
-        ..=SMALL_FLEET => Plan { trial_s: 3, bake_s: 0, beacon_ms: 500, revert_spread_s: 0, ..usual },
+        ..=SMALL_FLEET => {
+            Plan { trial_s: 3, bake_s: 0, stage_s: 30, beacon_ms: 500, revert_spread_s: 0, ..usual }
+        }
         _ => Plan { trial_s: 30, bake_s: 30, revert_spread_s: 5, ..usual },
     };
     (plan.trial_s, plan.bake_s) = (plan.trial_s.max(limits.trial_s), plan.bake_s.max(limits.bake_s));
