@@ -92,7 +92,8 @@ pub(crate) fn find_nodes(
     directory: &FleetDirectory,
 ) -> Result<Vec<NodeId>, Problem> {
     let member = |text: &str| {
-        let admitted = Admitted::read(directory)?;
+        let enrolled = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
+        let admitted = Admitted::read(directory)?.with_names_of(&enrolled);
         let members = bundle
             .census()
             .into_iter()
