@@ -11,7 +11,7 @@
 //! | [`model`] | requests for a model: A/B, shadow, and what the answers say |
 //! | `counting`, `failures` | watches bodies on their way; finds errors that no status shows |
 //! | `activity` | what a client's connection is doing, and its limits on time |
-//! | `upstream`, `readiness` | connections to the program; whether it serves yet |
+//! | `upstream`, `translating`, `readiness` | connections to the program; HTTP/2 to 1; whether it serves yet |
 //! | [`folder`] | a program of our own to stand behind it: a server for static files |
 //! | `shared` | what all connections share |
 //! | [`control`], [`distribution`] | what the agent and a proxy tell each other; a model's answers in a few numbers |

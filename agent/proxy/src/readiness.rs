@@ -7,7 +7,7 @@ use std::time::Duration;
 use groundswell_http::Body;
 use groundswell_running::service::{ports_below, print_error};
 use hyper::header::{HOST, USER_AGENT};
-use hyper::{Request, StatusCode, Version};
+use hyper::{Request, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connections::Target;
@@ -71,14 +71,9 @@ async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
         Sign::Answers => ("/", 500),
         Sign::Passes(path) => (path, 400),
     };
-    let status = match status_of(upstream, path, Version::HTTP_11).await {
-        // A server of gRPC may speak nothing else.
-        Err(error) if matches!(sign, Sign::Answers) => {
-            status_of(upstream, path, Version::HTTP_2).await.or(Err(error))
-        }
-        status => status,
-    };
-    match status {
+    match status_of(upstream, path).await {
+        // A server of gRPC may speak nothing else, and break off any other request.
+        Err(_) if matches!(sign, Sign::Answers) && upstream.greet().await.unwrap_or(false) => Ok(()),
         Ok(status) if status.as_u16() < below => Ok(()),
         Ok(status) => Err(format!("GET {path} is answered with {status}")),
         Err(error) => Err(format!(
@@ -87,12 +82,9 @@ async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
     }
 }
 
-async fn status_of(upstream: &Upstream, path: &str, version: Version) -> io::Result<StatusCode> {
-    let request = match version {
-        Version::HTTP_2 => Request::get(format!("http://{}{path}", upstream.address)),
-        _ => Request::get(path).header(HOST, upstream.address.to_string()),
-    };
-    let request = request.version(version).header(USER_AGENT, "groundswell-probe").body(Body::empty());
+async fn status_of(upstream: &Upstream, path: &str) -> io::Result<StatusCode> {
+    let request = Request::get(path).header(HOST, upstream.address.to_string());
+    let request = request.header(USER_AGENT, "groundswell-probe").body(Body::empty());
     let response = upstream.send_once(request.map_err(io::Error::other)?).await?;
     let status = response.status();
     // A server whose answer is cut off logs an error.
@@ -110,5 +102,30 @@ fn not_listening(wanted: SocketAddr, variable: &str) -> String {
             format!("it ignores ${variable} and listens on port {}: make it use ${variable}", other.port())
         }
         None => format!("it does not listen on ${variable}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_of_grpc_is_ready_although_it_answers_no_get() {
+        for (first_bytes, is_ready) in
+            [(&b"\0\0\0\x04\0\0\0\0\0"[..], true), (b"-ERR unknown command\r\n", false)]
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let upstream = Upstream::new(listener.local_addr().unwrap(), None);
+            tokio::spawn(async move {
+                while let Ok((mut stream, _)) = listener.accept().await {
+                    let _ = stream.read(&mut [0; 1024]).await;
+                    let _ = stream.write_all(first_bytes).await;
+                }
+            });
+            assert_eq!(ask(&upstream, Sign::Answers).await.is_ok(), is_ready);
+        }
     }
 }

@@ -93,13 +93,15 @@ impl Upstream {
         Self { speaks_http2: Some(speaks_http2), ..self }
     }
 
+    /// Returns whether it speaks HTTP/2.
+    pub(crate) async fn greet(&self) -> io::Result<bool> {
+        speaks_http2(self.connect().await?).await
+    }
+
     async fn needs_http1(&self) -> bool {
         let Some(known) = &self.speaks_http2 else { return false };
         // A server of HTTP/2 would not have kept silent.
-        !known
-            .get_or_try_init(|| async { speaks_http2(self.connect().await?).await })
-            .await
-            .is_ok_and(|speaks| *speaks)
+        !known.get_or_try_init(|| self.greet()).await.is_ok_and(|speaks| *speaks)
     }
 
     pub(crate) async fn connect(&self) -> io::Result<TcpStream> {

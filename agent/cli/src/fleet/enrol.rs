@@ -28,7 +28,7 @@ const MACHINES_SHOWN: usize = 20;
 #[command(after_help = "EXAMPLES:
   swell fleet enrol 3b1f...                        # as swell identity prints it
   swell fleet enrol 12D3KooW... --labels zone=rack-7,ring=production
-  swell fleet enrol web-1 web-2 --labels team=shop,gpu=   # your own; empty takes one off
+  swell fleet enrol web-1 --labels team=shop,gpu=  # your own; takes gpu off
   swell fleet enrol web-4 --no-elector
 
 The change goes to the fleet's agent. If none answers, the last line says how to send it.")]
