@@ -311,6 +311,9 @@ mod tests {
         retire(&mut bundle, &[thief], AgentVersion::FIRST, &[new.enrol]).expect("retired");
         let census = bundle.census().expect("census");
         assert_eq!((census.policy, census.version, census.members.len()), (2, 2, 3));
-        assert_eq!(FleetBundle::decode(&bundle.encode()).expect("decodes").census(), Some(census));
+        // It outranks any that the thief signs.
+        let inventory = bundle.encode_inventory().expect("an empty one under policy 2");
+        let read = FleetBundle::decode(&bundle.encode()).and_then(|read| read.with_inventory(&inventory));
+        assert_eq!(read.expect("decodes").census(), Some(census));
     }
 }

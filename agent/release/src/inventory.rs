@@ -1,9 +1,8 @@
 //! Signs the machines' names and own labels into the bundle.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use groundswell_protocol::bounds::{CENSUS_MAX, LABELS_MAX, OWN_LABELS_MAX};
+use groundswell_protocol::bounds::{LABELS_MAX, OWN_LABELS_MAX};
 use groundswell_protocol::facts::{Fact, Statement};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::inventory::Inventory;
@@ -44,24 +43,15 @@ pub(crate) fn sign_next<S: Signer>(
         )
     })?;
     let version = if rivals.may_be_later { version_after_restore(version) } else { version };
-    let mut machines: BTreeMap<_, _> = nodes.iter().map(|one| (one.node, one.description.clone())).collect();
-    let fits =
-        |one: &Arc<Inventory>| Statement::Inventory(Arc::clone(one)).body(bundle.fleet()).len() <= CENSUS_MAX;
-    let mut next = Arc::new(Inventory::new(policy.version, version, &machines));
-    if !fits(&next) {
-        // Labels decide what runs where, and the fleet directory has the names too.
-        for one in machines.values_mut() {
-            one.name = None;
-        }
-        next = Arc::new(Inventory::new(policy.version, version, &machines));
-    }
+    let machines = nodes.iter().map(|one| (one.node, one.description.clone())).collect();
+    let next = Arc::new(Inventory::new(policy.version, version, &machines));
     let is_same = before.map_or(next.is_empty(), |(one, fact)| {
         one.says_the_same_as(&next) && fact.role_signed(policy.role(RoleName::Enrol))
     });
     if is_same && !rivals.may_be_forged {
         return Ok(None);
     }
-    if !next.is_valid() || !fits(&next) {
+    if !next.is_valid() {
         let why = format!(
             "a machine has at most {OWN_LABELS_MAX} own labels, and a fleet {LABELS_MAX} combinations of them in 4 MiB"
         );

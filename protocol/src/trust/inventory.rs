@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::names::is_label;
-use crate::bounds::{LABELS_MAX, MEMBERS_MAX, OWN_LABELS_MAX};
+use crate::bounds::{CENSUS_MAX, LABELS_MAX, MEMBERS_MAX, OWN_LABELS_MAX};
 use crate::identity::NodeId;
 
 /// What the inventory says of one machine.
@@ -31,6 +31,8 @@ pub struct Inventory {
     sets: Vec<Vec<(String, String)>>,
     /// Sorted.
     machines: Vec<Machine>,
+    /// Theirs, one after the other.
+    names: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
@@ -38,9 +40,14 @@ struct Machine {
     /// Half of its id, so that 100,000 fit.
     node: [u8; 16],
     set: u16,
-    /// Empty if it has none.
-    name: String,
+    /// Where its name ends in `names`. An empty one is none.
+    name_end: u32,
 }
+
+/// As a [`Machine`] is encoded.
+const MACHINE_BYTES: usize = 22;
+/// Leaves room for what else a fact has.
+const BYTES_MAX: usize = CENSUS_MAX - 1024;
 
 fn half(node: &NodeId) -> [u8; 16] {
     node.0.first_chunk().copied().unwrap_or_default()
@@ -54,17 +61,32 @@ pub fn is_label_key(text: &str) -> bool {
 }
 
 impl Inventory {
+    /// Without names if it would be too large with them: only labels decide what runs where.
     pub fn new(policy: u32, version: u32, machines: &BTreeMap<NodeId, Description>) -> Self {
         let described = || machines.iter().filter(|(_, one)| **one != Description::default());
         let sets = Vec::from_iter(described().map(|(_, one)| &one.labels).collect::<BTreeSet<_>>());
-        let machine = |(node, one): (&NodeId, &Description)| Machine {
-            node: half(node),
-            set: u16::try_from(sets.partition_point(|set| **set < one.labels)).unwrap_or(u16::MAX),
-            name: one.name.clone().unwrap_or_default(),
+        let mut names = String::new();
+        let machine = |(node, one): (&NodeId, &Description)| {
+            names.extend(one.name.as_deref());
+            Machine {
+                node: half(node),
+                set: u16::try_from(sets.partition_point(|set| **set < one.labels)).unwrap_or(u16::MAX),
+                name_end: u32::try_from(names.len()).unwrap_or(u32::MAX),
+            }
         };
         let machines = described().map(machine).collect();
         let sets = sets.into_iter().map(|set| set.clone().into_iter().collect()).collect();
-        Self { policy, version, sets, machines }
+        let mut all = Self { policy, version, sets, machines, names };
+        if !all.fits() {
+            all.names.clear();
+            all.machines.iter_mut().for_each(|one| one.name_end = 0);
+        }
+        all
+    }
+
+    fn fits(&self) -> bool {
+        let labels: usize = self.sets.iter().flatten().map(|(key, value)| 16 + key.len() + value.len()).sum();
+        8 * self.sets.len() + labels + MACHINE_BYTES * self.machines.len() + self.names.len() <= BYTES_MAX
     }
 
     pub fn rank(&self) -> u64 {
@@ -77,7 +99,7 @@ impl Inventory {
 
     /// Equal but for policy and version.
     pub fn says_the_same_as(&self, other: &Self) -> bool {
-        (&self.sets, &self.machines) == (&other.sets, &other.machines)
+        (&self.sets, &self.machines, &self.names) == (&other.sets, &other.machines, &other.names)
     }
 
     pub fn is_valid(&self) -> bool {
@@ -86,27 +108,39 @@ impl Inventory {
                 && set.is_sorted_by(|one, next| one.0 < next.0)
                 && set.iter().all(|(key, value)| is_label_key(key) && is_label(value))
         };
-        let is_machine = |one: &Machine| {
-            usize::from(one.set) < self.sets.len() && (one.name.is_empty() || is_label(&one.name))
+        let is_machine = |(index, one): (usize, &Machine)| {
+            usize::from(one.set) < self.sets.len()
+                && self.name(index).is_some_and(|name| name.is_empty() || is_label(name))
         };
         self.sets.len() <= LABELS_MAX
             && self.sets.iter().all(is_set)
             && self.machines.len() <= MEMBERS_MAX
             && self.machines.is_sorted_by(|one, next| one.node < next.node)
-            && self.machines.iter().all(is_machine)
+            && self.machines.iter().enumerate().all(is_machine)
+            && self.fits()
     }
 
-    fn machine(&self, node: &NodeId) -> Option<&Machine> {
-        self.machines.get(self.machines.binary_search_by_key(&half(node), |one| one.node).ok()?)
+    fn index_of(&self, node: &NodeId) -> Option<usize> {
+        self.machines.binary_search_by_key(&half(node), |one| one.node).ok()
+    }
+
+    fn name(&self, index: usize) -> Option<&str> {
+        let end = |index: usize| self.machines[index].name_end as usize;
+        self.names.get(index.checked_sub(1).map_or(0, end)..end(index))
     }
 
     pub fn labels(&self, node: &NodeId) -> &[(String, String)] {
-        self.machine(node).and_then(|one| self.sets.get(usize::from(one.set))).map_or(&[], Vec::as_slice)
+        let set = self.index_of(node).and_then(|index| self.sets.get(usize::from(self.machines[index].set)));
+        set.map_or(&[], Vec::as_slice)
     }
 
     pub fn describe(&self, node: &NodeId) -> Description {
         Description {
-            name: self.machine(node).map(|one| one.name.clone()).filter(|name| !name.is_empty()),
+            name: self
+                .index_of(node)
+                .and_then(|index| self.name(index))
+                .filter(|name| !name.is_empty())
+                .map(str::to_owned),
             labels: self.labels(node).iter().cloned().collect(),
         }
     }
@@ -115,7 +149,6 @@ impl Inventory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bounds::CENSUS_MAX;
     use crate::digest::Digest;
     use crate::identity::PublicKey;
     use crate::wire::codec;
@@ -127,10 +160,15 @@ mod tests {
             let description = Description { name: Some(format!("kiosk-{number:06}")), labels };
             (PublicKey(Digest::of(&number.to_le_bytes()).0), description)
         };
-        let machines: BTreeMap<_, _> = (0..100_000).map(machine).collect();
+        let mut machines: BTreeMap<_, _> = (0..100_000).map(machine).collect();
         let inventory = Inventory::new(1, 1, &machines);
         assert!(inventory.is_valid() && codec::encode(&inventory).len() < CENSUS_MAX);
         assert!(machines.iter().all(|(node, description)| inventory.describe(node) == *description));
         assert_eq!(inventory.describe(&machine(100_000).0), Description::default());
+
+        machines.values_mut().for_each(|one| one.name = Some("n".repeat(64)));
+        let (nameless, (node, description)) = (Inventory::new(1, 1, &machines), machine(7));
+        assert!(nameless.is_valid());
+        assert_eq!(nameless.describe(&node), Description { name: None, ..description });
     }
 }
