@@ -24,7 +24,7 @@ pub(crate) struct AudienceArgs {
     #[arg(long, value_name = "CLASS")]
     class: Vec<String>,
     /// Only for the machines with this label of your own; may be repeated
-    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_selected)]
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_selected)]
     label: Vec<(LabelKey, String)>,
 }
 

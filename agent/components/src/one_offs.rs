@@ -172,7 +172,7 @@ async fn task(
         let all: Vec<&str> = version.definition.tasks.keys().map(String::as_str).collect();
         let others =
             if all.is_empty() { "it has no [tasks]".to_owned() } else { format!("only {}", all.join(", ")) };
-        return Err(WorkError::Blocked(format!("{} has no task {name:?}; {others}", version.name)));
+        return Err(WorkError::Blocked(format!("version {} has no task {name:?}; {others}", version.name)));
     };
     Ok(Prepared {
         name: format!("the task {name}"),

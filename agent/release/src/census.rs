@@ -35,7 +35,11 @@ impl CensusChange {
 
     pub fn between(before: Option<&Census>, after: &Census) -> Self {
         let list = |census: &Census| -> BTreeMap<NodeId, Enrolment> {
-            census.enrolments().into_iter().map(|node| (node.node, node)).collect()
+            let nameless = |mut one: Enrolment| {
+                one.description.name = None;
+                (one.node, one)
+            };
+            census.enrolments().into_iter().map(nameless).collect()
         };
         let (before, after) = (before.map(list).unwrap_or_default(), list(after));
         let mut change = Self::default();

@@ -29,7 +29,7 @@ async fn by_default_an_update_loses_no_request_and_a_bad_one_is_stopped_on_one_m
     story.write(&[("web/text", "1")]);
     ["init", "add .", "commit -m first", "tag v1.0.0"].iter().for_each(|line| git(&story, line));
     story.says(2, "deploy web", "--yes");
-    story.says(0, "deploy web --dry-run", "web 1.0.0");
+    story.says(0, "deploy web --dry-run", "web 1.0.0, its first release");
     story.says(0, "deploy web --yes", "on 3 of 3 machines");
     story.says(0, "deploy web --yes", "nothing has changed");
 

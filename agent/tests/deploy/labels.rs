@@ -35,6 +35,7 @@ async fn a_release_goes_to_own_labels_and_to_a_machine_that_gets_them_while_it_i
         &format!("fleet enrol {first} --name till --labels Team=shop,gpu=a"),
         "till has the own labels gpu=a,team=shop",
     );
+    story.says(2, &format!("fleet enrol {second} --name Till"), "several machines");
     story.exits(0, &format!("fleet enrol {second} --labels team=mail"));
     story.says(0, &format!("{DEPLOY} --label team=shop --release-version 1"), "till has passed");
     story.exits(0, &format!("{DEPLOY} --label team=mail --release-version m"));
@@ -46,6 +47,7 @@ async fn a_release_goes_to_own_labels_and_to_a_machine_that_gets_them_while_it_i
     story.says(0, &format!("{DEPLOY} --label team=shop --release-version 2"), "on 1 of 2 machines");
     story.start_again(2).await;
     until_it_runs(&story, 2, "2 hushed").await;
+    story.says(2, "rollback jobs --yes", "has several releases");
     story.exits(0, "rollback jobs --label team=shop --yes");
     until_it_runs(&story, 2, "1 hushed").await;
     assert_eq!([1, 3].map(|machine| runs(&story, machine)), ["m hushed", ""]);

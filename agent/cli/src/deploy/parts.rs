@@ -198,7 +198,11 @@ impl<'a> Parts<'a> {
         // The overview says what is sent, and nothing here could make that less.
         let warnings = built.warnings.iter().filter(|warning| !warning.starts_with(QUICKER_DELTA));
         self.warnings.extend(warnings.map(|warning| self.session.with_project_paths(warning)));
-        let before = before.in_force.first().map(|one| one.manifest.version.clone());
+        let present = self.present(&args.component);
+        let has_run = |one: &&PastRelease| {
+            !present.iter().any(|known| known.rollout == one.rollout && has_only_failed(known))
+        };
+        let before = before.in_force.iter().find(has_run).map(|one| one.manifest.version.clone());
         Ok(self.built.push_mut(Part { release: built.release.release, before, changes: None, note: None }))
     }
 

@@ -83,20 +83,23 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
         .iter()
         .map(|node| args.enrolment(*node, &bundle))
         .collect();
-    if args.name.is_some() && named.len() > 1 {
-        return Err(CliError::new(
-            Code::Usage,
-            "cannot use --name",
-            "it is for one machine",
-            "name each by itself",
-        ));
+    let mut nodes = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
+    let names = context.names().with_names_of(&nodes);
+    let mut details = String::new();
+    if let Some(name) = &args.name {
+        let has_it =
+            |one: &&Enrolment| names.name(&one.node).is_some_and(|other| other.eq_ignore_ascii_case(name));
+        if named.len() > 1 || nodes.iter().filter(has_it).any(|one| one.node != named[0].node) {
+            let (what, todo) = (format!("cannot use the name {name}"), "give each machine a name of its own");
+            return Err(CliError::new(Code::Usage, what, "several machines would have it", todo));
+        }
+        details = format!("{} is now called {name}\n", names.describe(&named[0].node));
     }
-    let (mut nodes, names) =
-        (bundle.census().map(|census| census.enrolments()).unwrap_or_default(), context.names());
     nodes.extend_from_slice(&named);
     nodes.iter_mut().for_each(|one| names.fill_in_name(one));
     let change = enrol(&mut bundle, &nodes, needs, &keys)?;
-    finish(&bundle, (change, describe_own_labels(&named, &names.with_names_of(&named))), &handover, context)
+    details += &describe_own_labels(&named, &names.with_names_of(&named));
+    finish(&bundle, (change, details), &handover, context)
 }
 
 /// So that a misspelt `zone` is seen.
@@ -137,7 +140,7 @@ pub(super) fn finish(
 fn render(answer: &CensusReport, change: CensusChange) -> String {
     let nodes = count(answer.nodes as u64, "node");
     let what = if change.is_empty() {
-        format!("census {} of {nodes} already matches: nothing was changed", answer.census)
+        format!("census {} of {nodes} already matches: nothing was changed in it", answer.census)
     } else {
         format!(
             "census {} has {nodes}: {} new, {} with other labels, {} gone",

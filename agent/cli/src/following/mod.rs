@@ -43,7 +43,7 @@ const HOLD_MIN: Duration = Duration::from_secs(3);
 const STOP_WITHIN: Duration = Duration::from_secs(45);
 /// How agents end the note of a failure.
 const OUTPUT_ELSEWHERE: &str = "; its output is on the machine where it ran";
-const MACHINES_SHOWN: usize = 5;
+pub(crate) const MACHINES_SHOWN: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Until {

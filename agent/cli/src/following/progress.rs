@@ -14,7 +14,6 @@ use groundswell_release::plan_file::estimate::Estimate;
 use groundswell_units::formatting::{bar, span};
 use indicatif::ProgressBar;
 
-use crate::members::is_heard;
 use crate::progress::spinner;
 use crate::prompt::print_note;
 use crate::screen::{Screen, literal};
@@ -22,6 +21,8 @@ use crate::screen::{Screen, literal};
 /// In a larger rollout only waves and failures get a line.
 const MACHINES_NAMED_MAX: u32 = 20;
 const MIGRATION_NOTE_EVERY: Duration = Duration::from_secs(30);
+/// Three beacons of a rollout.
+const SILENT_NOTE_AFTER_MS: u64 = 6_000;
 const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
 
 pub(super) struct Progress {
@@ -106,7 +107,7 @@ impl Progress {
                     self.say(&format!("{of}{} {what}", names.name_or_id(&vote.node)));
                 }
             }
-            if is_small {
+            if is_small && self.began.elapsed() >= Duration::from_millis(SILENT_NOTE_AFTER_MS) {
                 self.note_silent(part, status, names);
             }
         }
@@ -126,7 +127,11 @@ impl Progress {
         let is_awaited = |node| {
             part.votes.iter().any(|vote| vote.node == node && vote.rank < part.open && vote.state.is_none())
         };
-        for member in status.members.iter().filter(|member| !is_heard(member, status)) {
+        for member in status
+            .members
+            .iter()
+            .filter(|member| member.silent_ms.is_none_or(|ms| ms >= SILENT_NOTE_AFTER_MS))
+        {
             let node = member.enrolment.node;
             if is_awaited(node) && self.silent.insert(node) {
                 let most = span(u64::from(part.plan.stage_s) * 1000);
@@ -142,7 +147,7 @@ impl Progress {
         let is_due = self.migration.is_none_or(|said| said.elapsed() >= MIGRATION_NOTE_EVERY);
         if is_due && parts.iter().any(|part| part.awaits_migration()) {
             self.say(if self.migration.is_some() {
-                "its migration still runs"
+                "it still waits for its migration"
             } else {
                 "its migration runs"
             });

@@ -4,8 +4,11 @@ Arguments: the Python version, the processor, then pip's own.
 """
 
 import importlib
+import os
 import runpy
+import shutil
 import sys
+import tempfile
 from collections.abc import Iterator
 
 _, version, processor, *arguments = sys.argv
@@ -25,12 +28,30 @@ vars(markers)["default_environment"] = theirs.copy
 
 files = importlib.import_module("pip._internal.req.req_file")
 parse = files.parse_requirements
+scratch = tempfile.TemporaryDirectory()
+
+
+def leftovers(folder: str, names: list[str]) -> list[str]:
+    """Of earlier builds, which would bring deleted modules back, and virtual environments."""
+    is_top = "pyproject.toml" in names or "setup.py" in names
+    return [
+        name
+        for name in names
+        if is_top and name == "build"
+        or name.endswith(".egg-info")
+        or os.path.exists(os.path.join(folder, name, "pyvenv.cfg"))
+    ]
 
 
 def parse_as_copies(*given: object, **named: object) -> Iterator[object]:
-    """An editable package would only point to this machine's folder."""
+    """An editable package would only point to this machine's folder, and pip builds a folder in place."""
     for requirement in parse(*given, **named):
         object.__setattr__(requirement, "is_editable", False)
+        path, bracket, extras = requirement.requirement.partition("[")
+        if (path.startswith(".") or "/" in path) and os.path.isdir(path):
+            copy = os.path.join(tempfile.mkdtemp(dir=scratch.name), "source")
+            shutil.copytree(path, copy, ignore=leftovers, ignore_dangling_symlinks=True)
+            object.__setattr__(requirement, "requirement", copy + bracket + extras)
         yield requirement
 
 

@@ -260,7 +260,7 @@ fn application(sources: &[(String, String)]) -> Option<Application> {
             let name = if line.starts_with(char::is_whitespace) {
                 format!("{}()", function?)
             } else {
-                name.split(':').next()?.trim().to_owned()
+                name.split([':', ',']).next()?.trim().to_owned()
             };
             Some((framework, format!("{}:{name}", module_of(path)), is_async))
         })

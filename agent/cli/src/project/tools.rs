@@ -1,5 +1,6 @@
 //! Runs a build's programs. Their output is shown only if they fail, or take long.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
@@ -19,11 +20,13 @@ const QUIET_FOR: Duration = Duration::from_secs(20);
 
 pub(super) struct Tools {
     screen: Screen,
+    /// The label that was printed last.
+    announced: RefCell<String>,
 }
 
 impl Tools {
     pub(super) fn new(screen: Screen) -> Self {
-        Self { screen }
+        Self { screen, announced: RefCell::default() }
     }
 
     /// A build runs other people's code, which is not told where the keys are.
@@ -63,10 +66,12 @@ impl Tools {
         std::thread::spawn(move || {
             BufReader::new(output).split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        let (mut last, mut is_announced) = (VecDeque::new(), progress.is_some() || self.screen.json);
+        let (mut last, announces) = (VecDeque::new(), progress.is_none() && !self.screen.json);
         let status = loop {
-            if !is_announced && began.elapsed() >= ANNOUNCE_AFTER {
-                is_announced = true;
+            if announces
+                && began.elapsed() >= ANNOUNCE_AFTER
+                && self.announced.replace(label.to_owned()) != label
+            {
                 print_note(label);
             }
             match lines.recv_timeout(Duration::from_millis(200)) {

@@ -11,6 +11,7 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::{self, describe};
+use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
@@ -85,6 +86,15 @@ impl<'a> Component<'a> {
         let audience = self.args.audience.select().intersection(&release.manifest.select).unwrap_or_default();
         let target = self.past.before(release, &audience)?;
         let own = &target.manifest;
+        if own
+            .definition
+            .as_deref()
+            .and_then(|text| Definition::parse(text).ok())
+            .is_some_and(|one| one.is_removal())
+        {
+            let why = format!("before {}, {} was removed", release.manifest.version, self.name);
+            return Err(unclear(why, "name a version, or use `swell component remove`"));
+        }
         if !audiences::members(self.node, &audience).all(|member| own.select.selects(member)) {
             return Err(unclear(
                 format!(
@@ -93,7 +103,7 @@ impl<'a> Component<'a> {
                     release.manifest.version,
                     describe(&own.select)
                 ),
-                "name the version, or the machines with --ring, --class or --zone",
+                "name the version, or the machines with --ring, --class, --zone or --label",
             ));
         }
         Ok(self.step(target, &audience))
@@ -156,8 +166,9 @@ impl<'a> Component<'a> {
         }
         let is_under_way = |one: &PastRelease| one.is_rollback() && !one.completed;
         let mut present = self.present(scope);
-        // The oldest has nowhere to go if it is the component's first release.
-        if let [_, .., oldest] = present[..]
+        // The oldest has nowhere to go if it is the component's first release, and is where the others may go.
+        if let [newest, .., oldest] = present[..]
+            && oldest.manifest.select.covers(&newest.manifest.select)
             && self.past.before(oldest, &oldest.manifest.select).is_err()
         {
             present.pop();
@@ -174,7 +185,7 @@ impl<'a> Component<'a> {
                 let all: Vec<String> = present.iter().map(name).collect();
                 Err(unclear(
                     format!("{} has several releases: {}", self.name, all.join("; ")),
-                    "name the machines with --ring, --class or --zone, or name the version",
+                    "name the machines with --ring, --class, --zone or --label, or name the version",
                 ))
             }
         }

@@ -195,15 +195,15 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
         Ok(reviews)
     };
     if !context.screen.json || prompt::is_interactive() {
-        prompt::print_note(
-            render_reviews(
-                &set,
-                &reviews(&set)?,
-                Screen { colour: false, ..context.screen },
-                &context.names(),
-            )
-            .trim_end(),
+        let text = render_reviews(
+            &set,
+            &reviews(&set)?,
+            Screen { colour: false, ..context.screen },
+            &context.names(),
         );
+        // It is signed next.
+        let lines: Vec<&str> = text.trim_end().lines().filter(|line| !line.starts_with("signed ")).collect();
+        prompt::print_note(&lines.join("\n"));
     }
     // A script that names its version needs no --yes, unless data is replaced.
     if !args.yes && (prompt::is_interactive() || restores_state || args.target.is_none() || steps.len() > 1) {

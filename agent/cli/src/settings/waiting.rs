@@ -6,7 +6,9 @@ use groundswell_protocol::node::record::Ending;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::CliError;
-use crate::following::{self, Until, follow};
+use crate::following::{self, MACHINES_SHOWN, Until, follow};
+use crate::prompt::print_note;
+use crate::screen::literal;
 
 #[derive(Default)]
 pub(super) struct Outcome {
@@ -17,6 +19,11 @@ pub(super) struct Outcome {
 
 pub(super) fn wait_for_end(daemon: Daemon, id: RolloutId, context: &Context) -> Result<Outcome, CliError> {
     let followed = follow(daemon, &[id], Until::End, context)?;
+    if followed.outcome == following::Outcome::Done && !context.screen.json {
+        for one in followed.exceptions.iter().take(MACHINES_SHOWN) {
+            print_note(&literal(&format!("not on {}: {}", one.machine, one.why)));
+        }
+    }
     let first = followed.exceptions.first().map(|one| format!(" ({}: {})", one.machine, one.why));
     let why =
         followed.why.unwrap_or_else(|| "no machine has taken them".to_owned()) + &first.unwrap_or_default();

@@ -184,8 +184,10 @@ impl Past {
             .map(|one| self.target(one))
             .ok_or_else(|| {
                 let what = format!(
-                    "no release of {} is known to have completed before {}",
-                    self.component, current.version
+                    "no release of {}{} is known to have completed before {}",
+                    self.component,
+                    crate::audiences::suffix(audience),
+                    current.version
                 );
                 Problem::not_found(what, self.describe(), "name a version, or ask another agent with --agent")
             })
