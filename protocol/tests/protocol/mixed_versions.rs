@@ -11,6 +11,7 @@ use groundswell_protocol::node::status::Signing;
 use groundswell_protocol::node::{DocumentName, Event, InputVerdict, Record, Refusal};
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::trust::command::Instruction;
+use groundswell_protocol::trust::inventory::{Description, Inventory};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
@@ -418,4 +419,37 @@ fn old_agents_finish_a_rollout_while_newer_agents_move_to_the_next() {
     assert!(fleet.run_until(LONG, done));
     fleet.advance(Span::seconds(600));
     assert!(old.iter().all(|node| runs(&fleet, *node) == Some(tree("1.0"))));
+}
+
+#[test]
+fn old_agents_get_the_inventory_only_once_they_are_upgraded_and_sync_no_more_for_it() {
+    let mut fleet = fleet(5, &[1, 3]);
+    fleet.crash(3);
+    fleet.machines[3].version = LATER;
+    fleet.start(3);
+    let syncs_while_idle = |fleet: &mut Fleet| {
+        fleet.advance(Span::seconds(120));
+        let before = fleet.events.len();
+        fleet.advance(LONG);
+        fleet.events[before..].iter().filter(|(.., event)| matches!(event, Event::Synced { .. })).count()
+    };
+    let usual = syncs_while_idle(&mut fleet);
+    let named = Description { name: Some("till".to_owned()), ..Description::default() };
+    let inventory =
+        Statement::Inventory(Inventory::new(1, 1, &[(fleet.machines[1].id, named)].into()).into());
+    fleet.submit(0, Fact::sign(fleet.fixtures.fleet, inventory, &[&fleet.fixtures.enrol]).signed);
+    let with_it = syncs_while_idle(&mut fleet);
+    assert!(with_it <= usual + 5, "{with_it} syncs, and {usual} before");
+    let plain = fleet.publish(1, 1, "1.0");
+    assert!(fleet.run_until(LONG, |fleet| fleet.all_at(plain, Stage::Confirmed)));
+    assert_old_agents_refused_nothing(&fleet, &[1, 3]);
+
+    let has_it = |fleet: &Fleet, node| {
+        fleet.events.iter().any(|(_, at, event)| *at == node && matches!(event, Event::Inventory { .. }))
+    };
+    assert_eq!([0, 1, 2, 3, 4].map(|node| has_it(&fleet, node)), [true, false, true, false, true]);
+    fleet.crash(3);
+    fleet.machines[3].version = AgentVersion::OWN;
+    fleet.start(3);
+    assert!(fleet.run_until(LONG, |fleet| has_it(fleet, 3)));
 }
