@@ -246,6 +246,8 @@ pub const COPIES_ENOUGH: usize = 3;
 pub const NO_HOLDER_TIMEOUT: Span = Span::seconds(5);
 /// Holders named to a fetch.
 pub const HOLDERS_MAX: usize = 64;
+/// Platforms of one release.
+pub const BUILDS_MAX: usize = 8;
 /// Time a trial may take beyond twice `trial_s`: the announcement, two switches and reprobing the old version.
 pub const TRIAL_EXTRA: Span = Span(ANNOUNCE_TIMEOUT.0 + 2 * SWITCH_TIMEOUT.0 + 2 * REPROBE.0);
 

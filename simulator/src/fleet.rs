@@ -282,6 +282,7 @@ impl Fleet {
             rolls_back: false,
             migrates: false,
             labelled: None,
+            builds: None,
             uses: spec.uses.clone(),
             bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
         };

@@ -11,6 +11,7 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 
 use crate::context::{Context, path_word};
 use crate::failure::{CliError, Code};
+use crate::project::compose;
 use crate::project::recognition::{heading, recognise};
 use crate::screen::CommandOutput;
 
@@ -19,7 +20,8 @@ const FIRST_PORT: u16 = 8080;
 /// Writes a project's component.toml: how to build and run it
 #[derive(Args, Debug)]
 #[command(
-    after_help = "It recognises Python (Flask, FastAPI, Django), Node, Go, Rust, a static site and a Procfile.
+    after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node, Go, Rust, a static site and a Procfile.
+A Compose file needs no component.toml.
 
 EXAMPLES:
   swell init
@@ -39,6 +41,17 @@ pub struct InitArgs {
 
 pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let folder = args.folder.canonicalize().map_err(|error| Problem::reading(&args.folder, &error))?;
+    let place =
+        if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
+    let is_plain = args.name.is_none() && args.port.is_none() && !folder.join(DEFINITION_FILE).exists();
+    if let Some(file) = compose::file_in(&folder).filter(|_| is_plain) {
+        let found = file.file_name().unwrap_or_default().to_string_lossy();
+        let lines = format!(
+            "found   {found}, which needs no component.toml; with --name, one is written for this folder's own program\n"
+        );
+        let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": [] });
+        return Ok(CommandOutput::new(lines + &context.next(&format!("deploy{place}")), &report));
+    }
     let name = args.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
         CliError::new(Code::Usage, "cannot name the component", "the folder's name will not do", "add --name")
     })?;
@@ -67,8 +80,6 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         }
     };
     let file = write_definition(&args.folder, &text)?;
-    let place =
-        if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
     let mut lines =
         format!("found   {what}\nwrote   {}\n", file.strip_prefix(".").unwrap_or(&file).display());
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
@@ -78,8 +89,9 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
 
 fn free_port_beside(folder: &Path) -> u16 {
     let others = folder.parent().and_then(|above| above.read_dir().ok()).into_iter().flatten().flatten();
-    let definitions = others
-        .filter_map(|other| Definition::parse(&read_text(&other.path().join(DEFINITION_FILE)).ok()?).ok());
+    let definitions = others.filter_map(|other| {
+        Definition::parse_in(&read_text(&other.path().join(DEFINITION_FILE)).ok()?, &other.path()).ok()
+    });
     let taken: Vec<u16> = definitions.flat_map(|one| one.ports).map(|port| port.address.port()).collect();
     (FIRST_PORT..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(FIRST_PORT)
 }

@@ -7,6 +7,7 @@ use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
+use groundswell_running::service::image::{self, Engine, LoadError};
 use groundswell_storage::snapshots::Snapshots;
 
 use crate::record::{ComponentRecord, StoppedBy, parse_definition};
@@ -66,6 +67,32 @@ pub fn admit(
             check_cycle(name, &needs, |other| newest_needs(other, node))?;
             Err(unmet)
         })
+}
+
+/// Whether this machine would take a release with this definition, as far as that can be said before it is signed.
+pub async fn would_accept(definition: &str, config: &ComponentConfig, data: &Path) -> Result<(), String> {
+    let definition = parse_definition(Some(definition))?.unwrap_or_default();
+    config.check_allowed(&definition)?;
+    let engine = Engine::of(config.name.as_str(), data);
+    match definition.image() {
+        Some(_) => engine.check().await,
+        None => Ok(()),
+    }
+}
+
+/// Loads the image of a release that is staged. So that takes no time of its wave, and an engine that is down or full
+/// keeps the machine out of the rollout instead of failing its trial.
+pub async fn load_image(manifest: &Manifest, files: &Path, data: &Path) -> Result<(), String> {
+    let definition = parse_definition(manifest.definition.as_deref())?.unwrap_or_default();
+    // The files of an encrypted release appear only at its switch.
+    let Some(path) = definition.image().map(|image| files.join(image.path())).filter(|path| path.exists())
+    else {
+        return Ok(());
+    };
+    match image::load(&path, manifest.component.as_str(), data).await {
+        Err(LoadError::Machine(why)) => Err(why),
+        Ok(_) | Err(LoadError::Image(_)) => Ok(()),
+    }
 }
 
 /// A machine that got other labels must not start the code for those with the settings and secrets for its old ones.

@@ -7,7 +7,7 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
 use groundswell_running::service::runner::Program;
 use groundswell_running::service::watcher::{Deadline, Watch};
-use groundswell_running::service::{Account, OWN_BINARY, own_copy};
+use groundswell_running::service::{Account, OWN_BINARY, image, own_copy};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -92,6 +92,7 @@ impl OneOffs {
         prepared.version.prepare_folders().await?;
         let watch = Watch::open().map_err(|error| WorkError::Blocked(error.to_string()))?;
         let swell = own_copy(Path::new(OWN_BINARY), component.installed().data()).await?;
+        prepared.program = image::on_machine(prepared.program);
         prepared.program.command.splice(..0, watch.words(&swell));
         Ok((prepared, watch))
     }

@@ -131,18 +131,19 @@ pub(crate) fn check_version(
 
 /// The key by which a release acts as root, whatever its `user`.
 fn way_to_root(all: &Definition, config: &ComponentConfig) -> Option<&'static str> {
-    let mut capabilities =
-        all.sandbox.capabilities.iter().flatten().filter(|_| config.capabilities.is_none());
+    let capabilities = config.asked_capabilities(all);
     let of_kind = all.privileges().find_map(|privilege| match privilege {
         Privilege::Packages => Some("packages"),
         Privilege::Unit(_) => Some("unit"),
         Privilege::Boot => Some("boot"),
         // A container's program runs as the definition's user.
-        Privilege::Images => None,
+        Privilege::Images | Privilege::Gpus | Privilege::Device(_) => None,
+        Privilege::Privileged | Privilege::HostNamespace(_) => Some("container.options"),
+        Privilege::EngineSocket => Some("container.volumes"),
     });
     let of_user = [
         ("no_new_privileges", all.no_new_privileges == Some(false) && config.no_new_privileges.is_none()),
-        ("capabilities", capabilities.any(|name| !MODEST_CAPABILITIES.contains(&name.as_str()))),
+        ("capabilities", capabilities.iter().any(|name| !MODEST_CAPABILITIES.contains(&name.as_str()))),
     ];
     of_kind.or(of_user.into_iter().find_map(|(key, applies)| applies.then_some(key)))
 }

@@ -3,7 +3,7 @@
 use groundswell_measuring::Demand;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
-use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use groundswell_protocol::trust::probe::{PROBE_TIME_MAX_MS, Probe, ProbeAction};
 use groundswell_release::definition::Ready;
 use groundswell_running::health::{Monitor, ProbeLog, ProbeTarget};
 use groundswell_running::service::{OWN_BINARY, ServiceState, expand};
@@ -21,6 +21,9 @@ use crate::version::Version;
 const REPORTS_MAX: usize = 8;
 /// A readiness probe is made for the start, and is slowed down to this afterwards.
 const READY_PERIOD_MIN_MS: u32 = 5_000;
+
+/// For the engine's part in a command that runs in a container.
+const ENGINE_ALLOWANCE_MS: u32 = 2_000;
 
 /// Some probes while they run, or none. Dropping it ends them.
 #[derive(Default)]
@@ -74,6 +77,8 @@ fn aim(site: &Site<'_>, version: &Version, probes: &mut [Probe]) -> ProbeTarget 
             }
             ProbeAction::Exec { command } if version.is_released => {
                 command.iter_mut().for_each(|word| *word = expand(word, &program.environment));
+                let allowance = program.container.as_ref().map_or(0, |_| ENGINE_ALLOWANCE_MS);
+                probe.timeout_ms = probe.timeout_ms.saturating_add(allowance).min(PROBE_TIME_MAX_MS);
             }
             ProbeAction::Exec { .. } | ProbeAction::Process => {}
         }

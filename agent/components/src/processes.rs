@@ -34,6 +34,7 @@ use crate::version::Version;
 
 /// How long shutdown waits for a version to become ready.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+const CONTAINER_READY_PERIOD_MS: u32 = 500;
 const STOPPED_FOR_REBOOT: &str = "it is stopped for a reboot";
 
 /// What a start does with processes that already run the version.
@@ -393,7 +394,10 @@ async fn wait_until_ready(site: &Site<'_>, version: &Version) -> Result<(), Serv
     let ready = async {
         until_serving(supervisor, definition, &mut why).await;
         let Ready::Probe { probe, .. } = &definition.ready else { return };
-        let mut probe = ProbeRun::unmeasured(site, version, Probe { failure_threshold: 1, ..probe.clone() });
+        // An image's period is meant for later, and each try there takes three processes.
+        let period_ms = definition.container().map_or(probe.period_ms, |_| CONTAINER_READY_PERIOD_MS);
+        let mut probe =
+            ProbeRun::unmeasured(site, version, Probe { failure_threshold: 1, period_ms, ..probe.clone() });
         loop {
             let report = probe.next().await;
             match report.health {

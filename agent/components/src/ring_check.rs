@@ -15,7 +15,7 @@ use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::{CheckRequest, Report};
 use crate::processes::Processes;
-use crate::version::Version;
+use crate::version::{Version, inside};
 
 /// Between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_millis(500);
@@ -119,12 +119,14 @@ async fn prepare(
     version.prepare_folders().await?;
     let ports = processes.supervisor().own_ports();
     let mut environment = version.probe_program(&ports).environment;
-    if let Some(address) = ports.first().map(|port| connect_address(port.address)) {
+    if let Some(address) =
+        ports.first().map(|port| connect_address(port.address)).filter(|_| version.base.container.is_none())
+    {
         environment.insert("SWELL_PORT".to_owned(), address.port().to_string());
         environment.insert("SWELL_ADDRESS".to_owned(), address.to_string());
     }
     let command = version.command(&request.check.command, &environment);
-    let program = Program { command, environment, grace: GRACE, ..version.base.clone() };
+    let program = inside(Program { command, environment, grace: GRACE, ..version.base.clone() });
     Ok((version, program))
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_release::definition::{Definition, Hook, OpenedBy, Port, Ready, SwitchMode, variable_name};
 use groundswell_release::placeholders::secret_names;
+use groundswell_running::service::image::{Role, Setup};
 use groundswell_running::service::runner::{Program, RunnerKind};
 use groundswell_running::service::tool::SYSTEM_PATH;
 use groundswell_running::service::{
@@ -108,6 +110,7 @@ impl Version {
             secrets: config.secrets.clone(),
             grace: definition.grace(),
             forbidden: verdict.refusal().map(str::to_owned),
+            container: Setup::of(&definition, config.name.as_str(), data).map(Box::new),
             ..Program::default()
         };
         let wanted = definition.all_secrets();
@@ -137,19 +140,24 @@ impl Version {
         let outside =
             version.state_folders().into_iter().filter(|folder| !folder.starts_with(&version.folders.state));
         let own = version.folders.variables().map(|(_, folder)| folder.to_owned());
+        let own = own.into_iter().filter(|_| version.definition.container().is_none());
         version.base.sandbox.writable.extend(outside.chain(own));
         Ok(version)
     }
 
     fn set_environment(&mut self, component: &str) {
         let paths = self.folders.variables().into_iter().chain([("SWELL_SLOT", self.base.slot.as_path())]);
-        let mut variables: BTreeMap<String, String> =
-            paths.map(|(name, path)| (name.to_owned(), path.display().to_string())).collect();
+        let container = self.definition.container();
+        let mut variables: BTreeMap<String, String> = paths
+            .filter(|_| container.is_none())
+            .map(|(name, path)| (name.to_owned(), path.display().to_string()))
+            .collect();
         variables.insert("SWELL_COMPONENT".to_owned(), component.to_owned());
         if self.is_released {
             variables.insert("SWELL_VERSION".to_owned(), self.name.clone());
             for port in &self.definition.ports {
-                variables.extend(port_variables(&port.name, port.address));
+                let inside = container.map(|own| (Ipv4Addr::UNSPECIFIED, own.inside_of(port)).into());
+                variables.extend(port_variables(&port.name, inside.unwrap_or(port.address)));
             }
             for other in &self.definition.config {
                 let files = self.links.files(other);
@@ -216,7 +224,8 @@ impl Version {
         let command = self.command(self.definition.hooks.commands.get(&hook)?, &variables);
         let mut program = Program { command, ..self.base.clone() };
         program.environment.extend(versions);
-        Some(program)
+        // It talks to the service, as pg_dump does.
+        Some(if hook == Hook::Backup { inside(program) } else { program })
     }
 
     /// Runs a command of its definition.
@@ -226,6 +235,9 @@ impl Version {
 
     /// Folder, user and environment of exec probes and of the commands of metrics. `ports` reach only this version.
     pub(crate) fn probe_program(&self, ports: &[Port]) -> Program {
+        if self.base.container.is_some() {
+            return inside(self.base.clone());
+        }
         let Program { slot, account, secrets, secret_variables, mut environment, forbidden, .. } =
             self.base.clone();
         if self.is_released {
@@ -339,9 +351,17 @@ impl Version {
 
     pub(crate) fn command(&self, words: &[String], variables: &BTreeMap<String, String>) -> Vec<String> {
         let mut command: Vec<String> = words.iter().map(|word| expand(word, variables)).collect();
-        if let Some(program) = command.first_mut().filter(|program| program.contains('/')) {
+        if let Some(program) =
+            command.first_mut().filter(|program| program.contains('/') && self.base.container.is_none())
+        {
             *program = self.base.slot.join(&program).components().collect::<PathBuf>().display().to_string();
         }
         command
     }
+}
+
+/// For a container of its own: in the one that serves, instead of a new one.
+pub(crate) fn inside(mut program: Program) -> Program {
+    program.container.iter_mut().for_each(|setup| setup.role = Role::Inside);
+    program
 }

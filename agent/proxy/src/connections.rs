@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use crate::activity::{Activity, Watched};
 use crate::forwarding::Client;
 use crate::shared::Proxy;
+use crate::sniffing;
 use crate::upstream::{BUFFER_MAX, Upstream, proxy_header};
 
 /// Where no other version takes over, clients wait for this one's end. So a connection is then closed once it has been
@@ -77,7 +78,17 @@ async fn serve(
     let upstream =
         Upstream::new(target.address, target.passing.proxy_protocol.then(|| proxy_header(Some([peer, own]))))
             .of_program(speaks_http2);
-    let (activity, is_http) = (Activity::new(), target.passing.protocol == Protocol::Http);
+    let (activity, is_http) = (Activity::new(), target.passing.protocol != Protocol::Tcp);
+    if target.passing.protocol == Protocol::Auto
+        && let Some(mut server) = sniffing::unless_http(&stream, &upstream).await?
+    {
+        let mut client = stream;
+        proxy.relays.spawn(async move {
+            let _place = place;
+            copy_bidirectional(&mut client, &mut server).await
+        });
+        return Ok(());
+    }
     let mut first = [0; HTTP2_PREFACE.len()];
     if is_http {
         tokio::select! {

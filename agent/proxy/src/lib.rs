@@ -6,7 +6,9 @@
 //! | module | job |
 //! |---|---|
 //! | [`process`] | its start and its end, and those of the program |
+//! | `container` | the same for a container |
 //! | `connections` | accepts clients, and lets them go without losing a request |
+//! | `sniffing` | tells HTTP from the rest, for `protocol = "auto"` |
 //! | `forwarding` | one request: what is refused, its headers, its upgrade |
 //! | [`model`] | requests for a model: A/B, shadow, and what the answers say |
 //! | `counting`, `failures` | watches bodies on their way; finds errors that no status shows |
@@ -20,6 +22,7 @@
 
 mod activity;
 mod connections;
+mod container;
 pub mod control;
 mod counting;
 pub mod distribution;
@@ -30,6 +33,7 @@ pub mod model;
 pub mod process;
 mod readiness;
 mod shared;
+mod sniffing;
 #[cfg(test)]
 mod tests;
 mod translating;

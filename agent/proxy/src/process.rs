@@ -33,7 +33,7 @@ pub const SETTINGS_VARIABLE: &str = "SWELL_MODEL_PROXY";
 /// Below the kernel's range for outgoing connections, one of which could take the port while the program starts.
 const SERVER_PORTS: std::ops::Range<u16> = 20_000..30_000;
 /// For a server's last bytes, and the error answers to requests that it took with it.
-const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
+pub(crate) const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -54,10 +54,13 @@ pub struct Settings {
     /// Without a `ready_path`, the first port must answer `GET /` with no server error.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub must_answer: bool,
+    /// The program stands for a container, and says where that listens.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_container: bool,
 }
 
 impl Settings {
-    fn target(&self, index: usize, address: SocketAddr) -> Target {
+    pub(crate) fn target(&self, index: usize, address: SocketAddr) -> Target {
         let protocol = if index == 0 { Protocol::Http } else { Protocol::Tcp };
         let named = self.passing.get(&self.ports[index]).copied();
         Target {
@@ -67,7 +70,7 @@ impl Settings {
         }
     }
 
-    fn sign(&self, first: Target) -> Sign<'_> {
+    pub(crate) fn sign(&self, first: Target) -> Sign<'_> {
         match &self.ready_path {
             Some(path) => Sign::Passes(path),
             None if self.must_answer && first.passing.protocol == Protocol::Http => Sign::Answers,
@@ -93,7 +96,10 @@ pub fn run(command: &[String]) -> io::Result<u8> {
         |index| inherited.take_tcp_listener(index)?.ok_or_else(|| io::Error::other("a socket is missing"));
     let sockets = (0..settings.ports.len()).map(take).collect::<io::Result<Vec<_>>>()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let status = runtime.block_on(serve(command, settings, sockets))?;
+    let status = match settings.is_container {
+        true => runtime.block_on(crate::container::serve(command, settings, sockets))?,
+        false => runtime.block_on(serve(command, settings, sockets))?,
+    };
     let code = status.code().or_else(|| Some(128 + status.signal()?));
     Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
@@ -108,36 +114,22 @@ async fn serve(
     let (addresses, _reserved): (Vec<_>, Vec<_>) = free_addresses(sockets.len())?.into_iter().unzip();
     let (control, direct) = (control::listen()?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?);
     let mut server = start_server(command, &settings, &addresses)?;
-    // Only now, since some programs cannot use more descriptors than is usual.
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-
-    let proxy = Arc::new(Proxy::new(settings.answers.clone()));
-    tokio::spawn(Arc::clone(&proxy).answer_agent(control));
-    let open = async {
+    let proxy = begin(&settings, control);
+    let opening = async {
         let mut targets = Vec::new();
         for (index, address) in addresses.into_iter().enumerate() {
             let target = settings.target(index, address);
             let sign = if index == 0 { settings.sign(target) } else { Sign::Listens };
             // A model's server need not use its other ports.
             targets.push(match index == 0 || settings.answers.is_none() {
-                true => readiness::wait(&proxy, target, sign, &settings.variable(index)).await,
+                true => readiness::wait(&proxy, target, sign, Some(&settings.variable(index))).await,
                 false => target,
             });
         }
-        let first = *targets.first().ok_or_else(|| io::Error::other("a proxy needs a port"))?;
-        let address = direct.local_addr()?;
-        accept(&proxy, direct, Target { is_from_proxy: true, ..first });
-        for (socket, target) in sockets.into_iter().zip(targets) {
-            socket.set_nonblocking(true)?;
-            accept(&proxy, TcpListener::from_std(socket)?, target);
-        }
-        let Report { address: ready, waits_for, .. } = &mut proxy.state().report;
-        (*ready, *waits_for) = (Some(address), None);
-        io::Result::Ok(())
+        open(&proxy, direct, sockets, targets)
     };
     let serving = async {
-        open.await?;
+        opening.await?;
         std::future::pending::<io::Result<()>>().await
     };
     let mut serving = std::pin::pin!(serving);
@@ -160,6 +152,34 @@ async fn serve(
     let status = server.wait().await;
     proxy.finish(LAST_ANSWERS_TIME).await;
     status
+}
+
+/// Call once the program has started, since some cannot use more descriptors than is usual.
+pub(crate) fn begin(settings: &Settings, control: tokio::net::UnixListener) -> Arc<Proxy> {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let proxy = Arc::new(Proxy::new(settings.answers.clone()));
+    tokio::spawn(Arc::clone(&proxy).answer_agent(control));
+    proxy
+}
+
+/// Lets clients in. `direct` is for another version's proxy.
+pub(crate) fn open(
+    proxy: &Arc<Proxy>,
+    direct: TcpListener,
+    sockets: Vec<std::net::TcpListener>,
+    targets: Vec<Target>,
+) -> io::Result<()> {
+    let first = *targets.first().ok_or_else(|| io::Error::other("a proxy needs a port"))?;
+    let address = direct.local_addr()?;
+    accept(proxy, direct, Target { is_from_proxy: true, ..first });
+    for (socket, target) in sockets.into_iter().zip(targets) {
+        socket.set_nonblocking(true)?;
+        accept(proxy, TcpListener::from_std(socket)?, target);
+    }
+    let Report { address: ready, waits_for, .. } = &mut proxy.state().report;
+    (*ready, *waits_for) = (Some(address), None);
+    Ok(())
 }
 
 fn pid_of(server: &Child) -> Option<Pid> {
@@ -203,11 +223,22 @@ fn start_server(command: &[String], settings: &Settings, addresses: &[SocketAddr
     let mut variables: BTreeMap<_, _> =
         ports.flat_map(|(name, address)| port_variables(name, *address)).collect();
     variables.extend(addresses.first().map(|first| (settings.variable(0), first.port().to_string())));
+    let words: Vec<String> = command.iter().map(|word| expand(word, &variables)).collect();
+    spawn(&words, |server| {
+        server
+            .envs(&variables)
+            .envs(settings.environment.iter().map(|(name, value)| (name, expand(value, &variables))))
+    })
+}
+
+pub(crate) fn spawn(
+    command: &[String],
+    adjust: impl FnOnce(&mut Command) -> &mut Command,
+) -> io::Result<Child> {
     let (program, arguments) =
         command.split_first().ok_or_else(|| io::Error::other("no server was named"))?;
     let mut server = Command::new(program);
-    server.args(arguments.iter().map(|word| expand(word, &variables))).envs(&variables).process_group(0);
-    server.envs(settings.environment.iter().map(|(name, value)| (name, expand(value, &variables))));
+    adjust(server.args(arguments).process_group(0));
     for name in [SETTINGS_VARIABLE, "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "WATCHDOG_PID"] {
         server.env_remove(name);
     }

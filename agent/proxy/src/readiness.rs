@@ -29,8 +29,12 @@ pub(crate) enum Sign<'a> {
     Passes(&'a str),
 }
 
-/// Returns the target with the address at which the program listens. `variable` names the port for it.
-pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable: &str) -> Target {
+/// Returns the target with the address at which the program listens. `variable` names the port for it; a container has
+/// none, and is known to listen.
+pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable: Option<&str>) -> Target {
+    if variable.is_none() && matches!(sign, Sign::Listens) {
+        return target;
+    }
     let (began, mut explain_at, mut has_hinted) = (Instant::now(), Instant::now(), false);
     loop {
         let listening = find_listener(target).await;
@@ -44,7 +48,10 @@ pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable
         };
         if Instant::now() >= explain_at {
             explain_at = Instant::now() + EXPLAIN_EVERY;
-            let why = fault.unwrap_or_else(|| not_listening(target.address, variable));
+            let why = fault.or_else(|| Some(not_listening(target.address, variable?)));
+            let why = why.unwrap_or_else(|| {
+                format!("the machine cannot connect to it at {}: see its firewall", target.address)
+            });
             if began.elapsed() >= HINT_AFTER && !std::mem::replace(&mut has_hinted, true) {
                 print_error(&format_args!("still waiting for the program: {why}"));
             }
@@ -56,7 +63,9 @@ pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable
 
 /// Some programs take `localhost` for `::1` alone.
 async fn find_listener(target: Target) -> Option<Upstream> {
-    for address in [target.address, (Ipv6Addr::LOCALHOST, target.address.port()).into()] {
+    let other =
+        target.address.ip().is_loopback().then(|| (Ipv6Addr::LOCALHOST, target.address.port()).into());
+    for address in std::iter::once(target.address).chain(other) {
         let upstream = Upstream::new(address, target.passing.proxy_protocol.then(|| proxy_header(None)));
         if upstream.connect().await.is_ok() {
             return Some(upstream);
@@ -83,7 +92,10 @@ async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
 }
 
 async fn status_of(upstream: &Upstream, path: &str) -> io::Result<StatusCode> {
-    let request = Request::get(path).header(HOST, upstream.address.to_string());
+    // An application that checks the name knows none of a container's.
+    let host = SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, upstream.address.port()));
+    let request = Request::get(path)
+        .header(HOST, if upstream.address.ip().is_loopback() { upstream.address } else { host }.to_string());
     let request = request.header(USER_AGENT, "groundswell-probe").body(Body::empty());
     let response = upstream.send_once(request.map_err(io::Error::other)?).await?;
     let status = response.status();

@@ -23,6 +23,7 @@ use groundswell_protocol::bounds::{CENSUS_MAX, MANIFEST_MAX, SIGNATURES_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{BadFact, Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::trust::builds::Build;
 use groundswell_protocol::trust::bundle::Bundle;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::FleetId;
@@ -205,9 +206,14 @@ impl ReleaseDirectory {
         ReleasePaths(&self.path).blobs()
     }
 
-    /// Reads the tree's index and verifies it against the manifest.
+    /// That of the first build.
     pub fn read_tree(&self) -> Result<Tree, Problem> {
-        let path = self.blob_path(&self.manifest.tree);
+        self.read_tree_of(&self.manifest.all_builds()[0])
+    }
+
+    /// Reads a tree's index and verifies it against the manifest.
+    pub fn read_tree_of(&self, build: &Build) -> Result<Tree, Problem> {
+        let path = self.blob_path(&build.tree);
         let bytes = read_bounded(&path, TREE_ENCODING_BYTES_MAX)?;
         let bad = |why: String| {
             Problem::bad_input(
@@ -216,11 +222,11 @@ impl ReleaseDirectory {
                 "build the release again, or get an undamaged copy",
             )
         };
-        if Digest::of(&bytes) != self.manifest.tree || bytes.len() as u64 != self.manifest.index_bytes {
+        if Digest::of(&bytes) != build.tree || bytes.len() as u64 != build.index_bytes {
             return Err(bad("its bytes are not those that the manifest names".to_owned()));
         }
         let tree = Tree::decode(&bytes).map_err(|why| bad(why.to_string()))?;
-        if tree.bytes() != self.manifest.bytes {
+        if tree.bytes() != build.bytes {
             return Err(bad("its size is not the one that the manifest names".to_owned()));
         }
         Ok(tree)
@@ -248,12 +254,16 @@ impl ReleaseDirectory {
         if self.is_rollback() {
             return Ok(Vec::new());
         }
-        let tree = self.read_tree()?;
-        let index = NamedBlob { digest: self.manifest.tree, bytes: self.manifest.index_bytes };
-        let deltas =
-            self.manifest.deltas.iter().map(|delta| NamedBlob { digest: delta.blob, bytes: delta.bytes });
-        let chunks = chunks_of(&tree).into_iter().map(|(digest, bytes)| NamedBlob { digest, bytes });
-        Ok(std::iter::once(index).chain(deltas).chain(chunks).collect())
+        let (mut named, mut chunks) = (Vec::new(), BTreeMap::new());
+        for build in self.manifest.all_builds() {
+            chunks.append(&mut chunks_of(&self.read_tree_of(&build)?));
+            named.push(NamedBlob { digest: build.tree, bytes: build.index_bytes });
+            named.extend(
+                build.deltas.iter().map(|delta| NamedBlob { digest: delta.blob, bytes: delta.bytes }),
+            );
+        }
+        named.extend(chunks.into_iter().map(|(digest, bytes)| NamedBlob { digest, bytes }));
+        Ok(named)
     }
 
     /// Reads the census and checks that the manifest pins it. Does not verify signatures.

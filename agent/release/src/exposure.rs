@@ -6,7 +6,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::Policy;
 use groundswell_protocol::trust::probe::ProbeAction;
 
-use crate::definition::{Definition, Ready};
+use crate::definition::{Completes, Definition, Privilege, Ready};
 
 fn definition_of(manifest: &Manifest) -> Option<Definition> {
     Definition::parse(manifest.definition.as_deref()?).ok()
@@ -34,6 +34,11 @@ fn describe_root(definition: Option<&Definition>, plan: &Plan) -> Option<String>
     if let Some(what) = definition.installs.as_root() {
         return Some(format!("{what}, which no user can narrow"));
     }
+    if definition.container().is_some() {
+        let is_open =
+            definition.privileges().any(|one| matches!(one, Privilege::Privileged | Privilege::EngineSocket));
+        return is_open.then(|| "its container can act as root on the machine".to_owned());
+    }
     Some(match definition.user.as_deref() {
         Some(user) if !is_root(user) => return None,
         _ if definition.runs.existing_unit().is_some() && !has_commands => {
@@ -54,7 +59,8 @@ fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<Strin
         || definition.is_some_and(|one| {
             one.live.is_some() || one.watchdog.is_some() || matches!(one.ready, Ready::Probe { .. })
         });
-    if definition.is_some_and(Definition::is_removal) {
+    let is_job = |one: &Definition| one.container().is_some_and(|own| own.completes == Completes::Must);
+    if definition.is_some_and(|one| one.is_removal() || is_job(one)) {
         return Vec::new();
     }
     let (is_settings, mut lines) = (definition.is_some_and(Definition::is_settings), Vec::new());

@@ -27,6 +27,7 @@ pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<Relea
         index_bytes: index.len() as u64,
         bytes: new.bytes(),
         deltas: Vec::new(),
+        builds: None,
         ..Manifest::clone(terms.manifest())
     };
     write_file(&paths.blob(&manifest.tree), &index)?;

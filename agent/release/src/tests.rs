@@ -58,6 +58,9 @@ impl Fixture {
         out: &'a Path,
     ) -> BuildRequest<'a> {
         BuildRequest {
+            platform: "",
+            other_trees: &[],
+            from_by_platform: &[],
             delta_time: std::time::Duration::MAX,
             fleet: &self.fleet,
             component: ComponentName::new("web").expect("name"),

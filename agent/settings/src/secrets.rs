@@ -34,6 +34,9 @@ pub struct About {
     pub rotate_every_s: Option<u64>,
     /// A rotation can make the next value by itself.
     pub is_generated: bool,
+    /// It is sealed like its neighbours, but is a common word, which output may show.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unmasked: bool,
 }
 
 impl About {

@@ -62,8 +62,13 @@ fn checked(files: &[(&str, &str)]) -> Findings {
 }
 
 fn stored(value: &str) -> String {
-    let about =
-        About { id: secrets::generate().unwrap(), set_unix_s: 1, rotate_every_s: None, is_generated: false };
+    let about = About {
+        id: secrets::generate().unwrap(),
+        set_unix_s: 1,
+        rotate_every_s: None,
+        is_generated: false,
+        is_unmasked: false,
+    };
     String::from_utf8(Stored::new(value.into(), about, &ProgramSource::new("sh -c rev")).unwrap().to_bytes())
         .unwrap()
 }

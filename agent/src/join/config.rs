@@ -95,17 +95,26 @@ pub(super) fn add_components(
     if added.is_empty() {
         return Ok(false);
     }
+    edit(path, |text| {
+        let text = text.to_owned() + &added;
+        text.parse::<toml::Table>().map(|_| text).map_err(|_| "it lists its components inline".to_owned())
+    })
+}
+
+/// Replaces the file's text. Returns whether it has changed.
+pub(super) fn edit(
+    path: &Path,
+    change: impl FnOnce(&str) -> Result<String, String>,
+) -> Result<bool, Problem> {
     let found = path.canonicalize().and_then(|path| Ok((std::fs::read(&path)?, path.metadata()?, path)));
     let (bytes, before, path) = found.map_err(|error| Problem::reading(path, &error))?;
-    let text =
-        text::decode(bytes).ok().map(|text| text + &added).filter(|text| text.parse::<toml::Table>().is_ok());
-    let text = text.ok_or_else(|| {
-        Problem::bad_input(
-            format!("cannot add components to {}", path.display()),
-            "it lists them inline",
-            "add them by hand",
-        )
-    })?;
+    let failed =
+        |why| Problem::bad_input(format!("cannot add to {}", path.display()), why, "edit it by hand");
+    let old = text::decode(bytes).map_err(|why| failed(why.to_string()))?;
+    let text = change(&old).map_err(failed)?;
+    if text == old {
+        return Ok(false);
+    }
     write_atomic(&path, text.as_bytes(), before.mode())?;
     // Only root can, and anybody else owned it already.
     let _ = std::os::unix::fs::chown(&path, Some(before.uid()), Some(before.gid()));

@@ -2,6 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod allowing;
 mod config;
 mod rights;
 mod start;
@@ -52,6 +53,7 @@ what differs.
 EXAMPLES:
   swell join TOKEN
   swell join TOKEN --component web,db
+  swell join TOKEN --allow containers
   swell join TOKEN --labels zone=rack-7,ring=production --peer web-1
   swell join --token-file token --no-start         # in an image to be cloned
   swell join TOKEN --config a/agent.toml --listen 127.0.0.1:7001 --run"
@@ -65,6 +67,10 @@ pub(crate) struct JoinArgs {
     /// Take only these components [default: any that is released to its labels, but none as root]
     #[arg(long, alias = "components", value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
     component: Vec<List<ComponentName>>,
+    /// Let releases have: containers; for those also privileged, engine-socket, gpus, host-network, host-pid, a path,
+    /// a device or a capability
+    #[arg(long, value_name = "WHAT,...", value_parser = |text: &str| parse_list(text, allowing::parse))]
+    allow: Vec<List<allowing::Permission>>,
     /// The labels to ask for
     #[arg(long, alias = "label", value_name = "zone=Z,ring=R,class=C", value_parser = LabelChanges::parse_without_own)]
     labels: Vec<LabelChanges>,
@@ -204,6 +210,10 @@ impl JoinArgs {
         let before =
             JoinRecord::read(&config.data).or_else(|problem| token.as_ref().map(|_| None).ok_or(problem))?;
         let token = token.or(before.as_ref().map(|before| before.token.clone()));
+        if token.is_none() && running.is_some() && !self.allow.concat().is_empty() {
+            // It was enrolled by hand.
+            return config::edit(&self.config, |file| allowing::add(file, &self.allow.concat()));
+        }
         let token = token.ok_or_else(|| {
             Problem::usage(
                 "cannot join",
@@ -243,6 +253,7 @@ impl JoinArgs {
             &self.component.concat(),
             before.is_none() && !is_member,
         )?;
+        let allows_more = config::edit(&self.config, |file| allowing::add(file, &self.allow.concat()))?;
         if self.new_key {
             set_key_aside(&config.data)?;
         }
@@ -250,7 +261,7 @@ impl JoinArgs {
         if is_new {
             record.write(&config.data)?;
         }
-        Ok(is_new || has_new_components || self.new_key)
+        Ok(is_new || has_new_components || allows_more || self.new_key)
     }
 
     /// Options that were not given keep their values.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use groundswell_config::Config;
+use groundswell_config::{Allow, Config};
 use groundswell_release::definition::{Definition, Runs};
+use groundswell_running::service::image::Engine;
 
 /// `path` is that of `config`. `user` is the agent's, in words.
 pub(super) fn notes(config: &Config, path: &Path, user: &str) -> Vec<String> {
@@ -24,6 +25,10 @@ pub(super) fn notes(config: &Config, path: &Path, user: &str) -> Vec<String> {
         let root = if allow.excludes_root() { "but none as root" } else { "also as root" };
         format!("it takes any signed release for its labels, {root}; [allow] in {path} changes that")
     }));
+    let mut sections = config.allow.iter().chain(config.components.iter().map(|one| &one.allow));
+    if !sections.any(Allow::has_containers) && Engine::of("", &config.data).is_installed() {
+        notes.push("it runs no containers; `swell join --allow containers` lets it".to_owned());
+    }
     notes.extend(config.components.iter().filter(|one| one.agent).map(|one| {
         format!(
             "any signed release of {} replaces this agent, and so runs as {user}; to forbid that, take the [[component]] \

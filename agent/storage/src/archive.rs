@@ -93,7 +93,11 @@ pub fn read(
 ) -> io::Result<Vec<ArchivedRelease>> {
     let release = |path: PathBuf| {
         let (signed, manifest) = read_manifest(&path)?;
-        Some(ArchivedRelease { signed, completed: is_completed(&path), has_files: has_tree(&manifest.tree) })
+        Some(ArchivedRelease {
+            signed,
+            completed: is_completed(&path),
+            has_files: manifest.trees().any(|tree| has_tree(&tree)),
+        })
     };
     Ok(manifests(&folder(data, component))?.into_iter().filter_map(release).collect())
 }

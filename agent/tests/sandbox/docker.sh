@@ -8,20 +8,31 @@ echo "$*$FROM_RELEASE" >>calls
 for last; do :; done
 untag() { sed -i "\| $1\$|d" images; }
 tag() { untag "$2"; echo "sha256:$1 $2" >>images; }
+complain() { echo "$1" >&2 && exit 1; }
+[ ! -e is-down ] || complain "Cannot connect to the Docker daemon"
 case $1 in
+version) echo 3.4.4 ;;
 images) cat images ;;
-load) tag "$(tar -xOf "$last" ./id)" app:latest ;;
+image) cat layers ;;
+load)
+    [ ! -e is-full ] || complain "write /var/lib/docker/tmp: no space left on device"
+    rm -rf loaded && mkdir loaded && tar -xC loaded
+    config=$(sed 's/.*"Config":"\([^"]*\)".*/\1/' loaded/manifest.json)
+    grep -o '\[[^]]*\]' "loaded/$config" >>layers
+    echo $(($(ls loaded/blobs/sha256 | wc -l) - 2)) >>layers-sent
+    tag "${config##*/}" "$(sed 's/.*"RepoTags":\["\([^"]*\)".*/\1/' loaded/manifest.json)" ;;
+network) ;;
 tag) tag "$2" "$3" ;;
 rmi) untag "$2" ;;
 ps) ls containers ;;
 create)
-    echo false >"containers/${2#--name=}"
+    echo '[{}]' >"containers/${2#--name=}"
     for word; do case $word in --env-file=*) cp "${word#*=}" environment ;; esac; done ;;
 start)
-    echo true >"containers/$last"
+    echo "[{ \"State\": { \"Running\": true, \"Pid\": $$ } }]" >"containers/$last"
     while grep -q true "containers/$last"; do sleep 0.05; done ;;
 container) cat "containers/$last" ;;
-stop) echo false >"containers/$last" ;;
+stop) echo '[{}]' >"containers/$last" ;;
 rm) rm "containers/$last" ;;
 *) exit 125 ;;
 esac

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use groundswell_release::image::sha256;
 use groundswell_running::service::KILL_NOW;
-use groundswell_running::service::image::{load, prune};
+use groundswell_running::service::image::{Engine, LoadError, load, prune, wrap};
 use groundswell_running::service::runner::Program;
 use rustix::process::Signal;
 use serde_json::json;
@@ -27,26 +28,42 @@ fn archive(path: PathBuf, files: &[(&str, String)]) -> PathBuf {
     path
 }
 
-fn docker_archive(root: &Path, digit: &str) -> PathBuf {
-    let id = digit.repeat(64);
-    archive(
-        root.join(digit),
-        &[("manifest.json", json!([{ "Config": format!("{id}.json") }]).to_string()), ("id", id)],
-    )
+/// Every image has the layer `base`, and its name as another.
+fn config_of(name: &str) -> String {
+    let layers = ["base", name].map(|layer| format!("sha256:{}", sha256(layer.as_bytes())));
+    json!({ "os": "linux", "architecture": "amd64", "rootfs": { "diff_ids": layers } }).to_string()
 }
 
-fn oci_archive(root: &Path, digit: &str) -> PathBuf {
-    let (id, manifest) = (digit.repeat(64), "f".repeat(64));
-    let index = json!({ "manifests": [{ "digest": format!("sha256:{manifest}") }] }).to_string();
-    let blob = json!({ "config": { "digest": format!("sha256:{id}") } }).to_string();
-    archive(
-        root.join(digit),
-        &[("index.json", index), (&format!("blobs/sha256/{manifest}"), blob), ("id", id)],
-    )
+fn id_of(name: &str) -> String {
+    sha256(config_of(name).as_bytes())
+}
+
+fn docker_archive(root: &Path, name: &str) -> PathBuf {
+    let manifest =
+        json!([{ "Config": "c.json", "RepoTags": ["app:latest"], "Layers": ["1.tar", "2.tar"] }]).to_string();
+    let files = [
+        ("manifest.json", manifest),
+        ("c.json", config_of(name)),
+        ("1.tar", "base".into()),
+        ("2.tar", name.into()),
+    ];
+    archive(root.join(name), &files)
+}
+
+fn oci_archive(root: &Path, name: &str) -> PathBuf {
+    let named = |text: &str| json!({ "digest": format!("sha256:{}", sha256(text.as_bytes())) });
+    let manifest =
+        json!({ "config": named(&config_of(name)), "layers": [named("base"), named(name)] }).to_string();
+    let blobs = [manifest.clone(), config_of(name), "base".into(), name.into()];
+    let blobs = blobs.map(|text| (format!("blobs/sha256/{}", sha256(text.as_bytes())), text));
+    let mut files: Vec<_> = blobs.iter().map(|(path, text)| (path.as_str(), text.clone())).collect();
+    files.push(("index.json", json!({ "manifests": [named(&manifest)] }).to_string()));
+    archive(root.join(name), &files)
 }
 
 async fn wrapped(root: &Path, program: Program) -> Program {
-    let mut program = load(&docker_archive(root, "a"), "web", root).await.expect("loaded").wrap(program);
+    let id = load(&docker_archive(root, "a"), "web", root).await.expect("loaded");
+    let mut program = wrap(&Engine::of("web", root), &id, program);
     program.command[0] = SWELL.to_owned();
     program
 }
@@ -54,9 +71,10 @@ async fn wrapped(root: &Path, program: Program) -> Program {
 #[tokio::test]
 async fn images_are_loaded_once_and_pruned_without_touching_those_of_others() {
     let Some(root) = machine() else { return };
-    prune("web", &root, &[]).await;
+    prune("web", &root, Vec::new()).await;
     assert!(!root.join("calls").exists());
-    let foreign = format!("sha256:{} app:latest\n", "c".repeat(64));
+    // The archives name its tag too.
+    let foreign = format!("sha256:{} app:latest\n", id_of("c"));
     write(&root.join("images"), &foreign);
     let archives = [docker_archive(&root, "a"), oci_archive(&root, "b"), docker_archive(&root, "c")];
     for archive in &archives {
@@ -64,14 +82,30 @@ async fn images_are_loaded_once_and_pruned_without_touching_those_of_others() {
         assert_eq!(load(archive, "web", &root).await, Ok(first));
     }
     load(&archives[0], "other", &root).await.expect("shared");
-    assert_eq!(read(&root.join("calls")).matches("load ").count(), 2);
-    let present = || ["a", "b"].map(|digit| read(&root.join("images")).contains(&digit.repeat(64)));
-    prune("web", &root, &archives[1..2]).await;
+    // The second goes without its base.
+    assert_eq!(read(&root.join("layers-sent")), "2\n1\n");
+    let present = || ["a", "b"].map(|name| read(&root.join("images")).contains(&id_of(name)));
+    prune("web", &root, archives[1..2].to_vec()).await;
     assert_eq!(present(), [true, true]);
-    prune("other", &root, &[]).await;
+    prune("other", &root, Vec::new()).await;
     assert_eq!(present(), [false, true]);
-    prune("web", &root, &[]).await;
+    prune("web", &root, Vec::new()).await;
     assert_eq!(read(&root.join("images")), foreign);
+}
+
+#[tokio::test]
+async fn an_engine_that_is_down_full_or_old_is_not_held_against_the_image() {
+    let Some(root) = machine() else { return };
+    let archive = docker_archive(&root, "a");
+    for (trouble, expected) in [("is-down", "the container engine is down"), ("is-full", "no space left")] {
+        write(&root.join(trouble), "");
+        let Err(LoadError::Machine(why)) = load(&archive, "web", &root).await else { panic!("{trouble}") };
+        assert_contains(&why, expected);
+        std::fs::remove_file(root.join(trouble)).expect("removed");
+    }
+    std::fs::rename(root.join("docker"), root.join("podman")).expect("renamed");
+    let Err(LoadError::Machine(why)) = load(&archive, "web", &root).await else { panic!("podman 3") };
+    assert_contains(&why, "podman 3.4.4 is too old");
 }
 
 #[tokio::test]
@@ -81,11 +115,10 @@ async fn bad_archives_and_a_missing_engine_are_explained() {
     for (archive, expected) in [
         (SWELL.into(), "no tar file"),
         (with_manifest("1", "["), "manifest.json is damaged"),
-        (with_manifest("2", r#"[{"Config":"a"},{"Config":"b"}]"#), "holds 2 images"),
-        (with_manifest("3", r#"[{"Config":"--all"}]"#), "SHA-256"),
+        (with_manifest("2", r#"[{"Config":"--all"}]"#), "no whole image"),
         (docker_archive(&root, "a"), "needs podman or docker"),
     ] {
-        assert_contains(&load(&archive, "web", &root).await.expect_err(expected), expected);
+        assert_contains(&load(&archive, "web", &root).await.expect_err(expected).to_string(), expected);
     }
 }
 
@@ -124,18 +157,19 @@ async fn a_definition_applies_to_the_container_and_not_to_the_engine() {
     for option in [
         "--pull=never",
         "--read-only",
+        "--stop-timeout=",
         "--cap-drop=ALL --cap-add=CAP_CHOWN",
         "--memory=1000",
         "\"target=/srv/a,b\" ",
     ] {
         assert_contains(&calls, option);
     }
-    assert_contains(&calls, &format!("-- {} /bin/sh -c --privileged\n", "a".repeat(64)));
+    assert_contains(&calls, &format!("-- {} /bin/sh -c --privileged\n", id_of("a")));
     assert!(!calls.contains("confidential"), "{calls}");
     assert_contains(&read(&root.join("environment")), "FROM_RELEASE=confidential\n");
 
-    let (before, _) = calls.split_once("\",\"target=/run/swell/notify").expect("a mounted socket");
-    let (_, socket) = before.rsplit_once("source=").expect("its source");
+    let (before, _) = calls.split_once(":/run/swell/notify:rw,z").expect("a mounted socket");
+    let (_, socket) = before.rsplit_once("--volume=").expect("its source");
     UnixDatagram::unbound().and_then(|sender| sender.send_to(b"READY=1", socket)).expect("sent");
     assert_eq!(keeper.report(), "ready");
 }

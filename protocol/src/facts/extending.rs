@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::extension::{
-    BEHIND, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LEAST_AGENT,
+    BEHIND, BUILDS, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LEAST_AGENT,
     LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC,
     UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
@@ -41,6 +41,7 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (WHOLE_WAVES, plan.whole_waves.then(Vec::new)),
         (MIGRATES, manifest.migrates.then(Vec::new)),
         (OWN_LABELS, manifest.labelled.as_ref().map(own_labels)),
+        (BUILDS, manifest.builds.as_ref().map(codec::encode)),
     ]
 }
 
@@ -62,6 +63,7 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         ENOUGH => plan.enough = Some(codec::decode(value)?),
         WHOLE_WAVES if value.is_empty() => plan.whole_waves = true,
         MIGRATES if value.is_empty() => manifest.migrates = true,
+        BUILDS => manifest.builds = Some(codec::decode(value)?),
         OWN_LABELS => {
             let (labels, labelled): (Vec<(String, Vec<String>)>, _) = codec::decode(value)?;
             (manifest.select.labels, manifest.labelled) = (labels.into_iter().collect(), Some(labelled));

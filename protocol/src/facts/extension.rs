@@ -28,6 +28,7 @@
 //! | 19 | manifest | [`WHOLE_WAVES`]: the plan's waves are not split | 0.3.0 |
 //! | 20 | manifest | [`MIGRATES`]: a migration precedes every switch | 0.3.0 |
 //! | 21 | manifest | [`OWN_LABELS`]: those of its audience, and who had them | 0.3.0 |
+//! | 22 | manifest | [`BUILDS`]: its files for each platform | 0.3.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
@@ -61,6 +62,7 @@ pub const ENOUGH: u16 = 18;
 pub const WHOLE_WAVES: u16 = 19;
 pub const MIGRATES: u16 = 20;
 pub const OWN_LABELS: u16 = 21;
+pub const BUILDS: u16 = 22;
 pub const BEHIND: u16 = 40;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]

@@ -123,4 +123,6 @@ pub enum Input<'a> {
     Migrated { rollout: RolloutId, outcome: Result<(), DriverError> },
     /// This machine takes the releases of any component, not only of those that are configured. It must be the first input.
     TakesAll,
+    /// Which of a release's builds this machine takes. Only `TakesAll` may come before it.
+    Platform(String),
 }

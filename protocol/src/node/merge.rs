@@ -17,6 +17,12 @@ use crate::time::Time;
 use crate::trust::manifest::Manifest;
 use crate::trust::pin::Pin;
 
+/// Without a build for the platform, the manifest stays as it is, and staging refuses it.
+fn own_build(manifest: &Arc<Manifest>, platform: &str) -> Arc<Manifest> {
+    let own = manifest.builds.as_ref().and_then(|_| manifest.for_platform(platform));
+    own.map_or_else(|| Arc::clone(manifest), Arc::new)
+}
+
 impl Node {
     /// Merges a validated fact from outside. One that this node signed in an earlier boot is persisted again (S10).
     pub(super) fn accept_foreign_fact(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
@@ -239,13 +245,22 @@ impl Node {
     ) -> Option<Box<Rollout>> {
         let id = RolloutId(fact.id);
         let roster = self.reader.roster(id, manifest, self.trust.census(manifest.census)?);
-        let mut rollout = Rollout::new(id, Arc::clone(fact), Arc::clone(manifest), roster, &self.me, now);
+        let mut rollout =
+            Rollout::new(id, Arc::clone(fact), own_build(manifest, &self.platform), roster, &self.me, now);
         rollout.needs = self.registers.document_needs(fact.id);
         if rollout.has_drawn_jury() {
             // Votes go to a drawn jury directly; syncs do not carry them.
             self.registers.exclude_votes_from_sync(id);
         }
         Some(Box::new(rollout))
+    }
+
+    /// Rollouts were restored before the platform was known. Once the node has started, it cannot change.
+    pub(super) fn set_platform(&mut self, platform: String) {
+        if !self.started {
+            self.rollouts.iter_mut().for_each(|one| one.manifest = own_build(&one.manifest, &platform));
+            self.platform = platform;
+        }
     }
 
     /// Whether another manifest has the same component and order, and a machine could be in both audiences.

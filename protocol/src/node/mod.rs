@@ -172,6 +172,8 @@ pub struct Node {
     versions: Versions,
     trials_at_once: u16,
     takes_all: bool,
+    /// Empty until the driver says it.
+    platform: String,
     installed_elsewhere: InstalledElsewhere,
 }
 
@@ -210,6 +212,9 @@ impl Node {
             self.takes_all = true;
             return;
         }
+        if let Input::Platform(platform) = input {
+            return self.set_platform(platform);
+        }
         if let Input::AgentComponent(name) = &input
             && let Some(component) = self.components.get_mut(name)
         {
@@ -231,7 +236,7 @@ impl Node {
             self.schedule.mark_changed();
         }
         match input {
-            Input::Wake | Input::AgentComponent(_) | Input::TakesAll => {}
+            Input::Wake | Input::AgentComponent(_) | Input::TakesAll | Input::Platform(_) => {}
             Input::Guest(labels) => self.guest = Some(Box::new(labels)),
             Input::WallClock(seconds) => self.handle_wall_clock(now, seconds, out),
             Input::Received { from, via, frame } => self.receive(now, from, via, frame, out),

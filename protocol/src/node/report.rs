@@ -162,9 +162,8 @@ impl Node {
 
     /// The tree indexes and deltas that tracked rollouts refer to.
     pub fn named_blobs(&self) -> BTreeSet<Digest> {
-        let manifests = || self.rollouts.iter().map(|rollout| &rollout.manifest);
-        let deltas = manifests().flat_map(|manifest| manifest.deltas.iter().map(|delta| delta.blob));
-        manifests().map(|manifest| manifest.tree).chain(deltas).collect()
+        let builds = self.rollouts.iter().flat_map(|rollout| rollout.manifest.all_builds());
+        builds.flat_map(|one| one.deltas.into_iter().map(|delta| delta.blob).chain([one.tree])).collect()
     }
 
     /// This node's site, as the newest census names it, and its other members that were heard within
@@ -188,7 +187,8 @@ impl Node {
     }
 
     /// Trees of live releases with fewer than [`COPIES_ENOUGH`] known holders, so local bytes may be the last copy.
-    /// With a drawn jury holders are unknown, and every tree counts as scarce.
+    /// With a drawn jury holders are unknown, and every tree counts as scarce. So does the build for another
+    /// platform, for as long as its release stands: all its machines may be off.
     pub fn scarce_trees(&self) -> BTreeSet<Digest> {
         let is_scarce = |rollout: &&Rollout| {
             let others = (rollout.roster.count() as usize).saturating_sub(1);
@@ -196,7 +196,10 @@ impl Node {
         };
         let holders_unknown = |rollout: &&Rollout| rollout.has_drawn_jury() && !rollout.ended();
         let scarce = self.rollouts.iter().filter(|rollout| holders_unknown(rollout) || is_scarce(rollout));
-        scarce.map(|rollout| rollout.manifest.tree).collect()
+        let standing = self.rollouts.iter().filter(|rollout| !rollout.is_stopped());
+        let of_others = standing.flat_map(|rollout| rollout.manifest.other_builds()).map(|build| build.tree);
+        let own = self.rollouts.iter().filter(|one| !one.ended() && !one.manifest.other_builds().is_empty());
+        scarce.chain(own).map(|rollout| rollout.manifest.tree).chain(of_others).collect()
     }
 
     fn member_statuses(&self, now: Time) -> Vec<MemberStatus> {

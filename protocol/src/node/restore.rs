@@ -49,6 +49,7 @@ pub(super) fn node(
         rollouts: Rollouts::default(),
         components,
         takes_all: false,
+        platform: String::new(),
         bindings: BTreeMap::new(),
         tombstones: Tombstones::default(),
         freshness: Freshness::default(),

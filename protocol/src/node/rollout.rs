@@ -33,6 +33,7 @@ use crate::version::AgentVersion;
 pub(super) struct Rollout {
     pub(super) id: RolloutId,
     pub(super) fact: Arc<Fact>,
+    /// With this machine's build first. What was signed is in `fact`.
     pub(super) manifest: Arc<Manifest>,
     /// Minimum agent version for the manifest and the documents that it refers to.
     pub(super) needs: AgentVersion,

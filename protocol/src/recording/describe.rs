@@ -51,6 +51,7 @@ pub fn describe_input(input: &Input<'_>) -> String {
             format!("has waited for the migration of {}: {}", rollout.0.short(), describe_outcome(outcome))
         }
         Input::TakesAll => "takes any component".to_owned(),
+        Input::Platform(name) => format!("is an {name} machine"),
         Input::Leaving => "ends in order".to_owned(),
         Input::TrialsAtOnce(count) => format!("may run {count} trials at once"),
         Input::Switching(component) => format!("{component} is still switching"),

@@ -5,6 +5,7 @@ use wincode::{SchemaRead, SchemaWrite};
 
 pub use super::audience::Select;
 use super::audience::{Labelled, names_in};
+use super::builds::Builds;
 use super::bundle::Bundle;
 use super::census::{Census, Member};
 use super::left_out::LeftOut;
@@ -160,6 +161,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labelled: Option<Labelled>,
+    /// `None` if its files are the same for all machines.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub builds: Option<Builds>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -175,6 +180,8 @@ pub enum BadManifest {
     Plan(#[from] BadPlan),
     #[error("a bundle has 2 to 32 parts, each of another component, and this release among them")]
     Bundle,
+    #[error("a release has at most 8 builds, each for another platform")]
+    Builds,
 }
 
 impl Manifest {
@@ -214,6 +221,9 @@ impl Manifest {
         }
         if self.bundle.as_ref().is_some_and(|bundle| !bundle.is_valid_in(self)) {
             return Err(BadManifest::Bundle);
+        }
+        if self.builds.as_ref().is_some_and(|builds| !builds.is_valid()) {
+            return Err(BadManifest::Builds);
         }
         self.plan.check()?;
         Ok(())

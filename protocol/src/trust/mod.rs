@@ -6,6 +6,7 @@
 //! signatures and references.
 
 pub mod audience;
+pub mod builds;
 pub mod bundle;
 pub mod census;
 pub mod command;

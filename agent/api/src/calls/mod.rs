@@ -79,6 +79,13 @@ pub enum Call {
     },
     /// Answered with a [`Platform`].
     Platform,
+    /// Answered with why the node would refuse such a release, if it would.
+    Accepts {
+        component: ComponentName,
+        definition: Option<String>,
+        /// Those that it has a build for. Empty: it is for all.
+        platforms: Vec<String>,
+    },
     /// Only on the node's own socket.
     Direct {
         order: permit::Order,
@@ -119,12 +126,20 @@ pub struct CopyView {
 pub struct Platform {
     /// As `uname -m` says it.
     pub processor: String,
+    /// Which of a release's builds it takes, such as "arm64".
+    pub name: Option<String>,
     /// The minor version of glibc 2. `None` with musl.
     pub glibc: Option<u32>,
     /// Of `python3`, such as "3.11".
     pub python: Option<String>,
     /// Such as "20.11.1".
     pub node: Option<String>,
+}
+
+impl Platform {
+    pub fn name(&self) -> String {
+        self.name.clone().unwrap_or_else(|| groundswell_release::platforms::of_processor(&self.processor))
+    }
 }
 
 pub type Answers = Box<dyn AsyncRead + Send + Unpin>;

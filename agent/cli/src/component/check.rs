@@ -145,6 +145,7 @@ fn describe(definition: &Definition) -> String {
         SwitchMode::InTurn => "the old version stops before the new one starts",
     };
     match definition.ports.iter().find(|port| port.opened_by == OpenedBy::Agent) {
+        Some(_) if definition.container().is_some() => format!("{switch}; a proxy takes its ports"),
         Some(_) if !definition.proxied.is_empty() => format!("{switch}; the program must listen on $PORT"),
         Some(_) if definition.runs.has_proxy() => format!("{switch}; a proxy takes the port"),
         Some(port) => format!("{switch}; the program must take its port `{}` from LISTEN_FDS", port.name),

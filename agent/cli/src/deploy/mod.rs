@@ -2,23 +2,26 @@
 //!
 //! It keeps nothing between runs. What has changed, the base for a delta and the audience all come from the fleet.
 
+mod changes;
+mod code;
+mod compose;
+mod overview;
 mod parts;
 pub(crate) mod removal;
 mod session;
 mod shipping;
+mod values;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
+use groundswell_release::build::PlatformTree;
 use groundswell_release::definition::Definition;
 use groundswell_release::problem::Problem;
-use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
 use self::parts::{Parts, definition_of, version_of};
@@ -27,8 +30,8 @@ use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::options::{AudienceArgs, parse_note};
 use crate::progress::ProgressDisplay;
-use crate::project::{Project, git};
-use crate::release::build_args::{BuildArgs, parse_lane, parse_version};
+use crate::project::{Made, Project, Targets};
+use crate::release::build_args::{parse_lane, parse_version};
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::FolderArgs;
 
@@ -42,6 +45,7 @@ Exits with 8 when it waits for signatures, an approval or a window. Ctrl-C leave
 EXAMPLES:
   swell deploy
   swell deploy ./shop --dry-run
+  swell deploy --definition compose.prod.yaml --class db
   swell deploy --environment staging
   swell deploy --environment production --same-as staging
   swell deploy --yes --key release.key --agent ssh://web-1   # with $SWELL_FLEET")]
@@ -49,16 +53,16 @@ pub struct DeployArgs {
     /// The project's folder
     #[arg(default_value = ".")]
     folder: PathBuf,
-    /// The version [default: from git]
+    /// The version [default: the image's tag, else from git]
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     release_version: Option<String>,
     /// Build nothing, and release the bytes that are done in this environment
     #[arg(long, value_name = "ENVIRONMENT", conflicts_with = "release_version")]
     same_as: Option<String>,
-    /// How it is built and run [default: component.toml in the folder]
+    /// How it is built and run [default: component.toml in the folder, else its Compose file]
     #[arg(long, value_name = "FILE")]
     definition: Option<PathBuf>,
-    /// The component [default: `name` in the definition]
+    /// The component, or the Compose project [default: `name` in the definition]
     #[arg(long, value_parser = ComponentName::new)]
     component: Option<ComponentName>,
     #[command(flatten)]
@@ -111,6 +115,9 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
             todo,
         ));
     }
+    if let Some(file) = args.compose_file() {
+        return compose::run(args, file.as_deref(), context);
+    }
     // Releasing again what the fleet has takes no project.
     let needs_none =
         args.same_as.is_some() && args.component.is_some() && !args.folder.join(DEFINITION_FILE).exists();
@@ -125,7 +132,8 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
             "write name = \"web\" at its top, or add --component",
         )
     })?;
-    let session = &Session::open(&args.fleet, &args.folder, context)?;
+    let has_images = project.as_ref().is_some_and(|project| project.definition.container().is_some());
+    let session = &Session::open(&args.fleet, &args.folder, has_images, context)?;
     let mut parts = Parts::new(session, &args.fleet, session.audience(&args.fleet, name)?);
     match (&args.same_as, &project) {
         (Some(environment), _) => args.add_same(&mut parts, name, environment)?,
@@ -136,64 +144,49 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
         (None, Some(project)) => args.add_project(&mut parts, name, project)?,
         (None, None) => {}
     }
-    shipping::ship(&parts, name)
+    shipping::ship(&parts, name.as_str())
 }
 
 impl DeployArgs {
+    /// Set if it is a Compose project: to the file that is named, if one is.
+    fn compose_file(&self) -> Option<Option<PathBuf>> {
+        match &self.definition {
+            Some(file) => file
+                .extension()
+                .is_some_and(|ending| ending == "yaml" || ending == "yml")
+                .then(|| Some(file.clone())),
+            None if self.folder.join(DEFINITION_FILE).exists() => None,
+            None => crate::project::compose::file_in(&self.folder).map(|_| None),
+        }
+    }
+
     fn add_project(
         &self,
         parts: &mut Parts<'_>,
         name: &ComponentName,
         project: &Project,
     ) -> Result<(), CliError> {
-        let (session, tree) = (parts.session, parts.session.path("tree"));
+        let session = parts.session;
         parts.refuse_taken_port(name, &project.definition)?;
-        let platforms =
-            if project.needs_platforms() { session.platforms(&parts.audience)? } else { Vec::new() };
+        let targets = if project.needs_platforms() {
+            session.targets(name, &parts.audience)?
+        } else {
+            Targets::default()
+        };
         self.add_settings(parts, &project.definition)?;
-        let made = project.make(&tree, &platforms, session.context.screen)?;
-        parts.warnings.extend(made.warnings);
-        let used = session.predecessors(name, &Select::default()).in_force;
-        parts.add_code(name, &tree, |digest, build, warnings| {
-            build.secrets_key = self.secrets_key.clone();
-            self.name_version(build, git::head(&project.folder, &made.set_aside), (digest, &used), warnings);
-            Ok(())
-        })
+        let made = project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.screen)?;
+        self.add_made(parts, name, (made, &project.folder))
     }
 
-    /// Files that no commit stands for get a version of their own.
-    fn name_version(
+    fn add_made(
         &self,
-        build: &mut BuildArgs,
-        commit: Option<git::Commit>,
-        (files, before): (Digest, &[PastRelease]),
-        warnings: &mut Vec<String>,
-    ) {
-        if let Some(commit) = commit.as_ref().filter(|commit| !commit.has_changes && build.note.is_empty()) {
-            build.note.clone_from(&commit.subject);
-        }
-        let is_taken = |version: &str| {
-            before.iter().any(|one| one.manifest.version == version && one.manifest.tree != files)
-        };
-        let has_changes = commit.as_ref().is_some_and(|commit| commit.has_changes);
-        warnings.extend(has_changes.then(|| "it has changes that are not committed".to_owned()));
-        build.release_version = match (&self.release_version, commit) {
-            (Some(given), _) => given.clone(),
-            (None, Some(commit)) if has_changes => {
-                format!("{}-dirty.{:.6}", commit.version, files.to_string())
-            }
-            (None, Some(commit)) if is_taken(&commit.version) => {
-                format!("{}+{:.6}", commit.version, files.to_string())
-            }
-            (None, Some(commit)) => commit.version,
-            (None, None) => {
-                warnings.push(
-                    "git has no commit here, so its version is the time; --release-version gives another"
-                        .to_owned(),
-                );
-                jiff::Timestamp::now().strftime("%Y.%m.%d-%H%M%S").to_string()
-            }
-        };
+        parts: &mut Parts<'_>,
+        name: &ComponentName,
+        made: (Made, &Path),
+    ) -> Result<(), CliError> {
+        parts.add_made(name, made, self.release_version.as_ref(), |build| {
+            build.secrets_key = self.secrets_key.clone();
+        })
     }
 
     fn add_same(
@@ -202,22 +195,27 @@ impl DeployArgs {
         name: &ComponentName,
         environment: &str,
     ) -> Result<(), CliError> {
-        let (tree, (release, files)) = (parts.session.path("tree"), parts.done_in(name, environment)?);
+        let (release, builds) = parts.done_in(name, environment)?;
         let (progress, manifest) = (ProgressDisplay::new(parts.session.context.screen), &release.manifest);
-        let fetched = files
-            .write(&tree, None, &|done| progress.set_bytes("fetching its files", done, Some(manifest.bytes)));
-        fetched.map_err(|error| {
-            Problem::local(
-                UNDEPLOYED,
-                format!("{name} {} was not fetched: {error}", manifest.version),
-                "try again",
-            )
-        })?;
+        let mut trees = Vec::new();
+        for (platform, files) in builds {
+            let (path, show) = (parts.session.new_tree(), |done| {
+                progress.set_bytes("fetching its files", done, Some(files.tree.bytes()));
+            });
+            files.write(&path, None, &code::cached(&files), &show).map_err(|error| {
+                Problem::local(
+                    UNDEPLOYED,
+                    format!("{name} {} was not fetched: {error}", manifest.version),
+                    "try again",
+                )
+            })?;
+            trees.push(PlatformTree { platform, path });
+        }
         drop(progress);
         let definition = definition_of(manifest).unwrap_or_default();
         parts.refuse_taken_port(name, &definition)?;
         self.add_settings(parts, &definition)?;
-        parts.add_code(name, &tree, |digest, build, _| {
+        let added = parts.add_code(name, trees, |digest, build, _| {
             (build.release_version, build.kind) = (manifest.version.clone(), Some(manifest.kind));
             build.no_definition = manifest.definition.is_none();
             build.note = self.fleet.note.clone().unwrap_or_else(|| manifest.note.clone());
@@ -230,7 +228,8 @@ impl DeployArgs {
                 )
             };
             (digest == manifest.tree).then_some(()).ok_or_else(other)
-        })
+        });
+        added.map(drop)
     }
 
     /// Those in the project's folder that the definition reads.

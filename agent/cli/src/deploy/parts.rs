@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use groundswell_delta::{EntryKind, Tree};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::Ending;
@@ -13,21 +12,18 @@ use groundswell_protocol::rollout::gate::Hold;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::build::scan_tree;
-use groundswell_release::contents::name_some;
 use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::rollback::PastRelease;
-use groundswell_units::formatting::count;
 use serde::Serialize;
 
+use super::changes::Changes;
 use super::session::Session;
 use super::{FleetArgs, UNDEPLOYED};
 use crate::failure::{CliError, Code};
 use crate::following::{has_only_failed, is_failing};
 use crate::options::AudienceArgs;
-use crate::progress::ProgressDisplay;
-use crate::release::build::{QUICKER_DELTA, build_release, report_progress};
+use crate::release::build::{QUICKER_DELTA, build_release};
 use crate::release::build_args::{BuildArgs, DefaultPlan};
 use crate::release::predecessors::{Encrypted, Predecessors};
 use crate::release::released_files::ReleasedFiles;
@@ -36,7 +32,7 @@ use crate::settings::publish::{Published, check_base};
 
 /// Begins the version of settings that were deployed. The digest of their folder follows, so that any checkout can tell
 /// whether they have changed: sealed secrets differ with each build.
-const SETTINGS_MARK: &str = "s-";
+pub(super) const SETTINGS_MARK: &str = "s-";
 /// A deployment should not wait long for a smaller delta.
 const DELTA_SECONDS: u32 = 20;
 
@@ -47,17 +43,15 @@ pub(super) struct Part {
     /// The version that it replaces.
     pub(super) before: Option<String>,
     pub(super) changes: Option<Changes>,
+    /// With its digest, and where it comes from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) image: Option<(String, &'static str)>,
+    /// Of a release without a delta: what its machines lack of it.
+    #[serde(skip)]
+    pub(super) new_bytes: Option<u64>,
     /// For settings: their folder's note of its last publication, and whether they are encrypted.
     #[serde(skip)]
     pub(super) note: Option<(PathBuf, bool)>,
-}
-
-/// Paths. A folder of packages counts as one.
-#[derive(Default, Serialize)]
-pub(super) struct Changes {
-    added: Vec<String>,
-    changed: Vec<String>,
-    removed: Vec<String>,
 }
 
 /// The parts so far, in the order in which they go live.
@@ -69,11 +63,20 @@ pub(super) struct Parts<'a> {
     /// Of what is unchanged, and still on its way.
     pub(super) under_way: Vec<RolloutId>,
     pub(super) warnings: Vec<String>,
+    pub(super) unchanged: Vec<ComponentName>,
 }
 
 impl<'a> Parts<'a> {
     pub(super) fn new(session: &'a Session, args: &'a FleetArgs, audience: Select) -> Self {
-        Self { session, args, audience, built: Vec::new(), under_way: Vec::new(), warnings: Vec::new() }
+        Self {
+            session,
+            args,
+            audience,
+            built: Vec::new(),
+            under_way: Vec::new(),
+            warnings: Vec::new(),
+            unchanged: Vec::new(),
+        }
     }
 
     fn present(&self, component: &ComponentName) -> Vec<&'a RolloutStatus> {
@@ -81,7 +84,7 @@ impl<'a> Parts<'a> {
     }
 
     /// Whether every machine has, or is getting, a release for which `is_same` holds.
-    fn is_there(
+    pub(super) fn is_there(
         &mut self,
         component: &ComponentName,
         before: &Predecessors<'_>,
@@ -93,6 +96,7 @@ impl<'a> Parts<'a> {
             && before.in_force.iter().all(|one| is_same(&one.manifest))
             && audiences::members(&self.session.node, &self.audience).all(reaches)
             && !present.iter().any(|one| is_failing(one));
+        self.unchanged.extend(is_there.then(|| component.clone()));
         self.under_way
             .extend(present.iter().filter(|one| is_there && one.ending.is_none()).map(|one| one.rollout));
         is_there
@@ -203,45 +207,14 @@ impl<'a> Parts<'a> {
             !present.iter().any(|known| known.rollout == one.rollout && has_only_failed(known))
         };
         let before = before.in_force.iter().find(has_run).map(|one| one.manifest.version.clone());
-        Ok(self.built.push_mut(Part { release: built.release.release, before, changes: None, note: None }))
-    }
-
-    /// `adjust` gets the digest of the files, and must set the version. It is called only if they have changed.
-    pub(super) fn add_code(
-        &mut self,
-        component: &ComponentName,
-        tree: &Path,
-        adjust: impl FnOnce(Digest, &mut BuildArgs, &mut Vec<String>) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
-        let (session, progress) = (self.session, ProgressDisplay::new(self.session.context.screen));
-        let (new, before) = (
-            scan_tree(tree, &|at| report_progress(&progress, at))
-                .map_err(|problem| session.reword(problem.into()))?,
-            session.predecessors(component, &self.audience),
-        );
-        let digest = Digest(*new.digest().as_bytes());
-        if self.is_there(component, &before, |other| other.tree == digest) {
-            return Ok(());
-        }
-        let mut args = self.build_args(component, String::new(), tree, &before);
-        adjust(digest, &mut args, &mut self.warnings)?;
-        let old = before
-            .in_force
-            .first()
-            .and_then(|one| before.holders.open(one))
-            .filter(|old| !old.is_encrypted());
-        if let Some(old) = old.as_ref().filter(|old| old.tree != new) {
-            let folder = session.path("before");
-            match old.write(&folder, Some((tree, &new)), &|done| {
-                progress.set_bytes("fetching the version before", done, None);
-            }) {
-                Ok(()) => args.from.push(folder),
-                Err(error) => self.warnings.push(format!("it has no delta from the version before: {error}")),
-            }
-        }
-        drop(progress);
-        self.build(&args, &before)?.changes = old.map(|old| Changes::between(&old.tree, &new));
-        Ok(())
+        Ok(self.built.push_mut(Part {
+            release: built.release.release,
+            before,
+            changes: None,
+            image: None,
+            new_bytes: None,
+            note: None,
+        }))
     }
 
     pub(super) fn add_settings(
@@ -267,12 +240,12 @@ impl<'a> Parts<'a> {
         Ok(())
     }
 
-    /// The release that is done in another environment, and its files.
+    /// The release that is done in another environment, and its files for each platform.
     pub(super) fn done_in(
         &mut self,
         component: &ComponentName,
         environment: &str,
-    ) -> Result<(PastRelease, ReleasedFiles<'a>), CliError> {
+    ) -> Result<(PastRelease, Vec<(String, ReleasedFiles<'a>)>), CliError> {
         let (session, there) =
             (self.session, Select { rings: vec![environment.to_owned()], ..self.audience.clone() });
         let refuse = |why: String, todo: &str| CliError::new(Code::Refused, UNDEPLOYED, why, todo);
@@ -307,8 +280,14 @@ impl<'a> Parts<'a> {
         }));
         let before = session.predecessors(component, &there);
         let release = before.in_force.iter().find(|one| one.rollout == rollout && !one.withdrawn);
-        match release.and_then(|release| Some((release.clone(), before.holders.open(release)?))) {
-            Some((_, files)) if files.is_encrypted() => Err(refuse(
+        let open = |release: &PastRelease| -> Option<Vec<_>> {
+            let builds = release.manifest.all_builds().into_iter();
+            builds
+                .map(|one| before.holders.open_for(release, &one.platform).map(|files| (one.platform, files)))
+                .collect()
+        };
+        match release.and_then(|release| Some((release.clone(), open(release)?))) {
+            Some((_, files)) if files[0].1.is_encrypted() => Err(refuse(
                 format!("{component} is encrypted for {environment}"),
                 "deploy it from its project",
             )),
@@ -335,46 +314,4 @@ pub(super) fn version_of(settings: &Settings) -> String {
     let digest =
         Digest::of_parts("groundswell settings", &[&definition, &each.flatten().collect::<Vec<u8>>()]);
     format!("{SETTINGS_MARK}{:.12}", digest.to_string())
-}
-
-impl Changes {
-    fn between(old: &Tree, new: &Tree) -> Self {
-        fn files(tree: &Tree) -> BTreeMap<&str, Vec<&groundswell_delta::Entry>> {
-            let mut all: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-            for entry in tree.entries().iter().filter(|entry| entry.kind != EntryKind::Directory) {
-                let path = entry.path.as_str();
-                all.entry(
-                    [".packages/", "node_modules/"]
-                        .into_iter()
-                        .find(|folder| path.starts_with(folder))
-                        .unwrap_or(path),
-                )
-                .or_default()
-                .push(entry);
-            }
-            all
-        }
-        let (old, new, mut changes) = (files(old), files(new), Self::default());
-        for (path, entries) in &new {
-            match old.get(path) {
-                None => changes.added.push((*path).to_owned()),
-                Some(before) if before != entries => changes.changed.push((*path).to_owned()),
-                Some(_) => {}
-            }
-        }
-        changes
-            .removed
-            .extend(old.keys().filter(|path| !new.contains_key(*path)).map(|path| (*path).to_owned()));
-        changes
-    }
-
-    pub(super) fn lines(&self) -> Vec<String> {
-        let all = [("changes", &self.changed), ("adds", &self.added), ("removes", &self.removed)];
-        let line = |(verb, paths): (&str, &Vec<String>)| match paths.len() {
-            0 => None,
-            1..=8 => Some(format!("{verb:8}{}", name_some(paths))),
-            many => Some(format!("{verb:8}{}: {}", count(many as u64, "file"), name_some(paths))),
-        };
-        all.into_iter().filter_map(line).collect()
-    }
 }

@@ -40,7 +40,7 @@ pub struct RemoveArgs {
 }
 
 pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliError> {
-    let (session, name) = (&Session::open(&args.fleet, Path::new("."), context)?, &args.component);
+    let (session, name) = (&Session::open(&args.fleet, Path::new("."), false, context)?, &args.component);
     if !session.node.rollouts.iter().any(|one| one.component == *name) {
         let (what, why) = (format!("cannot remove {name}"), "the fleet has no release of it");
         return Err(CliError::new(Code::NotFound, what, why, "see `swell status`"));
@@ -48,7 +48,7 @@ pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliE
     let mut parts = Parts::new(session, &args.fleet, session.audience(&args.fleet, name)?);
     let before = session.predecessors(name, &parts.audience);
     args.check(session, &before.in_force, &parts.audience)?;
-    let (tree, how) = (session.path("tree"), if args.purge { "purge" } else { "keep_state" });
+    let (tree, how) = (session.new_tree(), if args.purge { "purge" } else { "keep_state" });
     // Machines tell versions apart by their files, and each removal must purge.
     let text = format!("# {}\nremoved = \"{how}\"\n", unix_ms());
     std::fs::create_dir(&tree)
@@ -72,7 +72,7 @@ pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliE
     parts.build(&build, &before)?;
     // They say what a removal is: that the service ends, and that no rule has data.
     parts.warnings.clear();
-    shipping::ship(&parts, name)
+    shipping::ship(&parts, name.as_str())
 }
 
 impl RemoveArgs {

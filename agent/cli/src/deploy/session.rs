@@ -1,10 +1,13 @@
 //! What a deployment works with: the fleet, its agent, and a folder for all that it makes on the way.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Call, Platform};
 use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::builds::Builds;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -13,6 +16,7 @@ use groundswell_release::audiences::{self, describe};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
+use groundswell_release::unfinished;
 use groundswell_units::formatting::truncated_list;
 use tempfile::TempDir;
 
@@ -20,14 +24,15 @@ use super::{FleetArgs, UNDEPLOYED};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
-use crate::members::is_heard;
+use crate::project::Targets;
+use crate::project::image::{Wanted, cache};
+use crate::release::acceptance::machines_to_ask;
 use crate::release::newest_documents;
 use crate::release::predecessors::Predecessors;
 use crate::release::released_files::Holders;
 
 const FLEET_VARIABLE: &str = "SWELL_FLEET";
 const LABELS_SHOWN: usize = 8;
-const MACHINES_ASKED_MAX: usize = 48;
 
 pub(super) struct Session {
     pub(super) context: Context,
@@ -37,6 +42,9 @@ pub(super) struct Session {
     pub(super) node: Status,
     project: PathBuf,
     scratch: TempDir,
+    _in_use: Option<File>,
+    /// The copies of the project.
+    trees: RefCell<Vec<PathBuf>>,
 }
 
 pub(super) fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
@@ -46,9 +54,19 @@ pub(super) fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
 
 impl Session {
     /// The fleet directory may also be in the `project`, or beside it.
-    pub(super) fn open(args: &FleetArgs, project: &Path, context: &Context) -> Result<Self, CliError> {
-        let scratch = tempfile::Builder::new().prefix("swell-deploy-").tempdir();
-        let scratch = scratch.map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+    pub(super) fn open(
+        args: &FleetArgs,
+        project: &Path,
+        has_images: bool,
+        context: &Context,
+    ) -> Result<Self, CliError> {
+        let parent = if has_images { cache::folder()? } else { std::env::temp_dir() };
+        let scratch = match has_images {
+            // Beside the cache, its files are only linked.
+            true => unfinished::folder(&parent).map(|(folder, lock)| (folder, Some(lock))),
+            false => tempfile::Builder::new().prefix("swell-deploy-").tempdir().map(|folder| (folder, None)),
+        };
+        let (scratch, in_use) = scratch.map_err(|error| Problem::writing(&parent, &error))?;
         let of_variable =
             std::env::var(FLEET_VARIABLE).ok().filter(|text| !text.is_empty()).map(|text| parse_fleet(&text));
         let id = args.fleet.map(Ok).or(of_variable).transpose().map_err(|why| {
@@ -87,6 +105,8 @@ impl Session {
             fleet,
             project: project.to_owned(),
             scratch,
+            _in_use: in_use,
+            trees: RefCell::default(),
         })
     }
 
@@ -94,9 +114,25 @@ impl Session {
         self.scratch.path().join(name)
     }
 
+    /// A new one with each call.
+    pub(super) fn new_tree(&self) -> PathBuf {
+        let mut trees = self.trees.borrow_mut();
+        let path = self.path(&format!("{}-tree", trees.len()));
+        trees.push_mut(path).clone()
+    }
+
+    /// Whether the fleet directory is only a copy for this run.
+    pub(super) fn has_no_directory(&self) -> bool {
+        self.context.directory.bundle_path().starts_with(self.scratch.path())
+    }
+
     /// The copy of the project is gone by the time that anybody reads it.
     pub(super) fn with_project_paths(&self, text: &str) -> String {
-        text.replace(&self.path("tree").display().to_string(), &self.project.display().to_string())
+        let project = self.project.display().to_string();
+        self.trees
+            .borrow()
+            .iter()
+            .fold(text.to_owned(), |text, tree| text.replace(&tree.display().to_string(), &project))
     }
 
     /// For what `swell release build` would say.
@@ -139,6 +175,11 @@ impl Session {
             }
             audience = all.first().map(|one| one.select.clone()).unwrap_or_default();
         }
+        self.with_members(audience)
+    }
+
+    /// Refuses one that no machine is in.
+    pub(super) fn with_members(&self, audience: Select) -> Result<Select, CliError> {
         if audiences::members(&self.node, &audience).next().is_some() {
             return Ok(audience);
         }
@@ -177,18 +218,10 @@ impl Session {
         all.into_iter().collect()
     }
 
-    /// Each once. In a large fleet, as far as a sample of each class shows them.
-    pub(super) fn platforms(&self, audience: &Select) -> Result<Vec<Platform>, CliError> {
-        let members = self
-            .node
-            .members
-            .iter()
-            .filter(|member| audience.selects(&member.enrolment) && is_heard(member, &self.node));
-        let mut classes = BTreeSet::new();
-        let mut members: Vec<_> =
-            members.map(|member| (!classes.insert(&member.enrolment.class), member.enrolment.node)).collect();
-        members.sort();
-        let nodes: Vec<_> = members.into_iter().take(MACHINES_ASKED_MAX).map(|(_, node)| node).collect();
+    /// In a large fleet, as far as a sample of each class shows them. While a machine is silent, the platforms of the
+    /// release before count too.
+    pub(super) fn targets(&self, component: &ComponentName, audience: &Select) -> Result<Targets, CliError> {
+        let nodes = machines_to_ask(&self.node, audience);
         let answers = self.daemon.call_each::<Platform>(&nodes, &Call::Platform);
         let found: BTreeSet<&Platform> =
             answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).collect();
@@ -205,6 +238,18 @@ impl Session {
                 "start one, or update its agent; `swell status` shows them",
             ));
         }
-        Ok(found.into_iter().cloned().collect())
+        let has_unknown = answers.iter().filter(|(_, answer)| answer.is_ok()).count()
+            < audiences::members(&self.node, audience).count();
+        let before = self.predecessors(component, audience).in_force;
+        let had = before
+            .iter()
+            .filter(|_| has_unknown)
+            .flat_map(|one| &one.manifest.builds)
+            .flat_map(Builds::platforms);
+        let known = found.iter().map(|one| one.name()).chain(had.cloned()).collect();
+        Ok(Targets {
+            machines: found.into_iter().cloned().collect(),
+            platforms: Wanted { known, has_unknown },
+        })
     }
 }

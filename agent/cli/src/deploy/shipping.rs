@@ -1,75 +1,41 @@
-//! Shows a deployment, and after a yes signs, publishes and follows it.
+//! Asks, and after a yes signs, publishes and follows a deployment.
 
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
-use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences::{self, members_of};
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_release::audiences;
 use groundswell_release::disk::write_json;
-use groundswell_release::exposure;
 use groundswell_release::publish::publish_set;
 use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::SignatureReview;
 use groundswell_release::sign::sign;
-use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
-use serde::Serialize;
 
 use super::UNDEPLOYED;
+use super::overview::{ReleaseReport, Report, State, describe};
 use super::parts::{Part, Parts, definition_of};
 use super::session::Session;
 use crate::context::path_word;
 use crate::failure::{CliError, Code};
-use crate::following::{Followed, Until, estimate_for, follow};
+use crate::following::{Until, follow};
 use crate::progress::ProgressDisplay;
 use crate::prompt;
+use crate::release::acceptance;
 use crate::release::audience::watch_for_twin;
-use crate::release::publish::{check_release, render_unwatched};
+use crate::release::publish::check_release;
 use crate::release::render_warnings;
 use crate::screen::CommandOutput;
 use crate::settings::publish::Published;
 
-#[derive(Serialize)]
-#[serde(rename_all = "snake_case")]
-enum State {
-    Unchanged,
-    DryRun,
-    /// It needs more signatures.
-    Unsigned,
-    Published,
-}
-
-#[derive(Serialize)]
-struct Report<'a> {
-    state: State,
-    releases: Vec<ReleaseReport<'a>>,
-    /// Where it waits for more signatures.
-    directory: Option<PathBuf>,
-    warnings: Vec<String>,
-    /// Unless it was not followed.
-    result: Option<&'a Followed>,
-}
-
-#[derive(Serialize)]
-struct ReleaseReport<'a> {
-    component: ComponentName,
-    version: String,
-    rollout: RolloutId,
-    bytes: u64,
-    delta_bytes: Option<u64>,
-    #[serde(flatten)]
-    part: &'a Part,
-}
-
 /// `name` is that of the project.
-pub(super) fn ship(parts: &Parts<'_>, name: &ComponentName) -> Result<ExitCode, CliError> {
+pub(super) fn ship(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliError> {
     let Parts { session, args, built, .. } = parts;
     let (context, screen) = (&session.context, session.context.screen);
     let mut report = Report {
         state: State::Unchanged,
         releases: Vec::new(),
+        unchanged: &parts.unchanged,
         directory: None,
         warnings: parts.warnings.clone(),
         result: None,
@@ -79,7 +45,7 @@ pub(super) fn ship(parts: &Parts<'_>, name: &ComponentName) -> Result<ExitCode, 
             let text = format!(
                 "nothing has changed: {name}{} has these files; --force releases them again\n",
                 audiences::suffix(&parts.audience)
-            );
+            ) + &render_warnings(&parts.warnings, screen);
             return conclude(parts, text, report, &parts.under_way);
         }
         [one] => one.release.clone().into(),
@@ -101,6 +67,12 @@ pub(super) fn ship(parts: &Parts<'_>, name: &ComponentName) -> Result<ExitCode, 
             args.force,
             &context.names(),
         )?);
+        report.warnings.extend(acceptance::check(
+            release.manifest(),
+            (&session.daemon, &status.node),
+            &context.names(),
+            (UNDEPLOYED, args.force),
+        )?);
         let Manifest { component, version, bytes, deltas, .. } = Manifest::clone(release.manifest());
         let part = built.iter().find(|part| part.release.manifest().component == component);
         let delta_bytes = deltas.first().map(|delta| delta.bytes);
@@ -115,7 +87,7 @@ pub(super) fn ship(parts: &Parts<'_>, name: &ComponentName) -> Result<ExitCode, 
     }
     let mut seen = std::collections::BTreeSet::new();
     report.warnings.retain(|warning| seen.insert(warning.clone()));
-    let overview = describe(&set, &report, session);
+    let overview = describe(&set, &report, parts);
     if args.dry_run {
         let text = overview + "nothing was signed, since this is a dry run\n";
         return screen.print(&CommandOutput::new(text, &Report { state: State::DryRun, ..report }));
@@ -168,68 +140,6 @@ fn conclude(
         followed = followed.without_rules();
     }
     followed.print(String::new(), &Report { result: Some(&followed), ..report }, context)
-}
-
-fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session) -> String {
-    let (screen, mut text) = (session.context.screen, String::new());
-    for (manifest, one) in set.manifests().zip(&report.releases) {
-        let before = one
-            .part
-            .before
-            .as_ref()
-            .map_or_else(|| "its first release".to_owned(), |before| format!("after {before}"));
-        let _ = writeln!(
-            text,
-            "release {}, {before}",
-            screen.strong(&format!("{} {}", one.component, one.version))
-        );
-        text.extend(one.part.changes.iter().flat_map(super::parts::Changes::lines).map(|line| line + "\n"));
-        let _ = match (definition_of(manifest), one.delta_bytes) {
-            (Some(definition), _) if definition.is_removal() => {
-                writeln!(text, "        {}", screen.warn(&manifest.note))
-            }
-            _ if manifest.kind == ComponentKind::Config => Ok(()),
-            (_, Some(delta)) => {
-                writeln!(text, "sends   {} of {} to each machine", bytes(delta), bytes(one.bytes))
-            }
-            (_, None) => writeln!(text, "sends   {} to each machine", bytes(one.bytes)),
-        };
-        text.extend(manifest.migrates.then_some("first   its migration runs, on one machine\n"));
-    }
-    let (Some(last), Some(census)) = (set.manifests().last(), session.fleet.census()) else { return text };
-    let machines = count(members_of(census, &last.select, &last.left_out), "machine");
-    let _ = write!(
-        text,
-        "for     {machines}{}",
-        if last.select.is_everybody() {
-            String::new()
-        } else {
-            format!(" of {}", audiences::describe(&last.select))
-        }
-    );
-    if let Some(estimate) = estimate_for(last, &session.fleet) {
-        let steps: Vec<u32> = estimate
-            .rings
-            .iter()
-            .flat_map(|ring| {
-                ring.steps.iter().scan(0, |before, step| Some(step - std::mem::replace(before, *step)))
-            })
-            .collect();
-        let [least, likely] = [estimate.earliest_end, estimate.likeliest_end]
-            .map(|end| roughly(end.saturating_sub(estimate.begins)));
-        let _ = write!(text, ", in steps of {}; {least} to {likely}", truncated_list(&steps, 8));
-    }
-    text.push('\n');
-    let mut warnings = report.warnings.clone();
-    let left_out = last.left_out.indexes().count() as u64;
-    warnings.extend((left_out > 0).then(|| {
-        format!("it leaves out {} with an agent before {}", count(left_out, "machine"), last.needs_agent)
-    }));
-    let refusal =
-        if session.node.takes_all { "; machines that joined without --component refuse root" } else { "" };
-    let as_root = set.manifests().filter_map(|one| exposure::as_root(one, session.fleet.newest_policy()));
-    warnings.extend(as_root.map(|warning| warning + refusal));
-    text + &render_warnings(&warnings, screen) + &render_unwatched(&exposure::unwatched(last), screen)
 }
 
 /// Returns the signatures of a release that lacks some.

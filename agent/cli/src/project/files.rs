@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
-use groundswell_release::definition::{Build, Definition, Dependencies, read_text};
+use groundswell_release::definition::{Build, Definition, Dependencies, Source, Volume, read_text};
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::ignoring::Ignoring;
 use groundswell_release::problem::Problem;
@@ -111,6 +111,26 @@ impl Copying<'_> {
                     || FleetDirectory::at(&whole).bundle_path().exists()
                     || definition().is_some_and(|one| one.is_settings()))
     }
+}
+
+/// The engine cannot make them in files that are mounted read-only.
+pub(super) fn make_mount_points(volumes: &[Volume], tree: &Path) -> Result<(), Problem> {
+    for (outer, inner) in volumes.iter().flat_map(|outer| volumes.iter().map(move |inner| (outer, inner))) {
+        let (Source::Files(folder), Ok(below)) =
+            (&outer.source, Path::new(&inner.target).strip_prefix(&outer.target))
+        else {
+            continue;
+        };
+        let path = tree.join(folder).join(below);
+        let is_file = matches!(&inner.source, Source::Secret(_))
+            || matches!(&inner.source, Source::Files(file) if tree.join(file).is_file());
+        if !below.as_os_str().is_empty() && path.symlink_metadata().is_err() {
+            let made = fs::create_dir_all(if is_file { path.parent().unwrap_or(&path) } else { &path });
+            made.and_then(|()| if is_file { fs::write(&path, "") } else { Ok(()) })
+                .map_err(|error| Problem::writing(&path, &error))?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn write(path: &Path, bytes: &[u8], is_program: bool) -> Result<(), Problem> {

@@ -35,3 +35,13 @@ pub(crate) fn head(folder: &Path, set_aside: &[PathBuf]) -> Option<Commit> {
             .is_empty(),
     })
 }
+
+/// False without git or a repository.
+pub(super) fn ignores(path: &Path) -> bool {
+    let mut command = Tools::command("git", path.parent().unwrap_or(path));
+    command
+        .args(["check-ignore", "--quiet", "--"])
+        .arg(path)
+        .output()
+        .is_ok_and(|output| output.status.success())
+}

@@ -26,6 +26,10 @@ pub(crate) struct Recognised {
     pub(crate) notes: Vec<String>,
     run: Vec<String>,
     serve: Option<&'static str>,
+    /// Its Dockerfile.
+    image: Option<&'static str>,
+    /// Where a container listens, if its image does not say.
+    inside: Option<u16>,
     /// Of `[build]`.
     build: Vec<(&'static str, Value)>,
     migrate: Option<Vec<String>>,
@@ -105,6 +109,36 @@ fn route(sources: &[(String, String)]) -> Option<&'static str> {
 }
 
 pub(crate) fn recognise(folder: &Path) -> Option<Recognised> {
+    dockerfile(folder).or_else(|| of_sources(folder))
+}
+
+fn dockerfile(folder: &Path) -> Option<Recognised> {
+    let name =
+        ["Dockerfile", "Containerfile", "dockerfile"].into_iter().find(|name| folder.join(name).is_file())?;
+    let text = read(folder, name).to_uppercase();
+    let mut found = Recognised { what: format!("a {name}"), image: Some(name), ..Recognised::default() };
+    if !text.lines().any(|line| line.trim_start().starts_with("EXPOSE")) {
+        let numbers = text
+            .lines()
+            .filter(|line| ["CMD", "ENTRYPOINT", "ENV"].iter().any(|word| line.starts_with(word)));
+        let mut numbers = numbers
+            .flat_map(|line| line.split(|letter: char| !letter.is_ascii_digit()))
+            .flat_map(str::parse::<u16>);
+        found.inside = numbers.find(|port| [80, 3000, 5000, 8000, 8080].contains(port));
+        found.notes.push(format!(
+            "the {name} has no EXPOSE: see that `inside` in [ports] is where it listens, or empty [ports]"
+        ));
+    }
+    let is_ignored = read(folder, ".dockerignore")
+        .lines()
+        .any(|line| ["fleet", "*"].contains(&line.trim().trim_matches('/')));
+    if folder.join("fleet").is_dir() && !is_ignored {
+        found.notes.push("name `fleet` in .dockerignore, or the image may get your keys".to_owned());
+    }
+    Some(found)
+}
+
+fn of_sources(folder: &Path) -> Option<Recognised> {
     let found = [python, node, go, rust].iter().find_map(|look| look(folder));
     let found = with_procfile(folder, found).or_else(|| site(folder))?;
     (!found.run.is_empty() || found.serve.is_some()).then_some(found)
@@ -393,6 +427,16 @@ pub(crate) fn heading(name: &ComponentName) -> String {
 
 impl Recognised {
     pub(crate) fn definition(&self, name: &ComponentName, port: u16) -> String {
+        if let Some(file) = self.image {
+            let address = self
+                .inside
+                .map_or(port.to_string(), |inside| format!("{{ address = {port}, inside = {inside} }}"));
+            return format!(
+                "# How {name} is built and run. `swell deploy` signs this file with each release.\nname = \"{name}\"\n\
+                 image = \"{file}\" # or a name like \"registry.example/shop/web:1.4\"\n\n\
+                 [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\nhttp = {address}\n"
+            );
+        }
         let mut text = format!(
             "# How {name} is built and run. `swell deploy` signs this file with each release.\n{}",
             heading(name)

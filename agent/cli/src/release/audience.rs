@@ -139,7 +139,7 @@ pub(super) fn describe_missing_delta(
     let running = audiences::done(node, &manifest.component, &manifest.select);
     let without: Vec<String> = running
         .into_iter()
-        .filter(|one| manifest_of(one.rollout).is_some_and(|base| !has_base(base.tree)))
+        .filter(|one| manifest_of(one.rollout).is_some_and(|base| !base.trees().any(has_base)))
         .map(|one| format!("{} (for {})", one.version, describe(&one.select)))
         .collect();
     (!without.is_empty()).then(|| {

@@ -16,7 +16,8 @@ use groundswell_protocol::trust::plan::{Enough, Plan};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::{self, members_of};
 use groundswell_release::build::{
-    BuildProgress, BuildRequest, BuildStep, BuiltRelease, build, min_agent_for, min_agent_for_tree,
+    BuildProgress, BuildRequest, BuildStep, BuiltRelease, PlatformTree, build, min_agent_for,
+    min_agent_for_tree,
 };
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::contents::name_some;
@@ -146,7 +147,7 @@ pub(crate) fn build_release(
     let needs_agent = min_agent(args.needs_agent.max(extended), &fleet)
         .max(required)
         .max(audiences::min_agent(&select))
-        .max(min_agent_for_tree(&args.tree)?);
+        .max(min_agent_for_trees(&args.trees)?);
     let leave_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
     if needs_agent.is_first() && !args.leave_out.is_empty() {
         return Err(CliError::new(
@@ -166,19 +167,34 @@ pub(crate) fn build_release(
         choose_plan(args, written, defined, &surroundings, (&fleet, &select, &left_out), &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
     if !defined.is_some_and(Definition::is_settings) {
-        warnings.extend(plan_file::rules::unmeasurable(&plan, &args.tree, defined));
+        warnings.extend(plan_file::rules::unmeasurable(&plan, args.tree(), defined));
     }
     let before = Predecessors::find((&args.component, &select), &fleet, surroundings.holders(), &args.from);
     warnings.extend(before.higher_version(&args.release_version));
     let precautions = precautions::take(args, (definition.as_ref(), &plan), &before, &mut warnings)?;
-    let sealed = sealed::prepare(args, definition.as_ref(), (&fleet, &select), &out, context, &mut warnings)?;
+    let (mut trees, mut scratch) = (args.trees.clone(), Vec::new());
+    for tree in &mut trees {
+        let sealed = sealed::prepare(
+            (args, &tree.path),
+            definition.as_ref(),
+            (&fleet, &select),
+            &out,
+            context,
+            &mut warnings,
+        )?;
+        sealed.iter().for_each(|sealed| sealed.path().clone_into(&mut tree.path));
+        scratch.push(sealed);
+    }
     let request = BuildRequest {
         fleet: &fleet,
         component: args.component.clone(),
         kind: args.kind.or_else(|| definition.as_ref()?.definition.kind).unwrap_or(ComponentKind::Service),
         definition: definition.as_ref(),
         version: args.release_version.clone(),
-        tree: sealed.as_ref().map_or(&args.tree, |sealed| sealed.path()),
+        tree: &trees[0].path,
+        platform: &trees[0].platform,
+        other_trees: &trees[1..],
+        from_by_platform: &args.from_by_platform,
         from: &args.from,
         sequence: args.sequence,
         known_sequence,
@@ -318,17 +334,21 @@ fn read_definition(
     plan: Option<&Plan>,
     warnings: &mut Vec<String>,
 ) -> Result<Option<DefinitionSource>, CliError> {
-    let in_tree = args.tree.join(DEFINITION_FILE);
+    let in_tree = args.tree().join(DEFINITION_FILE);
     let source = match &args.definition {
-        Some(file) => DefinitionSource::read(file, &args.tree)?,
+        Some(file) => DefinitionSource::read(file, args.tree())?,
         None if args.no_definition || !in_tree.is_file() => return Ok(None),
         None if is_foreign(&in_tree) => {
             warnings
                 .push(format!("{} has no key of a definition, so the release has none", in_tree.display()));
             return Ok(None);
         }
-        None => DefinitionSource::read(&in_tree, &args.tree)?,
+        None => DefinitionSource::read(&in_tree, args.tree())?,
     };
+    // One definition serves all builds.
+    args.trees[1..]
+        .iter()
+        .try_for_each(|other| DefinitionSource::read(&source.path, &other.path).map(drop))?;
     let refuse =
         |why: &str, todo: &str| Err(CliError::new(Code::Refused, "cannot build the release", why, todo));
     if source.definition.all_needs().iter().any(|need| need.component == args.component) {
@@ -379,6 +399,17 @@ pub(crate) fn check_jury(
         ),
         "wait until `swell status` shows the members' agents, ask another one, or exclude outdated and offline members with --leave-out",
     ))
+}
+
+fn min_agent_for_trees(trees: &[PlatformTree]) -> Result<AgentVersion, CliError> {
+    let platforms: std::collections::BTreeSet<_> = trees.iter().map(|tree| tree.platform.as_str()).collect();
+    if trees.len() > 1 && (platforms.len() < trees.len() || platforms.contains("")) {
+        let (why, todo) =
+            ("several trees must each be for another platform", "write --tree amd64=DIR --tree arm64=DIR");
+        return Err(CliError::new(Code::Usage, "cannot build the release", why, todo));
+    }
+    let of_platforms = if platforms.contains("") { AgentVersion::FIRST } else { AgentVersion::DEPLOY };
+    trees.iter().try_fold(of_platforms, |least, tree| Ok(least.max(min_agent_for_tree(&tree.path)?)))
 }
 
 /// Older agents would never see the required releases as done.
@@ -453,6 +484,9 @@ fn build_output(
         writeln!(text, "built   {} sequence {} in {}", screen.strong(&name), answer.sequence, out.display());
     let _ =
         writeln!(text, "full    {} in {}", bytes(answer.full_bytes), count(answer.chunks as u64, "chunk"));
+    if let Some(builds) = &manifest.builds {
+        let _ = writeln!(text, "for     {}", builds.platforms().cloned().collect::<Vec<_>>().join(", "));
+    }
     if !ignored.is_empty() {
         let _ = writeln!(text, "without {}", name_some(ignored));
     }

@@ -1,6 +1,6 @@
 //! The options of `swell release build`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_explain::describe::KINDS;
@@ -8,8 +8,10 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement};
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::build::PlatformTree;
 use groundswell_release::definition::Need;
 use groundswell_release::nearest::nearest;
+use groundswell_release::platforms;
 
 use crate::agents::parse_agent;
 use crate::options::{AudienceArgs, parse_days, parse_note};
@@ -31,7 +33,9 @@ const DELTA_SECONDS: u32 = 120;
   swell release build --component web --release-version 2.0.1 --tree ./build \\
       --lane critical --kind security-patch --plan plan.toml
   swell release build --component db --release-version 1.0.0 --tree ./build \\
-      --class database --encrypt")]
+      --class database --encrypt
+  swell release build --component web --release-version 3.0.0 \\
+      --tree amd64=./build/x86 --tree arm64=./build/arm")]
 pub struct BuildArgs {
     /// The component to update
     #[arg(long, value_parser = parse_component)]
@@ -39,9 +43,10 @@ pub struct BuildArgs {
     /// The release's version label
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     pub(crate) release_version: String,
-    /// The directory with the new version's files, without what its .swellignore names
-    #[arg(long, value_name = "DIR")]
-    pub(crate) tree: PathBuf,
+    /// The directory with the new version's files, without what its .swellignore names. For a build for each platform,
+    /// repeat it like amd64=DIR
+    #[arg(long = "tree", required = true, value_name = "DIR", value_parser = parse_tree)]
+    pub(crate) trees: Vec<PlatformTree>,
     /// How the component runs [default: component.toml in the tree, if it is there]
     #[arg(long, value_name = "FILE")]
     pub(crate) definition: Option<PathBuf>,
@@ -100,6 +105,8 @@ pub struct BuildArgs {
     #[command(flatten)]
     pub(crate) secrets_key: SecretsKeyArgs,
     #[arg(skip)]
+    pub(crate) from_by_platform: Vec<PlatformTree>,
+    #[arg(skip)]
     pub(crate) default_plan: DefaultPlan,
 }
 
@@ -117,7 +124,8 @@ impl BuildArgs {
         Self {
             component,
             release_version,
-            tree,
+            trees: vec![PlatformTree { platform: String::new(), path: tree }],
+            from_by_platform: Vec::new(),
             definition: None,
             no_definition: false,
             end_service: false,
@@ -140,6 +148,19 @@ impl BuildArgs {
             default_plan: DefaultPlan::OfBuild,
         }
     }
+
+    /// The first. It has the definition.
+    pub(crate) fn tree(&self) -> &Path {
+        &self.trees[0].path
+    }
+}
+
+/// A folder may have `=` in its name.
+fn parse_tree(text: &str) -> Result<PlatformTree, String> {
+    Ok(match text.split_once('=').filter(|_| !Path::new(text).exists()) {
+        Some((platform, path)) => PlatformTree { platform: platforms::parse(platform)?, path: path.into() },
+        None => PlatformTree { platform: String::new(), path: text.into() },
+    })
 }
 
 pub(crate) fn parse_component(text: &str) -> Result<ComponentName, String> {

@@ -1,5 +1,6 @@
 //! `swell release`: builds, reviews, signs and publishes releases.
 
+pub(crate) mod acceptance;
 pub(crate) mod audience;
 pub(crate) mod build;
 pub(crate) mod build_args;

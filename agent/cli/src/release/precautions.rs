@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use groundswell_protocol::trust::plan::Plan;
+use groundswell_release::build::PlatformTree;
 use groundswell_release::contents::{Survey, programs};
 use groundswell_release::definition::{Definition, DefinitionSource};
 use groundswell_release::losses::Loss;
@@ -41,12 +42,15 @@ pub(super) fn take(
         before.check((source.map(|one| one.text.as_str()), args.encrypt), &allowed, UNBUILT)?;
     warnings.extend(lost.iter().map(|loss| loss.effect().to_owned()).chain(doubt));
 
-    let files = OnceCell::new();
-    let earlier = |path: &str, offset, bytes| {
-        let files = files.get_or_init(|| before.holders.open(before.in_force.first()?));
-        files.as_ref()?.read_part(path, offset, bytes)
-    };
-    let findings = programs::check(&args.tree, definition, plan, &earlier);
+    let mut findings = Vec::new();
+    for PlatformTree { platform, path } in &args.trees {
+        let files = OnceCell::new();
+        let earlier = |path: &str, offset, bytes| {
+            let files = files.get_or_init(|| before.holders.open_for(before.in_force.first()?, platform));
+            files.as_ref()?.read_part(path, offset, bytes)
+        };
+        findings.extend(programs::check((path, platform), definition, plan, &earlier));
+    }
     if let Some(fatal) = findings.iter().find(|finding| finding.is_fatal && !args.force) {
         return Err(Problem::refused(
             UNBUILT,
@@ -56,7 +60,7 @@ pub(super) fn take(
     }
     warnings.extend(findings.iter().map(ToString::to_string));
 
-    let survey = Survey::of(&args.tree, definition.is_some_and(Definition::is_settings));
+    let survey = Survey::of(args.tree(), definition.is_some_and(Definition::is_settings));
     warnings.extend(survey.warnings(args.encrypt));
     Ok(Precautions { losses: &asked | &lost, left_out: survey.left_out })
 }

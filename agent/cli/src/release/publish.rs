@@ -97,7 +97,14 @@ pub(crate) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput
     let check = |release| check_release(release, &status, &fleet, args.force, &context.names());
     let mut warnings = set.releases().iter().map(check).collect::<Result<Vec<_>, _>>()?;
     let surroundings = Surroundings::new(&fleet, Some((&daemon, &status.node))).beside(set.path());
-    for release in set.releases() {
+    for (release, warnings) in set.releases().iter().zip(&mut warnings) {
+        let asked = (&daemon, &status.node);
+        warnings.extend(super::acceptance::check(
+            release.manifest(),
+            asked,
+            &context.names(),
+            (UNPUBLISHED, args.force),
+        )?);
         contents::check_built(release)?;
         check_losses(release, &fleet, surroundings.holders(), UNPUBLISHED)?;
     }

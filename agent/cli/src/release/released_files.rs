@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::message::batch_items;
 use groundswell_api::calls::{BATCH_ITEMS, Call, Caller};
@@ -52,11 +52,23 @@ struct Blobs<'a> {
 }
 
 impl<'a> Holders<'a> {
-    /// `None` if nobody who answers has its index.
+    /// Those of its first build. `None` if nobody who answers has its index.
     pub(crate) fn open(self, release: &PastRelease) -> Option<ReleasedFiles<'a>> {
-        let tree = release.manifest.tree;
+        self.open_for(release, "")
+    }
+
+    /// Those that machines of the platform have of it.
+    pub(crate) fn open_for(self, release: &PastRelease, platform: &str) -> Option<ReleasedFiles<'a>> {
+        let tree = if platform.is_empty() {
+            release.manifest.tree
+        } else {
+            release.manifest.for_platform(platform)?.tree
+        };
         let blobs = Blobs {
-            local: self.local.iter().find(|one| one.manifest().tree == tree && !one.is_rollback()),
+            local: self
+                .local
+                .iter()
+                .find(|one| one.manifest().trees().any(|own| own == tree) && !one.is_rollback()),
             daemon: self.agent.map(|(daemon, _)| daemon),
             members: self.agent.map(|(_, node)| likely_holders(node, release)).unwrap_or_default(),
         };
@@ -93,7 +105,11 @@ fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
             one.installed.is_empty(),
         )
     });
-    let others = members.iter().take(MEMBERS_ASKED_MAX).map(|member| member.enrolment.node);
+    // It is not known which build each has.
+    let others = members
+        .iter()
+        .take(MEMBERS_ASKED_MAX + release.manifest.other_builds().len() * MEMBERS_ASKED_MAX * 4)
+        .map(|member| member.enrolment.node);
     std::iter::once(node.node).chain(others).collect()
 }
 
@@ -121,6 +137,12 @@ impl Blobs<'_> {
     }
 }
 
+pub(crate) fn chunks_of(tree: &Tree) -> impl Iterator<Item = &ChunkRef> {
+    tree.entries()
+        .iter()
+        .flat_map(|entry| if let EntryKind::File { chunks, .. } = &entry.kind { &chunks[..] } else { &[] })
+}
+
 pub(crate) fn digest_of(chunk: &ChunkRef) -> Digest {
     Digest(*chunk.digest.as_bytes())
 }
@@ -135,12 +157,17 @@ impl ReleasedFiles<'_> {
         if let EntryKind::File { chunks, .. } = &entry.kind { Some(chunks) } else { None }
     }
 
+    pub(crate) fn chunk_digests(&self) -> impl Iterator<Item = Digest> {
+        chunks_of(&self.tree).map(digest_of)
+    }
+
     /// Writes all its files into the new folder `out`. Those that the folder `near` has too, with the index `of_near`, are
-    /// taken from there.
+    /// taken from there, and those that `cached` has by their paths from here.
     pub(crate) fn write(
         &self,
         out: &Path,
         near: Option<(&Path, &Tree)>,
+        cached: &BTreeMap<String, PathBuf>,
         progress: &dyn Fn(u64),
     ) -> io::Result<()> {
         let digest = |entry: &Entry| {
@@ -154,9 +181,12 @@ impl ReleasedFiles<'_> {
         fs::create_dir(out)?;
         for entry in self.tree.entries() {
             let path = out.join(&entry.path);
-            match (&entry.kind, digest(entry).and_then(|digest| local.get(&digest))) {
+            match (&entry.kind, cached.get(entry.path.as_str()).or_else(|| local.get(&digest(entry)?))) {
                 (EntryKind::Directory, _) => fs::create_dir(&path)?,
                 (EntryKind::Symlink { target }, _) => symlink(target, &path)?,
+                // Its mode is set below, which a link shares.
+                (EntryKind::File { .. }, Some(same))
+                    if cached.contains_key(entry.path.as_str()) && fs::hard_link(same, &path).is_ok() => {}
                 (EntryKind::File { .. }, Some(same)) => drop(fs::copy(same, &path)?),
                 (EntryKind::File { chunks, .. }, None) => {
                     File::create(&path)?;

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::builds::Build;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::changes::{Changes, describe_selection};
@@ -180,11 +181,17 @@ fn render_changes(Changes { since, sequence, removed, added }: &Changes, screen:
 }
 
 fn sizes(manifest: &Manifest) -> String {
-    let mut text = format!("{} in full", bytes(manifest.bytes));
-    for delta in &manifest.deltas {
-        let _ = write!(text, "; {} from tree {}", bytes(delta.bytes), delta.from.short());
-    }
-    text
+    let of_build = |build: &Build| {
+        let mut text = format!("{} in full", bytes(build.bytes));
+        if !build.platform.is_empty() {
+            let _ = write!(text, " for {}", build.platform);
+        }
+        for delta in &build.deltas {
+            let _ = write!(text, "; {} from tree {}", bytes(delta.bytes), delta.from.short());
+        }
+        text
+    };
+    manifest.all_builds().iter().map(of_build).collect::<Vec<_>>().join("\n          ")
 }
 
 fn census(census: &CensusReview) -> String {

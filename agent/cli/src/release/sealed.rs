@@ -53,7 +53,7 @@ impl Scratch {
 
 /// The folder to build from, if that is not `--tree`.
 pub(super) fn prepare(
-    args: &BuildArgs,
+    (args, tree): (&BuildArgs, &Path),
     definition: Option<&DefinitionSource>,
     (fleet, select): (&FleetBundle, &Select),
     out: &Path,
@@ -68,7 +68,7 @@ pub(super) fn prepare(
     let scratch = || Scratch::beside(out);
     let mut prepared = None;
     if let Some(source) = definition.filter(|source| source.definition.is_settings()) {
-        let mut folder = Folder::read_source(&args.tree)?;
+        let mut folder = Folder::read_source(tree)?;
         name_machines(&mut folder, Some(fleet), directory);
         warnings.extend(refuse_findings(
             &check(&folder, &source.definition, Some((census, select))),
@@ -94,7 +94,7 @@ pub(super) fn prepare(
             )?);
         }
         folder.write(prepared.insert(scratch()?).path())?;
-    } else if looks_like_settings(&args.tree) {
+    } else if looks_like_settings(tree) {
         warnings.push("its overlays and secrets are copied as they are: only a component.toml with kind = \"config\" applies them".to_owned());
     }
     let earlier: Vec<Header> =
@@ -117,7 +117,7 @@ pub(super) fn prepare(
     let (kept, about) = (Some(source.wrap(&key)?), serde_json::Value::Null);
     let header =
         Header { fleet: fleet.fleet(), census: census.version, audience, key_id: key.id(), kept, about };
-    let (encrypted, plain) = (scratch()?, prepared.as_ref().map_or(args.tree.as_path(), Scratch::path));
+    let (encrypted, plain) = (scratch()?, prepared.as_ref().map_or(tree, Scratch::path));
     encrypt(plain, Encryption { key: &key, header, census, definition }, encrypted.path(), &|at| {
         report_progress(&progress, at);
     })?;

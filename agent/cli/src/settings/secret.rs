@@ -273,7 +273,13 @@ impl Edit {
 }
 
 fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Problem> {
-    Ok(About { id: secrets::generate()?, set_unix_s: unix_seconds(), rotate_every_s, is_generated })
+    Ok(About {
+        id: secrets::generate()?,
+        set_unix_s: unix_seconds(),
+        rotate_every_s,
+        is_generated,
+        is_unmasked: false,
+    })
 }
 
 fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {

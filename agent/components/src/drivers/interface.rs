@@ -2,6 +2,8 @@
 
 #![allow(unused_variables, reason = "the defaults do nothing, and their parameters' names document them")]
 
+use std::time::SystemTime;
+
 use async_trait::async_trait;
 use groundswell_measuring::Subject;
 use groundswell_protocol::digest::Digest;
@@ -79,6 +81,11 @@ pub(crate) trait Driver: Observer {
         stopped: &CancellationToken,
     ) -> Result<(), WorkError> {
         Ok(())
+    }
+
+    /// Whether something that the kind runs on has been down since then. A switch is then waited for, or made again.
+    async fn has_had_outage(&self, since: SystemTime) -> bool {
+        false
     }
 
     /// In place of `check` and `prepare`, for a release that has passed its trial: the agent has just started.

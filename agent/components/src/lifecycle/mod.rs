@@ -7,11 +7,12 @@
 mod tests;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::probe::Probe;
+use groundswell_running::service::image::ENGINE_WAIT;
 use groundswell_running::service::runner::RunnerKind;
 use groundswell_running::service::{ServiceState, ServiceStatus, sandbox};
 use tokio::time::Instant;
@@ -79,8 +80,31 @@ impl Lifecycle {
 
 /// What the core asks for.
 impl Lifecycle {
-    /// Waits for what the machine lacks before anything is touched, but only while `may_wait`.
+    /// A switch that an outage has spoilt says nothing about the release, and is made again while `may_wait`.
     pub(crate) async fn try_release(
+        &mut self,
+        release: &Release,
+        may_wait: &(dyn Fn() -> bool + Sync),
+    ) -> Result<(), WorkError> {
+        let deadline = Instant::now() + ENGINE_WAIT;
+        'again: loop {
+            let since = SystemTime::now();
+            let outcome = self.try_once(release, may_wait).await;
+            let has_time = Instant::now() < deadline && may_wait() && !release.stopped.is_cancelled();
+            if has_time && outcome.as_ref().is_err_and(|error| !error.is_shutdown()) {
+                for driver in self.drivers.of(&self.installed.definition_of(release.tree)) {
+                    if driver.has_had_outage(since).await {
+                        tokio::time::sleep(BLOCKED_PAUSE).await;
+                        continue 'again;
+                    }
+                }
+            }
+            return outcome;
+        }
+    }
+
+    /// Waits for what the machine lacks before anything is touched.
+    async fn try_once(
         &mut self,
         release: &Release,
         may_wait: &(dyn Fn() -> bool + Sync),

@@ -1,7 +1,7 @@
 //! What releases of a component may ask for on this machine.
 
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use groundswell_release::definition::values::{Capability, unit_name};
 use groundswell_release::definition::{Definition, Privilege};
@@ -22,8 +22,25 @@ pub struct Allow {
     capabilities: Vec<Capability>,
     units: Vec<String>,
     packages: bool,
+    #[serde(alias = "containers")]
     images: bool,
     boot: bool,
+    privileged: bool,
+    engine_socket: bool,
+    host_namespaces: Vec<Namespace>,
+    /// Paths, their folders, or names of the Container Device Interface.
+    devices: Vec<PathBuf>,
+    gpus: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Namespace {
+    Network,
+    Pid,
+    Ipc,
+    Uts,
+    Cgroup,
 }
 
 impl Allow {
@@ -40,11 +57,20 @@ impl Allow {
             packages: self.packages || machine.packages,
             images: self.images || machine.images,
             boot: self.boot || machine.boot,
+            privileged: self.privileged || machine.privileged,
+            engine_socket: self.engine_socket || machine.engine_socket,
+            host_namespaces: [self.host_namespaces, machine.host_namespaces].concat(),
+            devices: [self.devices, machine.devices].concat(),
+            gpus: self.gpus || machine.gpus,
         }
     }
 
     pub(crate) fn relative_path(&self) -> Option<&PathBuf> {
         self.paths.iter().find(|path| !path.is_absolute())
+    }
+
+    pub fn has_containers(&self) -> bool {
+        self.images
     }
 
     pub fn excludes_root(&self) -> bool {
@@ -57,6 +83,15 @@ impl Allow {
             Privilege::Packages => self.packages,
             Privilege::Images => self.images,
             Privilege::Boot => self.boot,
+            Privilege::Privileged => self.privileged,
+            Privilege::EngineSocket => self.engine_socket,
+            Privilege::HostNamespace(name) => {
+                toml::Value::from(name).try_into().is_ok_and(|asked| self.host_namespaces.contains(&asked))
+            }
+            Privilege::Device(device) => {
+                self.devices.iter().any(|allowed| Path::new(device).starts_with(allowed))
+            }
+            Privilege::Gpus => self.gpus,
         }
     }
 }
@@ -89,7 +124,10 @@ impl ComponentConfig {
                 self.name
             )),
             Some((what, key)) => {
-                Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow"))
+                let word = released.and_then(Definition::image).and_then(|_| word_for_join(&what, key));
+                let todo =
+                    word.map(|word| format!(": run `swell join --allow {word}` there")).unwrap_or_default();
+                Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow{todo}"))
             }
             None => Ok(()),
         }
@@ -142,22 +180,27 @@ impl ComponentConfig {
         let is_closed = |port: &u16| {
             allow.ports.as_ref().is_some_and(|ranges| !ranges.iter().any(|range| range.0.contains(port)))
         };
-        let port = asked.map(|port| port.address.port()).find(is_closed);
+        let container = all.container();
+        let published = container.iter().flat_map(|one| one.published_ports()).flatten();
+        let port = asked.map(|port| port.address.port()).chain(published).find(is_closed);
         let writable = all.sandbox.writable.iter().filter(|_| self.writable.is_none());
-        let mut paths = writable.chain(all.state.iter().flat_map(|state| &state.folders));
+        let mounted = container.iter().flat_map(|one| one.machine_paths());
+        let mut paths = writable.chain(all.state.iter().flat_map(|state| &state.folders)).chain(mounted);
         let path = paths
             .find(|path| path.is_absolute() && !allow.paths.iter().any(|allowed| path.starts_with(allowed)));
-        let mut capabilities =
-            all.sandbox.capabilities.iter().flatten().filter(|_| self.capabilities.is_none());
-        let capability =
-            capabilities.find(|name| allow.capabilities.iter().all(|allowed| allowed.0 != **name));
+        let capability = self
+            .asked_capabilities(all)
+            .into_iter()
+            .find(|name| allow.capabilities.iter().all(|allowed| allowed.0 != *name));
         let privilege = all.privileges().filter(|privilege| !allow.grants(*privilege)).min();
         [
+            // The first thing to allow, whatever else it asks for.
+            ((privilege == Some(Privilege::Images)).then(|| "a container".to_owned()), "images"),
             (port.map(|port| format!("port {port}")), "ports"),
             (self.forbidden_account(all).filter(|_| self.uses_account(all, runs_more)), "users"),
             (self.forbidden_root(all).filter(|_| self.uses_account(all, runs_more)), "root"),
             (path.map(|path| path.display().to_string()), "paths"),
-            (capability.cloned(), "capabilities"),
+            (capability, "capabilities"),
         ]
         .into_iter()
         .find_map(|(what, key)| Some((what?, key)))
@@ -166,12 +209,24 @@ impl ComponentConfig {
             Privilege::Packages => ("a package".to_owned(), "packages"),
             Privilege::Images => ("a container".to_owned(), "images"),
             Privilege::Boot => ("a change of what boots".to_owned(), "boot"),
+            Privilege::Privileged => ("a privileged container".to_owned(), "privileged"),
+            Privilege::EngineSocket => ("the engine's socket".to_owned(), "engine_socket"),
+            Privilege::HostNamespace(name) => (format!("the machine's namespace {name}"), "host_namespaces"),
+            Privilege::Device(device) => (device.to_owned(), "devices"),
+            Privilege::Gpus => ("GPUs".to_owned(), "gpus"),
         }))
     }
 
-    /// A group such as `disk` or `docker` is as good as root, and so is `sudo`.
+    /// Those that a release asks for, and a container does not have anyway.
+    pub fn asked_capabilities(&self, all: &Definition) -> Vec<String> {
+        let exact =
+            all.sandbox.capabilities.as_deref().filter(|_| self.capabilities.is_none()).unwrap_or_default();
+        all.container().map_or_else(|| exact.to_vec(), |container| container.unusual_capabilities(exact))
+    }
+
+    /// A group such as `disk` or `docker` is as good as root, and so is `sudo`. The root of a container is not the machine's.
     fn forbidden_root(&self, all: &Definition) -> Option<String> {
-        if !self.allow.excludes_root() || self.user.is_some() {
+        if !self.allow.excludes_root() || self.user.is_some() || all.container().is_some() {
             return None;
         }
         let is_listed = |name: &String| self.allow.users.iter().flatten().any(|listed| listed == name);
@@ -197,6 +252,18 @@ impl ComponentConfig {
                 .then(|| "new privileges".to_owned()),
         }
     }
+}
+
+/// What `swell join --allow` calls it.
+fn word_for_join(what: &str, key: &str) -> Option<String> {
+    Some(match key {
+        "images" => "containers".to_owned(),
+        "privileged" | "engine_socket" | "gpus" => key.replace('_', "-"),
+        "host_namespaces" => format!("host-{}", what.rsplit(' ').next()?),
+        "paths" if what.starts_with("/dev/") => return None,
+        "paths" | "devices" | "capabilities" if !what.contains([' ', ',', ';']) => what.to_owned(),
+        _ => return None,
+    })
 }
 
 /// The name of the agent's user.

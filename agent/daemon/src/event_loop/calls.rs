@@ -149,6 +149,10 @@ impl AgentBackend {
             Call::Routes => answer(self.link.routes(), &[]),
             Call::State => answer(membership.view().copies, &[]),
             Call::Platform => answer(platform::find().await, &[]),
+            Call::Accepts { component, definition, platforms } => {
+                let config = self.ask(Request::Config).await.ok_or_else(shutting_down)?;
+                answer(platform::refusal(&config, &component, definition.as_deref(), &platforms).await, &[])
+            }
             Call::Migration { migration, token, step } => {
                 let book = move || {
                     let mut book = membership.migrations.lock().unwrap_or_else(PoisonError::into_inner);

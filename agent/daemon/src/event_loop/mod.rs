@@ -176,6 +176,7 @@ impl Agent {
         if self.config.allow.is_some() {
             self.feed(Input::TakesAll);
         }
+        self.feed(Input::Platform(groundswell_release::platforms::own()));
         if let Some(component) = self.config.components.iter().find(|component| component.agent) {
             self.feed(Input::AgentComponent(component.name.clone()));
         }

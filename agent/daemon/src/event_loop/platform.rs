@@ -1,8 +1,12 @@
-//! Finds out what a build must know of this machine.
+//! Finds out what a build must know of this machine, and whether the machine would take a release.
 
 use std::time::Duration;
 
 use groundswell_api::calls::Platform;
+use groundswell_components::admission::would_accept;
+use groundswell_config::Config;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::platforms;
 use groundswell_running::service::tool;
 use tokio::process::Command;
 use tokio::sync::Mutex;
@@ -24,11 +28,32 @@ pub(super) async fn find() -> Platform {
     );
     let platform = Platform {
         processor: rustix::system::uname().machine().to_string_lossy().into_owned(),
+        name: Some(platforms::own()),
         glibc: glibc.and_then(|version| version.split('.').nth(1)?.parse().ok()),
         python: python.map(|version| version.split('.').take(2).collect::<Vec<_>>().join(".")),
         node,
     };
     last.insert((Instant::now(), platform)).1.clone()
+}
+
+/// Returns why not. One caller at a time, since it may start a program.
+pub(super) async fn refusal(
+    config: &Config,
+    component: &ComponentName,
+    definition: Option<&str>,
+    built_for: &[String],
+) -> Option<String> {
+    static ALONE: Mutex<()> = Mutex::const_new(());
+    let (_alone, own) = (ALONE.lock().await, platforms::own());
+    if !built_for.is_empty() && !built_for.contains(&own) {
+        return Some(format!("it has no build for {own}, only for {}", built_for.join(", ")));
+    }
+    let Some(settings) = config.component(component) else {
+        return Some(format!(
+            "{component} is not in agent.toml: run `swell join --component {component}` there"
+        ));
+    };
+    would_accept(definition?, &settings, &config.data).await.err()
 }
 
 /// From the first digit of what it prints.

@@ -64,6 +64,9 @@ pub fn build_and_sign(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
 pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDirectory, Problem> {
     let bundle = fleet.read_bundle()?;
     let request = BuildRequest {
+        platform: "",
+        other_trees: &[],
+        from_by_platform: &[],
         fleet: &bundle,
         component: draft.component.clone(),
         kind: draft.kind,

@@ -37,6 +37,13 @@ pub fn refuse_keys(tree: &Path, mut paths: Vec<String>) -> Result<(), Problem> {
         return Ok(());
     }
     paths.sort();
+    if paths.iter().all(|path| Path::new(path).starts_with(crate::image::FOLDER)) {
+        return Err(Problem::refused(
+            "cannot release the image",
+            "it holds private keys of a fleet or a machine, which would go to every member",
+            "move the fleet directory out of the project, or name it in .dockerignore; rotate the keys if the image was ever pushed",
+        ));
+    }
     Err(Problem::refused(
         format!("cannot release {}", tree.display()),
         format!("private keys of a fleet or a machine would go to every member: {}", name_some(&paths)),

@@ -1,6 +1,6 @@
 //! Finds the programs of a tree that the fleet's machines could not start, as far as their first bytes tell.
 //!
-//! Nothing says what the machines are. So a program is held against its predecessor in the release that they run, and
+//! Unless its tree is for a platform, nothing says what the machines are. So a program is held against its predecessor in the release that they run, and
 //! without one against this machine: whoever builds for another processor on purpose hears of it only once.
 
 use std::collections::BTreeMap;
@@ -22,17 +22,17 @@ const PATH_BYTES_MAX: usize = 4_096;
 /// Of the programs that no command names, this many are looked at.
 const OTHERS_MAX: usize = 64;
 const PT_INTERP: u64 = 3;
-/// ELF's numbers, with Rust's names.
-const PROCESSORS: [(u64, &str); 9] = [
-    (3, "x86"),
-    (8, "mips"),
-    (21, "powerpc64"),
-    (22, "s390x"),
-    (40, "arm"),
-    (62, "x86_64"),
-    (183, "aarch64"),
-    (243, "riscv64"),
-    (258, "loongarch64"),
+/// ELF's numbers, with Rust's names and those of platforms.
+const PROCESSORS: [(u64, &str, &str); 9] = [
+    (3, "x86", "386"),
+    (8, "mips", "mips"),
+    (21, "powerpc64", "ppc64le"),
+    (22, "s390x", "s390x"),
+    (40, "arm", "arm"),
+    (62, "x86_64", "amd64"),
+    (183, "aarch64", "arm64"),
+    (243, "riscv64", "riscv64"),
+    (258, "loongarch64", "loong64"),
 ];
 /// What lies in these belongs to one machine's users, package store or build service.
 const PRIVATE_FOLDERS: [&str; 8] =
@@ -112,8 +112,8 @@ impl Program {
 
     fn processor(&self) -> Option<String> {
         let Self::Elf { processor, .. } = self else { return None };
-        let known = PROCESSORS.iter().find(|(number, _)| number == processor);
-        Some(known.map_or_else(|| format!("number {processor}"), |(_, name)| (*name).to_owned()))
+        let known = PROCESSORS.iter().find(|(number, ..)| number == processor);
+        Some(known.map_or_else(|| format!("number {processor}"), |(_, name, _)| (*name).to_owned()))
     }
 
     /// What the kernel starts in its place.
@@ -143,13 +143,14 @@ fn doubt(why: String, todo: &'static str) -> Option<Finding> {
 /// Looks at the programs that the definition and the plan name. Those beside them, which a script or an `agent.toml`
 /// may start, only raise doubts.
 pub fn check(
-    tree: &Path,
+    (tree, platform): (&Path, &str),
     definition: Option<&Definition>,
     plan: &Plan,
     earlier: ReadEarlier<'_>,
 ) -> Vec<Finding> {
-    let Ok(tree) = tree.canonicalize() else { return Vec::new() };
-    let checker = Checker { tree: &tree, earlier };
+    let is_in_image = definition.is_some_and(|one| one.container().is_some());
+    let Some(tree) = tree.canonicalize().ok().filter(|_| !is_in_image) else { return Vec::new() };
+    let checker = Checker { tree: &tree, platform, earlier };
     let (mut programs, mut findings) = (BTreeMap::new(), Vec::new());
     // Files alone, a container and a system are not started as they are.
     if definition.is_none_or(|one| one.runs.command().is_some()) {
@@ -205,6 +206,8 @@ fn executables_at_top(tree: &Path) -> Vec<String> {
 struct Checker<'a> {
     /// Without links.
     tree: &'a Path,
+    /// Empty if the tree is for all machines.
+    platform: &'a str,
     earlier: ReadEarlier<'a>,
 }
 
@@ -288,7 +291,7 @@ impl Checker<'_> {
         }
         let before = Program::read(&|offset, bytes| (self.earlier)(path, offset, bytes));
         let is_as_before = before.as_ref().is_some_and(|one| one.interpreter() == program.interpreter());
-        let of_processor = check_processor(path, &program, before.as_ref());
+        let of_processor = check_processor((path, self.platform), &program, before.as_ref());
         // The loader of another processor is rarely on this machine.
         let found =
             of_interpreter().filter(|found| !is_as_before && (found.is_fatal || of_processor.is_none()));
@@ -354,12 +357,23 @@ fn environment_of(program: &Path) -> Option<PathBuf> {
     Some(program.parent()?.parent()?.join("pyvenv.cfg")).filter(|file| file.is_file())
 }
 
-fn check_processor(path: &str, program: &Program, before: Option<&Program>) -> Option<Finding> {
+fn check_processor(
+    (path, platform): (&str, &str),
+    program: &Program,
+    before: Option<&Program>,
+) -> Option<Finding> {
     let own = program.processor()?;
+    if !platform.is_empty() {
+        let of_platform =
+            PROCESSORS.iter().find(|(.., family)| platform.split('/').next() == Some(family))?.1;
+        let why = format!("{path} is built for the processor {own}, and is in the tree for {platform}");
+        return doubt(why, "build it for that platform").filter(|_| own != of_platform);
+    }
     let (other, whose) = match before.and_then(Program::processor) {
         Some(other) => (other, "the release before has it for"),
         None => (std::env::consts::ARCH.to_owned(), "this machine is"),
     };
     let why = format!("{path} is built for the processor {own}, and {whose} {other}");
-    doubt(why, "other processors cannot start it, so give each its own --class").filter(|_| own != other)
+    doubt(why, "other processors cannot start it, so give each a tree, as in --tree arm64=DIR")
+        .filter(|_| own != other)
 }

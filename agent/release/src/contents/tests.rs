@@ -149,7 +149,7 @@ fn elf(processor: u8, loader: &str) -> Vec<u8> {
 fn findings(tree: &Path, run: &str, before: Option<&[u8]>) -> Vec<Finding> {
     let earlier = |_: &str, offset, _| Some(before?[usize::try_from(offset).unwrap()..].to_vec());
     programs::check(
-        tree,
+        (tree, ""),
         Some(&Definition::parse(&format!("run = {run}")).unwrap()),
         &Plan::default(),
         &earlier,

@@ -19,6 +19,8 @@ pub struct Build {
     pub dependencies: Option<Dependencies>,
     /// Packages besides the project's own, such as a server.
     pub add: Vec<String>,
+    /// Built for besides those of the machines.
+    pub platforms: Vec<String>,
 }
 
 /// Whose packages are installed into the release.
@@ -33,7 +35,8 @@ pub enum Dependencies {
 
 impl Build {
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
-        broken(&[
+        let unknown = self.platforms.iter().filter_map(|name| crate::platforms::parse(name).err());
+        let mut found = broken(&[
             (
                 self.files.iter().flatten().any(|path| is_outside(path)),
                 "build.files",
@@ -41,7 +44,9 @@ impl Build {
             ),
             (!self.add.is_empty() && self.dependencies.is_none(), "build.add", "`add` needs `dependencies`"),
             (self.add.iter().any(|name| name.starts_with('-')), "build.add", "write packages, not options"),
-        ])
+        ]);
+        found.extend(unknown.map(|why| ("build.platforms".to_owned(), why)));
+        found
     }
 }
 

@@ -1,28 +1,27 @@
 //! The syntax of `component.toml`, and its defaults.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use serde::{Deserialize, de};
-use toml::{Spanned, Value};
+use toml::Value;
 
 use super::ai_model::Model;
 use super::boot::Boot;
 use super::building::Build;
+use super::container::{Completes, Container, ImageSource};
 use super::kinds::{KindKeys, Removed, Settings, default_opener};
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::mistakes::Mistake;
 use super::needs::{HOW_TO_WRITE, least_version};
-use super::proxy::Passing;
+use super::ports::PortsFile;
 use super::reload::Reload;
 use super::types::*;
-use super::values::{
-    Capability, Count, ResourcesFile, Time, address, command_line, name_or_number, unit_name,
-};
+use super::values::{Capability, Count, ResourcesFile, Time, command_line, name_or_number, unit_name};
 use crate::fields::check_fields;
 use crate::nearest::nearest;
 
@@ -36,11 +35,12 @@ pub(super) struct DefinitionFile {
     run: Vec<String>,
     unit: Option<String>,
     packages: Vec<PathBuf>,
-    image: Option<PathBuf>,
+    image: Option<String>,
+    container: Option<Container>,
     serve: Option<PathBuf>,
     removed: Option<Removed>,
     environment: BTreeMap<String, String>,
-    ports: BTreeMap<String, Spanned<PortFile>>,
+    ports: PortsFile,
     instances: Option<Count>,
     resources: ResourcesFile,
     #[serde(deserialize_with = "name_or_number")]
@@ -70,38 +70,6 @@ pub(super) struct DefinitionFile {
     scaling: Option<Scaling>,
     model: Option<Model>,
     boot: Option<Boot>,
-}
-
-#[derive(Deserialize)]
-#[serde(try_from = "Value")]
-struct PortFile {
-    address: SocketAddr,
-    opened_by: Option<OpenedBy>,
-    passing: Option<Passing>,
-}
-
-impl TryFrom<Value> for PortFile {
-    type Error = String;
-
-    fn try_from(value: Value) -> Result<Self, String> {
-        let Value::Table(table) = &value else {
-            return Ok(Self { address: address(&value)?, opened_by: None, passing: None });
-        };
-        check_fields(table, "a port", &["address", "opened_by", "protocol", "proxy_protocol"])?;
-        let address = address(table.get("address").ok_or("the port's `address` is missing")?)?;
-        if table.get("opened_by").and_then(Value::as_str) == Some("proxy") {
-            let passing = value
-                .try_into()
-                .map_err(|_| "`protocol` is \"http\" or \"tcp\", and `proxy_protocol` true or false")?;
-            return Ok(Self { address, opened_by: Some(OpenedBy::Agent), passing: Some(passing) });
-        }
-        let opened_by = table.get("opened_by").cloned().map(Value::try_into).transpose();
-        let opened_by = opened_by.map_err(|_| "`opened_by` is \"proxy\", \"agent\" or \"program\"")?;
-        if table.contains_key("protocol") || table.contains_key("proxy_protocol") {
-            return Err("`protocol` and `proxy_protocol` need opened_by = \"proxy\"".to_owned());
-        }
-        Ok(Self { address, opened_by, passing: None })
-    }
 }
 
 #[derive(Deserialize)]
@@ -204,6 +172,16 @@ struct ReadyFile {
     within: Option<Time>,
     period: Option<Time>,
     timeout: Option<Time>,
+    failures: Option<u32>,
+}
+
+/// What shows that it is ready, if `[ready]` names nothing.
+#[derive(Clone, Copy)]
+enum Usual {
+    Nothing,
+    Proxy,
+    /// With the time that it may take.
+    Container(Duration),
 }
 
 #[derive(Default, Deserialize)]
@@ -236,12 +214,18 @@ struct HealFile {
 }
 
 impl DefinitionFile {
-    pub(super) fn into_definition(self, mistakes: &mut Vec<Mistake>) -> Definition {
+    /// See [`ImageSource::of`] for `folder`.
+    pub(super) fn into_definition(self, folder: Option<&Path>, mistakes: &mut Vec<Mistake>) -> Definition {
+        let image = self.image.map(|written| ImageSource::of(&written, folder));
+        let is_own = image
+            .as_ref()
+            .is_some_and(|image| matches!(image, ImageSource::Named(_)) || self.ports.ask_for_own_network());
         let keys = KindKeys {
             kind: self.kind,
             run: self.run,
             unit: self.unit.as_deref().map(unit_name),
-            image: self.image,
+            image,
+            container: self.container.or_else(|| is_own.then(Container::default)),
             serve: self.serve,
             removed: self.removed,
             model: self.model,
@@ -249,21 +233,21 @@ impl DefinitionFile {
             settings: Settings { flags: self.flags, judged_by: self.judged_by },
             boot: self.boot,
         };
-        let (kind, installs, runs) = keys.choose(mistakes);
+        let (kind, installs, mut runs) = keys.choose(mistakes);
         let opener = default_opener(&installs, &runs);
-        let mut ports: Vec<_> = self.ports.into_iter().collect();
-        ports.sort_by_key(|(_, port)| port.span().start);
-        let proxied = ports.iter().filter_map(|(name, port)| Some((name.clone(), port.get_ref().passing?)));
-        let proxied: BTreeMap<_, _> = proxied.collect();
-        let has_proxy = !proxied.is_empty();
-        let ports: Vec<Port> = ports
-            .into_iter()
-            .map(|(name, port)| Port {
-                name,
-                address: port.get_ref().address,
-                opened_by: port.get_ref().opened_by.unwrap_or(opener),
-            })
-            .collect();
+        let (ports, proxied) = self.ports.into_ports(opener, runs.container_mut(), mistakes);
+        let (has_proxy, container) = (!proxied.is_empty(), runs.container());
+        let state =
+            self.state.or_else(|| container.is_some_and(Container::has_own_volume).then(StateFile::default));
+        let ready = self.ready.or_else(|| (has_proxy || container.is_some()).then(ReadyFile::default));
+        let usual = match container {
+            _ if has_proxy => Usual::Proxy,
+            Some(Container { completes: Completes::Must, .. }) => {
+                Usual::Container(Hooks::default().migrate_timeout)
+            }
+            Some(_) => Usual::Container(Ready::WITHIN),
+            None => Usual::Nothing,
+        };
         let mut note = |key: &str, why| mistakes.push((key.to_owned(), why));
         if self.scaling.as_ref().is_some_and(|scaling| scaling.targets().is_empty()) {
             note(
@@ -273,7 +257,7 @@ impl DefinitionFile {
         }
         let hooks = self.hooks.into_hooks();
         // Going back by itself, weeks later, must not surprise anybody whose data has moved on.
-        let may_go_back = self.state.is_none() && hooks.commands.is_empty();
+        let may_go_back = state.is_none() && hooks.commands.is_empty();
         let steps = [Some(HealStep::Repair), may_go_back.then_some(HealStep::Previous), Some(HealStep::Stop)];
         Definition {
             name: self.name,
@@ -293,10 +277,8 @@ impl DefinitionFile {
                 read_only_root: self.read_only_root,
                 writable: self.writable,
             },
-            ready: self
-                .ready
-                .or_else(|| has_proxy.then(ReadyFile::default))
-                .and_then(|ready| ready.into_ready(&ports, has_proxy).map_err(|why| note("ready", why)).ok())
+            ready: ready
+                .and_then(|ready| ready.into_ready(&ports, usual).map_err(|why| note("ready", why)).ok())
                 .unwrap_or_default(),
             live: self
                 .live
@@ -323,14 +305,12 @@ impl DefinitionFile {
             config: self.config,
             secrets: self.secrets,
             reload: self.reload,
-            state: self.state.map(|StateFile { folders, restore_on_rollback, snapshots, every, copies }| {
-                State {
-                    folders,
-                    restore_on_rollback,
-                    snapshots: snapshots.unwrap_or(3),
-                    every: every.map(|time| time.0),
-                    copies: copies.unwrap_or(2),
-                }
+            state: state.map(|StateFile { folders, restore_on_rollback, snapshots, every, copies }| State {
+                folders,
+                restore_on_rollback,
+                snapshots: snapshots.unwrap_or(3),
+                every: every.map(|time| time.0),
+                copies: copies.unwrap_or(2),
             }),
             hooks,
             heal: Some(Heal {
@@ -362,8 +342,14 @@ impl HooksFile {
 }
 
 impl ReadyFile {
-    fn into_ready(self, ports: &[Port], has_proxy: bool) -> Result<Ready, String> {
-        let Self { settle, notify, http, tcp, exec, port, within, period, timeout } = self;
+    fn into_ready(self, ports: &[Port], usual: Usual) -> Result<Ready, String> {
+        let Self { settle, notify, http, tcp, exec, port, within, period, timeout, failures } = self;
+        if let (Usual::Container(usual), None, false) =
+            (usual, settle, notify || http.is_some() || tcp || exec.is_some())
+        {
+            return Ok(Ready::Container { within: within.map_or(usual, |time| time.0) });
+        }
+        let has_proxy = matches!(usual, Usual::Proxy);
         let within = within.map_or(Ready::WITHIN, |time| time.0);
         match (settle, notify, http.is_some() || tcp || exec.is_some()) {
             (Some(time), false, false) => Ok(Ready::Settle(time.0)),
@@ -372,7 +358,7 @@ impl ReadyFile {
                 Ok(Ready::Proxy { must_answer: !tcp, within })
             }
             (None, false, true) => {
-                let probe = ProbeFile { http, tcp, exec, port, period, timeout, delay: None, failures: None };
+                let probe = ProbeFile { http, tcp, exec, port, period, timeout, delay: None, failures };
                 Ok(Ready::Probe { probe: probe.into_probe(ports, 100)?, within })
             }
             _ => Err("`ready` needs exactly one of settle, notify, http, tcp and exec".to_owned()),
@@ -458,7 +444,10 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "health" | "healthcheck" | "probes" | "readiness" | "readinessprobe" | "liveness"
         | "livenessprobe" => "use [ready] and [live]",
         "dependson" | "requires" | "after" | "wants" | "dependencies" => "use [needs], as in db = \"1.4\"",
-        "volumes" | "statedirectory" | "data" => "use $STATE_DIRECTORY, and [state] for snapshots",
+        "volumes" | "statedirectory" | "data" => {
+            "use $STATE_DIRECTORY, and [state] for snapshots; an image has `volumes` in [container]"
+        }
+        "dockerfile" | "containerfile" => "write image = \"Dockerfile\"",
         "restart" | "restartpolicy" => "use [heal]",
         "execstartpre" => "use `before_switch` in [hooks]",
         "migrate" | "migrations" | "release" | "releasecommand" => "use `migrate` in [hooks]",
@@ -475,7 +464,7 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
 
 /// Whether the first definitions had it. The later keys are words that variables and other tools' files have too.
 pub(super) fn is_first_key(key: &str) -> bool {
-    is_top_level_key(key) && !["name", "build", "serve", "removed", "tasks"].contains(&key)
+    is_top_level_key(key) && !["name", "build", "serve", "removed", "tasks", "container"].contains(&key)
 }
 
 /// An empty string is no valid value for most keys, so only the error's kind counts.

@@ -11,6 +11,7 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use super::ai_model::{self, Model};
 use super::boot::{self, Boot};
+use super::container::{Container, ImageSource};
 use super::mistakes::{Mistake, broken, is_name, is_outside, missing_file};
 use super::reload::ReloadBy;
 use super::types::{Definition, OpenedBy, Resources, Sandbox};
@@ -61,8 +62,8 @@ pub enum Runs {
     Program(Vec<String>),
     /// An existing systemd unit.
     Unit(String),
-    /// `image` is an archive in the tree.
-    Container { image: PathBuf, arguments: Vec<String> },
+    /// Without `own`, it has the machine's network and users, and its other commands run on the machine.
+    Container { image: ImageSource, arguments: Vec<String>, own: Option<Box<Container>> },
     /// A web server for this folder of the tree.
     Folder(PathBuf),
     /// `server` is a program and its arguments.
@@ -76,6 +77,12 @@ pub enum Privilege<'a> {
     Packages,
     Images,
     Boot,
+    /// These are for a container.
+    Privileged,
+    EngineSocket,
+    HostNamespace(&'a str),
+    Device(&'a str),
+    Gpus,
 }
 
 /// Something that a release does, in words, and the signed kinds of which a policy must allow one for it.
@@ -86,7 +93,8 @@ pub(super) struct KindKeys {
     pub(super) kind: Option<ComponentKind>,
     pub(super) run: Vec<String>,
     pub(super) unit: Option<String>,
-    pub(super) image: Option<PathBuf>,
+    pub(super) image: Option<ImageSource>,
+    pub(super) container: Option<Container>,
     pub(super) serve: Option<PathBuf>,
     pub(super) removed: Option<Removed>,
     pub(super) model: Option<Model>,
@@ -98,7 +106,8 @@ pub(super) struct KindKeys {
 impl KindKeys {
     /// The signed kind, and the two enums. Keys that exclude each other are added to `mistakes`.
     pub(super) fn choose(self, mistakes: &mut Vec<Mistake>) -> (Option<ComponentKind>, Installs, Runs) {
-        let Self { kind, run, unit, image, serve, removed, model, packages, settings, boot } = self;
+        let Self { kind, run, unit, image, container, serve, removed, model, packages, settings, boot } =
+            self;
         let implied = boot.as_ref().map(|_| ComponentKind::Kernel);
         let kind = kind.or(implied).or(model.as_ref().map(|_| ComponentKind::AiModel));
         let has_other_process = !run.is_empty() || unit.is_some() || image.is_some();
@@ -120,6 +129,7 @@ impl KindKeys {
                 "removed",
                 "a component that is removed installs and runs nothing",
             ),
+            (container.is_some() && image.is_none(), "container", "[container] needs `image`"),
             (settings.flags.is_some() && !is_settings, "flags", FLAGS_NEED_CONFIG),
             (settings.judged_by.is_some() && !is_settings, "judged_by", JUDGE_NEEDS_CONFIG),
             (model.is_some() && (run.is_empty() || image.is_some()), "model", ai_model::NEEDS_SERVER),
@@ -134,7 +144,7 @@ impl KindKeys {
         let installs = removed.map_or(installs, Installs::Removal);
         let runs = match (unit, image, model) {
             (Some(unit), ..) => Runs::Unit(unit),
-            (None, Some(image), _) => Runs::Container { image, arguments: run },
+            (None, Some(image), _) => Runs::Container { image, arguments: run, own: container.map(Box::new) },
             _ if run.is_empty() => serve.map_or(Runs::Nothing, Runs::Folder),
             (None, None, Some(model)) => Runs::Model { server: run, model: Box::new(model) },
             (None, None, None) => Runs::Program(run),
@@ -259,6 +269,14 @@ impl Runs {
         }
     }
 
+    pub(super) fn container(&self) -> Option<&Container> {
+        if let Self::Container { own, .. } = self { own.as_deref() } else { None }
+    }
+
+    pub(super) fn container_mut(&mut self) -> Option<&mut Container> {
+        if let Self::Container { own, .. } = self { own.as_deref_mut() } else { None }
+    }
+
     /// A unit that the machine has defined. There is one of it, and the agent only starts and stops it.
     pub fn existing_unit(&self) -> Option<&str> {
         if let Self::Unit(unit) = self { Some(unit) } else { None }
@@ -276,13 +294,15 @@ impl Runs {
 
     /// Whether it cannot take a socket from the agent.
     pub(super) fn opens_own_ports(&self) -> bool {
-        matches!(self, Self::Unit(_) | Self::Container { .. })
+        matches!(self, Self::Unit(_) | Self::Container { own: None, .. })
     }
 
     /// There is time to save state, and for a unit's own limit.
     pub(super) fn default_grace(&self, has_state: bool) -> Duration {
         Duration::from_secs(match self {
             Self::Unit(_) => 900,
+            // As with `docker stop`. Many ignore the signal, and one with state is down meanwhile.
+            Self::Container { own: Some(_), .. } => 10,
             _ if has_state => 90,
             Self::Model { .. } => 60,
             _ => 5,
@@ -322,11 +342,17 @@ impl Runs {
                 "unit",
                 "limits, sandbox and watchdog of an existing unit belong in that unit",
             )]),
-            Self::Container { .. } => broken(&[(
-                all.reload.by != ReloadBy::Restart,
-                "reload",
-                "a container sees new settings only after a restart",
-            )]),
+            Self::Container { own, .. } => {
+                let reload = (
+                    all.reload.by != ReloadBy::Restart,
+                    "reload",
+                    "a container sees new settings only after a restart",
+                );
+                broken(&[reload])
+                    .into_iter()
+                    .chain(own.iter().flat_map(|own| own.contradictions(all)))
+                    .collect()
+            }
             Self::Folder(_) => broken(&[(
                 all.ports.len() != 1 || !all.is_counted(),
                 "serve",
@@ -344,8 +370,10 @@ impl Runs {
                 "unit",
                 "this is not a unit's name, like \"nginx.service\"",
             )]),
-            Self::Container { image, .. } => {
-                broken(&[(is_outside(image), "image", "an image must be inside the tree")])
+            Self::Container { image, own, .. } => {
+                let outside =
+                    broken(&[(is_outside(image.path()), "image", "an image must be inside the tree")]);
+                outside.into_iter().chain(own.iter().flat_map(|own| own.bad_values())).collect()
             }
             Self::Folder(folder) => {
                 broken(&[(is_outside(folder), "serve", "the folder must be inside the tree")])
@@ -357,7 +385,14 @@ impl Runs {
 
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
         match self {
-            Self::Container { image, .. } => missing_file("image", tree, image).into_iter().collect(),
+            Self::Container { image, own, .. } => {
+                let archive = if let ImageSource::Archive(file) = image {
+                    missing_file("image", tree, file)
+                } else {
+                    None
+                };
+                archive.into_iter().chain(own.iter().flat_map(|own| own.missing_files(tree))).collect()
+            }
             Self::Folder(folder) => broken(&[(
                 !tree.join(folder).is_dir(),
                 "serve",
@@ -394,7 +429,27 @@ impl Definition {
     }
 
     pub fn privileges(&self) -> impl Iterator<Item = Privilege<'_>> {
-        self.installs.privilege().into_iter().chain(self.runs.privilege())
+        let of_container = self.container().into_iter().flat_map(Container::privileges);
+        self.installs.privilege().into_iter().chain(self.runs.privilege()).chain(of_container)
+    }
+
+    /// Set if it runs in a container of its own. Then all its commands do, and `user` is one of the image.
+    pub fn container(&self) -> Option<&Container> {
+        self.runs.container()
+    }
+
+    pub fn image(&self) -> Option<&ImageSource> {
+        if let Runs::Container { image, .. } = &self.runs { Some(image) } else { None }
+    }
+
+    /// The words of all that runs in a container of its own. They may name secrets.
+    pub(super) fn container_words(&self) -> impl Iterator<Item = &String> {
+        let mut all = Vec::new();
+        if let Runs::Container { arguments, own: Some(own), .. } = &self.runs {
+            all.extend(arguments.iter().chain(own.entrypoint.iter().flatten()).chain(&own.options));
+            all.extend(self.commands().into_iter().flat_map(|(_, words)| words));
+        }
+        all.into_iter()
     }
 
     pub(crate) fn effects(&self) -> impl Iterator<Item = Effect> {

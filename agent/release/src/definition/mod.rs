@@ -6,11 +6,13 @@
 mod ai_model;
 mod boot;
 mod building;
+mod container;
 mod file;
 mod kinds;
 mod measuring;
 mod mistakes;
 mod needs;
+mod ports;
 mod proxy;
 mod reload;
 mod rules;
@@ -27,6 +29,7 @@ pub(crate) use self::rules::check_ring_programs;
 pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, ValidationBy};
 pub use boot::{Boot, BootEntry, BootHook};
 pub use building::{Build, Dependencies, PYTHON_PACKAGES};
+pub use container::{Completes, Container, ImageSource, Source, Volume, is_dockerfile, is_known_option};
 pub use kinds::{Installs, Privilege, Removed, Runs, Settings};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use mistakes::Mistake;
@@ -51,12 +54,21 @@ impl Definition {
 
     /// Also checks that the files that it names are in `tree`.
     pub fn parse_for(text: &str, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
+        Self::read(text, tree, tree)
+    }
+
+    /// For a project, whose files may still have to be built.
+    pub fn parse_in(text: &str, project: &Path) -> Result<Self, Vec<Diagnostic>> {
+        Self::read(text, Some(project), None)
+    }
+
+    fn read(text: &str, folder: Option<&Path>, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
         let mut diagnostics = Diagnostics::new(text, file::key_hint);
         let Some(file) = diagnostics.read::<file::DefinitionFile>(&[]) else {
             return Err(diagnostics.into_errors());
         };
         let mut mistakes = Vec::new();
-        let definition = file.into_definition(&mut mistakes);
+        let definition = file.into_definition(folder, &mut mistakes);
         mistakes.extend(definition.contradictions());
         if diagnostics.has_errors() {
             // These may only follow from the entries that were left out.
@@ -87,6 +99,16 @@ impl DefinitionSource {
         let definition = Definition::parse_for(&text, Some(tree)).map_err(|mistakes| {
             unusable(path, mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
         })?;
+        if let Some(ImageSource::Named(name)) = definition.image()
+            && (Definition::parse(&text).as_ref() != Ok(&definition)
+                || !tree.join(crate::image::FOLDER).is_dir())
+        {
+            return Err(Problem::bad_input(
+                format!("cannot use the definition {}", path.display()),
+                format!("the tree has no image archive {name}"),
+                "correct `image`; if it is an image's name or a Dockerfile, use `swell deploy`",
+            ));
+        }
         Ok(Self { path: path.to_owned(), text, definition })
     }
 }

@@ -30,6 +30,20 @@ pub enum Protocol {
     Http,
     /// Anything, unread.
     Tcp,
+    /// Whichever a connection begins with.
+    Auto,
+}
+
+impl Protocol {
+    /// For a container's port. Programs that are known to speak no HTTP are spared the look at each connection.
+    pub fn usual_on(port: u16) -> Self {
+        match port {
+            80 | 3000 | 5000 | 8000 | 8080 => Self::Http,
+            22 | 25 | 53 | 443 | 587 | 1433 | 1883 | 3306 | 5432 | 5672 | 6379 | 8443 | 9092 | 11211
+            | 27017 => Self::Tcp,
+            _ => Self::Auto,
+        }
+    }
 }
 
 impl Definition {
@@ -40,7 +54,7 @@ impl Definition {
 
     /// Whether a proxy counts its requests.
     pub fn is_counted(&self) -> bool {
-        self.runs.has_proxy() || self.proxied.values().any(|passing| passing.protocol == Protocol::Http)
+        self.runs.has_proxy() || self.proxied.values().any(|passing| passing.protocol != Protocol::Tcp)
     }
 
     pub(super) fn proxy_contradictions(&self) -> Vec<Mistake> {
@@ -57,7 +71,7 @@ impl Definition {
                 "a program behind the proxy inherits no socket: give each port opened_by = \"proxy\" or \"program\"",
             ),
             (
-                self.environment.contains_key(PORT_VARIABLE),
+                self.environment.contains_key(PORT_VARIABLE) && self.container().is_none(),
                 "environment.PORT",
                 "the proxy sets PORT: take it out, and write the public port in [ports]",
             ),

@@ -156,6 +156,10 @@ impl Definition {
                 || FOLDER_VARIABLES.iter().chain(&RUNNER_VARIABLES).any(|own| own == name);
             let why = match () {
                 () if is_reserved => Some(format!("{name} is set by the agent")),
+                // Elasticsearch's image reads `discovery.type`.
+                () if self.container().is_some() && is_name(name.trim_start_matches('.'), "_-.:/") => {
+                    self.bad_word(value)
+                }
                 () if !is_name(name, "_") || name.starts_with(char::is_numeric) => {
                     Some(format!("{name:?} is not a variable's name"))
                 }
@@ -170,7 +174,8 @@ impl Definition {
             found.extend(why.map(|why| (format!("environment.{name}"), why)));
         }
         for (key, words) in self.commands() {
-            let why = bad_command(words).or_else(|| words.iter().find_map(|word| self.bad_word(word)));
+            let of_machine = bad_command(words).filter(|_| self.container().is_none() || words.is_empty());
+            let why = of_machine.or_else(|| words.iter().find_map(|word| self.bad_word(word)));
             found.extend(why.map(|why| (key, why)));
         }
         found
@@ -193,8 +198,11 @@ impl Definition {
         let named: Vec<String> = ports
             .chain(self.config.iter().map(|name| variable_name("SWELL_CONFIG", name.as_str())))
             .collect();
-        let known: Vec<&str> =
+        let mut known: Vec<&str> =
             named.iter().map(String::as_str).chain(fixed).chain(FOLDER_VARIABLES).collect();
+        if self.container().is_some() {
+            known.retain(|name| !FOLDER_VARIABLES.contains(name) && *name != "SWELL_SLOT");
+        }
         if let Some(name) = word.strip_prefix('$').filter(|name| known.contains(name)) {
             return Some(format!("no shell reads this: write ${{{name}}}"));
         }
@@ -211,7 +219,7 @@ impl Definition {
         }
     }
 
-    /// All that run on the machine itself, by key.
+    /// All but a container's own command, by key.
     pub(crate) fn commands(&self) -> Vec<(String, &[String])> {
         let mut all: Vec<_> = self
             .hooks
@@ -240,7 +248,7 @@ impl Definition {
     }
 
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
-        let commands = self.commands().into_iter();
+        let commands = self.commands().into_iter().filter(|_| self.container().is_none());
         let programs =
             commands.filter_map(|(key, words)| Some((key, check_program(tree, words.first()?).err()?)));
         [self.installs.missing_files(tree), programs.collect(), self.runs.missing_files(tree)].concat()

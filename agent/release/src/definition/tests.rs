@@ -224,7 +224,10 @@ fn keys_choose_what_is_installed_and_what_is_run() {
     assert_eq!(kinds("packages = ['a.deb']\nunit = 'a'"), (packages(), Runs::Unit("a.service".into())));
     assert_eq!(
         kinds("packages = ['a.deb']\nimage = 'a.tar'\nrun = 's'"),
-        (packages(), Runs::Container { image: "a.tar".into(), arguments: words() })
+        (
+            packages(),
+            Runs::Container { image: ImageSource::Archive("a.tar".into()), arguments: words(), own: None }
+        )
     );
 }
 

@@ -11,7 +11,7 @@ use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
-use super::{Build, Installs, MetricsEndpoint, Passing, Reload, Runs, Scaling};
+use super::{Build, Container, Installs, MetricsEndpoint, Passing, Reload, Runs, Scaling};
 use crate::placeholders::secret_names;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -72,10 +72,11 @@ impl Definition {
         if let Ready::Probe { probe, .. } = &self.ready { Some(probe) } else { self.live.as_ref() }
     }
 
-    /// Includes those that its variables name.
+    /// Includes those that its variables name, and the commands of a container.
     pub fn all_secrets(&self) -> BTreeSet<&str> {
         let in_variables = self.environment.values().flat_map(|value| secret_names(value));
-        self.secrets.iter().map(String::as_str).chain(in_variables).collect()
+        let of_container = self.container_words().flat_map(|word| secret_names(word));
+        self.secrets.iter().map(String::as_str).chain(in_variables).chain(of_container).collect()
     }
 
     /// Time between SIGTERM and SIGKILL.
@@ -91,6 +92,7 @@ impl Definition {
             || !self.proxied.is_empty()
             || !self.tasks.is_empty()
             || self.migrates()
+            || self.container().is_some()
             || self.is_removal();
         if is_newer { AgentVersion::DEPLOY } else { AgentVersion::EXTENSIBLE }
     }
@@ -100,7 +102,7 @@ impl Definition {
     }
 
     pub fn has_own_user(&self) -> bool {
-        self.user.as_ref().is_some_and(|user| user.starts_with(OWN_USER_PREFIX))
+        self.container().is_none() && self.user.as_ref().is_some_and(|user| user.starts_with(OWN_USER_PREFIX))
     }
 
     /// Includes the components whose files it reads.
@@ -116,6 +118,7 @@ impl Definition {
     /// Several could not share a unit, or a port that the program opens.
     pub fn is_single(&self) -> bool {
         self.runs.existing_unit().is_some()
+            || self.container().is_some_and(Container::is_single)
             || self.ports.iter().any(|port| port.opened_by == OpenedBy::Program)
     }
 
@@ -135,6 +138,7 @@ impl Definition {
             && self.ports.iter().all(|port| port.opened_by == OpenedBy::Agent)
             && (self.state.is_none() || self.hooks.commands.contains_key(&Hook::Backup))
             && !self.restores_state()
+            && !self.container().is_some_and(Container::shares_with_itself)
             && !self.installs.is_machine_wide();
         self.switch.unwrap_or(if can_overlap { SwitchMode::Overlap } else { SwitchMode::InTurn })
     }
@@ -208,6 +212,10 @@ pub enum Ready {
         must_answer: bool,
         within: Duration,
     },
+    /// Its container runs, or has completed if it must.
+    Container {
+        within: Duration,
+    },
 }
 
 impl Ready {
@@ -217,7 +225,10 @@ impl Ready {
     pub fn within(&self) -> Duration {
         match self {
             Self::Settle(_) => Self::WITHIN,
-            Self::Notify { within } | Self::Probe { within, .. } | Self::Proxy { within, .. } => *within,
+            Self::Notify { within }
+            | Self::Probe { within, .. }
+            | Self::Proxy { within, .. }
+            | Self::Container { within } => *within,
         }
     }
 }

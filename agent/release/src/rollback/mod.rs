@@ -124,6 +124,10 @@ impl Rollback<'_> {
             census: pinned.id,
             // They were cleaned up with the old rollout.
             deltas: Vec::new(),
+            builds: old.builds.clone().map(|mut builds| {
+                builds.others.iter_mut().for_each(|build| build.deltas.clear());
+                builds
+            }),
             plan: within(&policy.limits.clone().unwrap_or_default(), old, plan, members),
             expires: self.expires,
             note: format!("{NOTE}{}", old.order.sequence),

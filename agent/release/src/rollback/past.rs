@@ -74,8 +74,11 @@ impl PastRelease {
     /// Whether both put the same thing on their machines.
     pub fn is_same_as(&self, other: &Manifest) -> bool {
         let own = &self.manifest;
-        (&own.component, &own.version, own.tree, &own.definition)
-            == (&other.component, &other.version, other.tree, &other.definition)
+        let files = |one: &Manifest| -> Vec<_> {
+            one.all_builds().into_iter().map(|build| (build.platform, build.tree)).collect()
+        };
+        (&own.component, &own.version, files(own), &own.definition)
+            == (&other.component, &other.version, files(other), &other.definition)
     }
 
     /// Whether `other` is the same thing again, for all of its machines or some of them.

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::monitor::ProbeTarget;
 use super::note::{non_blank_lines, note, shorten};
 use crate::service::runner::Program;
-use crate::service::{OneShotCommand, connect_address, sandbox};
+use crate::service::{OneShotCommand, connect_address, image, sandbox};
 
 /// Trailing output bytes kept to find the last lines.
 const TAIL_MAX: usize = 1_024;
@@ -106,18 +106,22 @@ fn shown_lines(tail: &[u8]) -> Vec<String> {
 /// Also returns its standard output and error.
 fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, [Receiver; 2])> {
     let mut program = Program { command: argv.to_vec(), ..subject.program.clone() };
-    if let Some(name) = program.command.first_mut().filter(|name| name.contains('/')) {
+    if let Some(name) =
+        program.command.first_mut().filter(|name| name.contains('/') && subject.program.container.is_none())
+    {
         *name = program.slot.join(&name).display().to_string();
         // Report a missing program here: the shim's message is longer.
         std::fs::metadata(name)?;
     }
-    if let Some(address) = subject.addresses.first().copied().map(connect_address) {
+    if let Some(address) =
+        subject.addresses.first().copied().map(connect_address).filter(|_| program.container.is_none())
+    {
         program.environment.insert("SWELL_PORT".to_owned(), address.port().to_string());
         program.environment.insert("SWELL_ADDRESS".to_owned(), address.to_string());
     }
     let ((output, output_writer), (errors, error_writer)) = (io::pipe()?, io::pipe()?);
-    let mut command =
-        sandbox::keeper_command(&subject.shim, &program, &subject.directory).map_err(io::Error::other)?;
+    let mut command = sandbox::keeper_command(&subject.shim, &image::on_machine(program), &subject.directory)
+        .map_err(io::Error::other)?;
     command.stdout(output_writer).stderr(error_writer);
     let receiver = |reader| Receiver::from_owned_fd(OwnedFd::from(reader));
     let pipes = [receiver(output)?, receiver(errors)?];

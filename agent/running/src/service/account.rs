@@ -65,7 +65,9 @@ impl RunAs {
     /// `None` for the agent's own user and privileges.
     pub fn of(definition: &Definition) -> Option<Self> {
         let Definition { user, group, no_new_privileges, .. } = definition;
-        (user.is_some() || group.is_some() || *no_new_privileges == Some(true)).then(|| Self {
+        let is_named = user.is_some() || group.is_some() || *no_new_privileges == Some(true);
+        // The user of a container of its own is one of its image.
+        (is_named && definition.container().is_none()).then(|| Self {
             user: user.clone(),
             group: group.clone(),
             no_new_privileges: no_new_privileges.unwrap_or(user.is_some()),

@@ -10,8 +10,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 const TABLE_MAX: u64 = 4 * 1024 * 1024;
 /// Limits the search over all processes.
 const DESCRIPTORS_MAX: usize = 200_000;
-/// The state of a listening socket in the table.
+/// States in the table.
 const LISTEN: &str = "0A";
+const ESTABLISHED: &str = "01";
 
 /// Names the process that listens on this port; "another process" if unknown, as when another user owns it.
 pub(super) fn describe_owner(address: SocketAddr) -> String {
@@ -51,22 +52,44 @@ pub fn ports_below(ancestor: Pid) -> Vec<SocketAddr> {
     listeners().filter_map(|(at, target)| open.contains(&target).then_some(at)).collect()
 }
 
-/// The sockets that listen: their address, and what a descriptor of them links to.
-fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
-    ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(move |table| {
-        let mut text = Vec::new();
-        let read = fs::File::open(table).and_then(|file| file.take(TABLE_MAX).read_to_end(&mut text));
-        let text = read.map(|_| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default();
-        text.lines().filter_map(parse_listener).collect::<Vec<_>>()
-    })
+/// A TCP socket in a table of the kernel.
+pub(super) struct Listed {
+    pub(super) address: SocketAddr,
+    pub(super) listens: bool,
+    pub(super) is_connected: bool,
+    /// What a descriptor of it links to.
+    link: String,
 }
 
-/// Parses a table line; `None` unless that socket listens.
-fn parse_listener(line: &str) -> Option<(SocketAddr, String)> {
+/// Those of the network that a process is in. `None` if that cannot be seen.
+pub(super) fn sockets_of(pid: Pid) -> Option<Vec<Listed>> {
+    let folder = format!("/proc/{}/net", pid.as_raw_nonzero());
+    fs::metadata(format!("{folder}/tcp")).is_ok().then(|| sockets_in(&folder))
+}
+
+fn sockets_in(folder: &str) -> Vec<Listed> {
+    let read = |table| {
+        let mut text = Vec::new();
+        let _ = fs::File::open(format!("{folder}/{table}"))
+            .and_then(|file| file.take(TABLE_MAX).read_to_end(&mut text));
+        String::from_utf8_lossy(&text).lines().filter_map(parse_line).collect::<Vec<_>>()
+    };
+    ["tcp", "tcp6"].into_iter().flat_map(read).collect()
+}
+
+fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
+    sockets_in("/proc/net").into_iter().filter(|one| one.listens).map(|one| (one.address, one.link))
+}
+
+fn parse_line(line: &str) -> Option<Listed> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-    let (ip, port) = fields.get(1).filter(|_| fields.get(3) == Some(&LISTEN))?.split_once(':')?;
-    let address = SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?);
-    Some((address, format!("socket:[{}]", fields.get(9)?)))
+    let ((ip, port), state) = (fields.get(1)?.split_once(':')?, *fields.get(3)?);
+    Some(Listed {
+        address: SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?),
+        listens: state == LISTEN,
+        is_connected: state == ESTABLISHED,
+        link: format!("socket:[{}]", fields.get(9)?),
+    })
 }
 
 /// An address as the tables hold it: words of 32 bits, each in the machine's own byte order.

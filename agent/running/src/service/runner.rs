@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::image::Setup;
 use super::{Account, ServiceError};
 pub use groundswell_api::components::{InstanceState, RunnerKind};
 
@@ -52,6 +53,9 @@ pub struct Program {
     /// It alone gets SIGTERM, and passes that on to its server when the requests are answered.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_proxy: bool,
+    /// It runs in a container of its own. A runner starts what [`super::image::on_machine`] makes of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<Box<Setup>>,
     /// Why the machine or the fleet's policy does not let it start.
     #[serde(skip)]
     pub forbidden: Option<String>,
@@ -59,6 +63,11 @@ pub struct Program {
 
 impl Program {
     pub(super) fn check_permitted(&self) -> Result<(), ServiceError> {
+        if self.container.is_some() {
+            return Err(ServiceError::Settings {
+                what: "BUG: a container's command was to run on the machine".to_owned(),
+            });
+        }
         self.forbidden.clone().map_or(Ok(()), |what| Err(ServiceError::Account { what }))
     }
 }

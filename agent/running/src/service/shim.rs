@@ -27,6 +27,7 @@ pub(super) const KEEP_FLAG: &str = "--keep";
 pub(super) const WATCH_FLAG: &str = "--watch";
 pub(super) const INSTALL_FLAG: &str = "--install";
 pub(super) const CONTAINER_FLAG: &str = "--container";
+pub(super) const INSIDE_FLAG: &str = "--inside";
 pub(super) const CLEANUP_FLAG: &str = "--remove-containers";
 /// Passes the records directory to the keeper; hidden from the service.
 pub(super) const RECORDS_VARIABLE: &str = "SWELL_PROCESS_RECORDS";
@@ -58,7 +59,7 @@ pub(super) fn own_path() -> String {
 /// `--`, the program and its arguments. Returns only on failure; the caller prints the error and exits with 127.
 pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let mut words = args.into_iter().peekable();
-    let flags = [KEEP_FLAG, WATCH_FLAG, INSTALL_FLAG, CONTAINER_FLAG, CLEANUP_FLAG];
+    let flags = [KEEP_FLAG, WATCH_FLAG, INSTALL_FLAG, CONTAINER_FLAG, INSIDE_FLAG, CLEANUP_FLAG];
     let flag = flags.into_iter().find(|flag| words.next_if(|word| word == flag).is_some());
     let argv: Vec<OsString> = words.skip_while(|word| word == "--").collect();
     let Some((program, arguments)) = argv.split_first() else {
@@ -69,6 +70,7 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
         Some(WATCH_FLAG) => block_on(watcher::run(&argv)),
         Some(INSTALL_FLAG) => Ok(install(&argv)),
         Some(CONTAINER_FLAG) => block_on(image::run_container(&argv)),
+        Some(INSIDE_FLAG) => block_on(image::run_inside(&argv)),
         Some(CLEANUP_FLAG) => block_on(image::clean_up(&argv)).map(|()| 0),
         _ => become_service(program, arguments).map(|never| match never {}),
     };

@@ -29,10 +29,23 @@ pub async fn output(command: &mut Command, limit: Duration) -> Result<String, St
     run(command.stdout(Stdio::piped()), limit).await
 }
 
+/// Like [`output`], for a command that reads `input`.
+pub(crate) async fn output_for(
+    command: &mut Command,
+    input: Stdio,
+    limit: Duration,
+) -> Result<String, String> {
+    finish(command.stdin(input).stdout(Stdio::piped()), limit).await
+}
+
 /// Like [`output`], but standard output goes where the caller sent it.
 pub async fn run(command: &mut Command, limit: Duration) -> Result<String, String> {
+    finish(command.stdin(Stdio::null()), limit).await
+}
+
+async fn finish(command: &mut Command, limit: Duration) -> Result<String, String> {
     let name = Path::new(command.as_std().get_program()).display().to_string();
-    command.stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.stderr(Stdio::piped()).kill_on_drop(true);
     let output = tokio::time::timeout(limit, async { command.spawn()?.wait_with_output().await })
         .await
         .map_err(|_| format!("{name} did not end within {limit:?}"))?

@@ -141,6 +141,12 @@ pub(super) async fn run(words: &[OsString]) -> io::Result<u8> {
             let _ = kill_process(main, Signal::TERM);
         }
     }
+    if was_late {
+        super::image::remove_after_kill(
+            &words.iter().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>(),
+        )
+        .await;
+    }
     let give_up = Deadline::after(OUTPUT_WAIT);
     while !copying.is_finished() && !give_up.has_passed() {
         tokio::time::sleep(LOOK_EVERY).await;

@@ -52,6 +52,11 @@ impl<O: Outbox> Installer<'_, O> {
             mark!(SkipsOlder);
             return self.skip(SkipReason::Newer, "what runs here is not older");
         }
+        if let Some(builds) = manifest.builds.as_ref().filter(|builds| builds.first != self.node.platform) {
+            let all: Vec<&str> = builds.platforms().map(String::as_str).collect();
+            let why = format!("it has no build for {}, only for {}", self.node.platform, all.join(", "));
+            return self.retry_staging_later(&DriverError::Refused(why));
+        }
         let slots: Vec<Digest> = component.slots().map(|slot| slot.tree).collect();
         // The deltas of other audiences are not with this release's holders.
         let earlier: Vec<&Manifest> =
@@ -217,6 +222,7 @@ impl Node {
 
     /// Members whose votes show that they hold the tree; with a drawn jury, the linked peers. An audience's members may
     /// all be out of reach, so after a failure the linked peers follow them: the publisher may be among those.
+    /// With several builds they follow at once, since a vote does not say which one its author has.
     pub(in crate::node) fn holders(&self, rollout: &Rollout) -> Vec<NodeId> {
         if rollout.has_drawn_jury() {
             return self.links.iter().take(HOLDERS_MAX).copied().collect();
@@ -232,7 +238,8 @@ impl Node {
             .filter(|node| *node != self.me)
             .take(HOLDERS_MAX)
             .collect();
-        if rollout.install.retries > 0 && !rollout.manifest.select.is_everybody() {
+        let has_failed = rollout.install.retries > 0 && !rollout.manifest.select.is_everybody();
+        if has_failed || !rollout.manifest.other_builds().is_empty() {
             let others: Vec<NodeId> =
                 self.links.iter().filter(|peer| !holders.contains(peer)).copied().collect();
             holders.extend(others);

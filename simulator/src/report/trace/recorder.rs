@@ -312,6 +312,7 @@ impl Recording {
             Input::Checked { .. } => "the result of a check".to_owned(),
             Input::Migrated { outcome, .. } => ended("a migration has ended", outcome),
             Input::TakesAll => "it takes any component".to_owned(),
+            Input::Platform(name) => format!("its platform is {name}"),
             Input::Wake => "its timer fires".to_owned(),
             Input::WallClock(_) => "a wall clock reading".to_owned(),
             Input::Leaving => "its agent ends".to_owned(),

@@ -219,10 +219,11 @@ impl Run<'_> {
             ));
         };
         let tree = (rollout.ending == Some(Ending::Done)).then_some(manifest.tree);
-        if let Some(tree) = tree
-            && !self.save_files(tree, &self.sources(rollout, silent))?
-        {
-            return Ok(None);
+        let other_trees: Vec<Digest> = manifest.trees().skip(1).filter(|_| tree.is_some()).collect();
+        for tree in tree.iter().chain(&other_trees) {
+            if !self.save_files(*tree, &self.sources(rollout, silent))? {
+                return Ok(None);
+            }
         }
         let RolloutStatus { rollout, component, version, order, .. } = rollout.clone();
         Ok(Some(SavedRelease {
@@ -233,6 +234,7 @@ impl Run<'_> {
             census: census.version,
             facts: self.folder.add([&encoded[..]])?[0],
             tree,
+            other_trees,
         }))
     }
 

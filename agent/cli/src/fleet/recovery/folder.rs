@@ -66,6 +66,9 @@ pub(super) struct SavedRelease {
     pub(super) facts: Digest,
     /// `None` for one that was stopped.
     pub(super) tree: Option<Digest>,
+    /// Its builds for further platforms.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) other_trees: Vec<Digest>,
 }
 
 impl BackupFolder {
@@ -194,9 +197,11 @@ impl BackupFolder {
 
     /// Its index and its chunks.
     pub(super) fn files_of(&self, release: &SavedRelease) -> Result<Vec<Digest>, Problem> {
-        release
-            .tree
-            .map_or(Ok(Vec::new()), |tree| Ok(self.chunks(&tree)?.into_keys().chain([tree]).collect()))
+        let mut all = BTreeSet::new();
+        for tree in release.tree.iter().chain(&release.other_trees) {
+            all.extend(self.chunks(tree)?.into_keys().chain([*tree]));
+        }
+        Ok(all.into_iter().collect())
     }
 
     pub(super) fn state(&self) -> Vec<FoundCopy> {

@@ -80,7 +80,11 @@ impl Driver for Proxy {
     /// The proxy starts the program, and gives it ports of its own.
     async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
         let (definition, variables) = (&version.definition, version.service_variables());
-        let plain = definition.environment.iter().filter(|(name, _)| program.environment.contains_key(*name));
+        let is_container = definition.container().is_some();
+        let plain = definition
+            .environment
+            .iter()
+            .filter(|(name, _)| program.environment.contains_key(*name) && !is_container);
         let expanded = plain.map(|(name, value)| (name.clone(), expand(value, &variables)));
         let ports = definition.ports.iter().filter(|port| port.opened_by == OpenedBy::Agent);
         let answers =
@@ -93,7 +97,8 @@ impl Driver for Proxy {
             ready_path: definition.ready_path().map(str::to_owned),
             answers: answers.filter(|_| definition.runs.has_proxy()).cloned(),
             // The program needs some of the grace too.
-            finish_within: program.grace.mul_f64(0.9),
+            finish_within: if is_container { definition.grace() } else { program.grace.mul_f64(0.9) },
+            is_container,
             passing: definition.proxied.clone(),
             must_answer: matches!(definition.ready, Ready::Proxy { must_answer: true, .. }),
         };

@@ -99,9 +99,12 @@ async fn open_secrets(
         let key = keyring.key(&envelope).await;
         let key = key.map_err(|why| WorkError::Blocked(format!("the secret {name} {why}")))?;
         let value = secrets::open(&envelope, &key).ok_or_else(damaged)?;
-        mask::learn(&value);
+        let about = secrets::about(file).map_err(|_| damaged())?;
+        if !about.is_unmasked {
+            mask::learn(&value);
+        }
         values.insert(name.to_owned(), value);
-        abouts.insert(name.to_owned(), secrets::about(file).map_err(|_| damaged())?);
+        abouts.insert(name.to_owned(), about);
     }
     Ok((values, abouts))
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use groundswell_api::messages::FetchMethod;
+use groundswell_components::admission::load_image;
 use groundswell_network::transfer::Transfer;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -86,8 +87,12 @@ impl Agent {
         let (stager, admitted) = (self.stager(self.node.lane_of(work.rollout)), self.admit(&work));
         let bandwidth = self.fetcher.bandwidth.speed(self.caps, &self.schedule);
         let (feedback, choices) = (self.feedback.clone(), self.choices.clone());
+        let manifest =
+            self.node.manifests_of(&work.component).find(|(id, _)| *id == work.rollout && !self.is_drill);
+        let (manifest, data) = (manifest.map(|(_, manifest)| manifest.clone()), self.config.data.clone());
         tokio::spawn(async move {
-            let outcome = match work.recipe {
+            let slots = Arc::clone(&stager.slots);
+            let mut outcome = match work.recipe {
                 _ if admitted.is_err() => admitted,
                 Recipe::Present => stager.restore(work.clone()).await,
                 Recipe::Deltas { .. } => stager.apply_or_fetch(&work, bandwidth, &choices).await,
@@ -96,6 +101,12 @@ impl Agent {
                     stager.build(&work, Arc::default()).await
                 }
             };
+            let staged = slots.component(work.component.as_str()).map(|own| own.slots()).unwrap_or_default();
+            if let (Ok(()), Some(manifest), Some(slot)) =
+                (&outcome, manifest, staged.iter().find(|slot| slot.tree == work.tree))
+            {
+                outcome = load_image(&manifest, &slot.path, &data).await.map_err(DriverError::Refused);
+            }
             if let Err(error) = &outcome {
                 tracing::warn!(
                     rollout = work.rollout.0.short(),

@@ -18,7 +18,8 @@ use groundswell_protocol::trust::names::ComponentName;
 #[derive(Clone, Debug)]
 struct ReleaseBlobs {
     component: ComponentName,
-    tree: Digest,
+    /// Of all builds.
+    trees: Vec<Digest>,
     deltas: Vec<Digest>,
     learnt: Instant,
 }
@@ -51,8 +52,13 @@ impl Releases {
         let Ok((_, Statement::Manifest(manifest))) = Fact::read_body(&signed.body, None) else { return None };
         let named = ReleaseBlobs {
             component: manifest.component.clone(),
-            tree: manifest.tree,
-            deltas: manifest.deltas.iter().map(|delta| delta.blob).collect(),
+            trees: manifest.trees().collect(),
+            deltas: manifest
+                .all_builds()
+                .iter()
+                .flat_map(|one| &one.deltas)
+                .map(|delta| delta.blob)
+                .collect(),
             learnt: Instant::now(),
         };
         self.0.insert(RolloutId(body_id(&signed.body)), named);
@@ -79,28 +85,27 @@ impl Releases {
                 continue;
             };
             if !is_obsolete(rollout) {
-                live.extend(named.deltas.iter().chain([&named.tree]).copied());
+                live.extend(named.deltas.iter().chain(&named.trees).copied());
             }
             if !is_obsolete(rollout) && !is_idle(rollout) {
-                needs.wanted_trees.insert(named.tree);
+                needs.wanted_trees.extend(&named.trees);
             }
             // A rollout that completed elsewhere but failed here may be retried.
             let is_settled = is_idle(rollout) && rollout.my_stage != Stage::Failed;
             // A done release is kept only while it is the newest for some audience, whose machines may all be off.
             let is_done = rollout.ending == Some(Ending::Done);
             if is_done || !(is_obsolete(rollout) || rollout.ending.is_some() && is_settled) {
-                needs.slots.entry(named.component.clone()).and_modify(|trees| trees.push(named.tree));
+                needs.slots.entry(named.component.clone()).and_modify(|trees| trees.extend(&named.trees));
             }
         }
         for (id, named) in &self.0 {
             if tracked.get(id).is_none_or(|rollout| is_obsolete(rollout)) {
-                for blob in named.deltas.iter().chain([&named.tree]).filter(|blob| !live.contains(*blob)) {
+                for blob in named.deltas.iter().chain(&named.trees).filter(|blob| !live.contains(*blob)) {
                     let learnt = needs.obsolete_blobs.entry(*blob).or_insert(named.learnt);
                     *learnt = named.learnt.max(*learnt);
                 }
-                if !live.contains(&named.tree) {
-                    needs.obsolete_trees.insert(named.tree, named.learnt);
-                }
+                let trees = named.trees.iter().filter(|tree| !live.contains(*tree));
+                needs.obsolete_trees.extend(trees.map(|tree| (*tree, named.learnt)));
             }
         }
         self.0.retain(|id, _| tracked.contains_key(id));

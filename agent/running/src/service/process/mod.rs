@@ -200,6 +200,7 @@ impl Runner for ProcessRunner {
         timeout: Duration,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<(), CommandFailure>> {
+        let program = super::image::on_machine(program);
         Box::pin(async move {
             let process = self
                 .launcher

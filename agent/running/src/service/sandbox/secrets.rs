@@ -81,6 +81,10 @@ pub(crate) fn fill_in(
     variables: &BTreeMap<String, String>,
     secrets: &BTreeMap<String, PathBuf>,
 ) -> io::Result<BTreeMap<String, String>> {
+    variables.iter().map(|(name, text)| Ok((name.clone(), fill_in_text(text, secrets)?))).collect()
+}
+
+pub(crate) fn fill_in_text(text: &str, secrets: &BTreeMap<String, PathBuf>) -> io::Result<String> {
     let fill = |part| match part {
         Part::Secret(name) => {
             let text =
@@ -95,10 +99,7 @@ pub(crate) fn fill_in(
             Err(io::Error::other(format!("only files of settings can use {name}")))
         }
     };
-    variables
-        .iter()
-        .map(|(name, text)| Ok((name.clone(), parts(text).into_iter().map(fill).collect::<io::Result<_>>()?)))
-        .collect()
+    parts(text).into_iter().map(fill).collect()
 }
 
 pub(super) fn open(name: &str, path: &Path) -> io::Result<File> {
@@ -145,13 +146,18 @@ fn name_prefix() -> String {
 }
 
 /// A word for this process, by which [`is_alive`] tells whether the things named after it are abandoned.
-pub(crate) fn own_identity() -> io::Result<String> {
+fn own_identity() -> io::Result<String> {
     identity(getpid()).ok_or_else(|| io::Error::other("/proc shows no entry of this process"))
 }
 
 pub(crate) fn is_alive(owner: &str) -> bool {
     let pid = owner.split_once('.').and_then(|(pid, _)| pid.parse().ok()).filter(|pid| *pid > 0);
     pid.and_then(Pid::from_raw).and_then(identity).is_some_and(|now| now == owner)
+}
+
+/// Orders the identities of one boot by their age.
+pub(crate) fn started_ticks(owner: &str) -> Option<u64> {
+    u64::from_str_radix(owner.split('.').nth(1)?, 16).ok()
 }
 
 pub(crate) fn identity(pid: Pid) -> Option<String> {

@@ -110,10 +110,8 @@ impl SystemdRunner {
         let mut text =
             program::prepare(names, unit, &format!("{} {}", names.component, program.version), program)?;
         text.command("ExecStart", &self.helper.in_order(sockets, program::command(program)?).await?);
-        if let Some(cleanup) = super::image::cleanup_command(program) {
-            // A container may live outside the unit's control group, and gets its signal from the main process.
-            text.set("KillMode", "mixed").command("ExecStopPost", &cleanup);
-        } else if program.is_proxy {
+        if program.is_proxy || super::image::cleanup_command(program).is_some() {
+            // The main process passes the signal on.
             text.set("KillMode", "mixed");
         }
         match program.notify_within {
@@ -199,6 +197,7 @@ impl Runner for SystemdRunner {
         timeout: Duration,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<(), CommandFailure>> {
+        let program = super::image::on_machine(program);
         Box::pin(async move { hook::run(&self.units, name, &program, timeout, &stop).await })
     }
 }

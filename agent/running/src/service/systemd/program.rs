@@ -13,7 +13,7 @@ use super::syntax::{UnitText, environment_file, path_text, quote};
 use super::units::{private_folder, write_error, write_file};
 use crate::service::runner::Program;
 use crate::service::sandbox::secrets;
-use crate::service::{Account, ServiceError, base_environment};
+use crate::service::{Account, ServiceError, base_environment, image};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -32,7 +32,16 @@ pub(super) fn prepare(
     all.extend(filled.map_err(|error| ServiceError::Machine { what: error.to_string() })?);
     write_file(&variables, &environment_file(&all)?)?;
     let mut text = UnitText::new(description);
-    text.set("After", "network.target").section("Service");
+    text.set("After", "network.target");
+    let cleanup = image::cleanup_command(program);
+    if cleanup.is_some() {
+        text.set("After", image::ENGINE_UNITS);
+    }
+    text.section("Service");
+    if let Some(cleanup) = cleanup {
+        // A container may live outside the unit's control group.
+        text.command("ExecStopPost", &cleanup);
+    }
     text.set("Slice", names.slice()).set("SyslogIdentifier", names.syslog_identifier());
     text.set("StandardOutput", "journal").set("StandardError", "inherit").set("IgnoreSIGPIPE", false);
     text.set("WorkingDirectory", path_text(&program.slot)?).set("EnvironmentFile", variables.display());

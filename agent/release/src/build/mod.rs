@@ -3,6 +3,8 @@
 //! The new tree is scanned once, split into chunks, and diffed against each given earlier version. The result is
 //! unsigned; [`super::sign`] adds signatures.
 
+mod earlier;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,25 +21,23 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::audience::Labelled;
+use groundswell_protocol::trust::builds::{Build, Builds};
 use groundswell_protocol::trust::left_out::LeftOut;
-use groundswell_protocol::trust::manifest::{
-    ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement, Select,
-};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
+use self::earlier::{open_earlier, open_releases, write_deltas};
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
 use crate::definition::{Definition, DefinitionSource, check_ring_programs};
-use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
 use crate::files::ProgressTree;
 use crate::plan_file::rules;
 use crate::problem::Problem;
-use crate::release_set::ReleaseSet;
 use crate::restores::next_sequence;
 use crate::tree_files::{Directory, Privilege};
 use crate::{contents, limits, size};
@@ -51,10 +51,16 @@ pub struct BuildRequest<'a> {
     pub version: String,
     /// The new files.
     pub tree: &'a Path,
+    /// The platform of `tree`; empty if that is for all.
+    pub platform: &'a str,
+    /// The files for further platforms.
+    pub other_trees: &'a [PlatformTree],
     /// Also becomes the tree's `component.toml`, so that another definition is another tree.
     pub definition: Option<&'a DefinitionSource>,
     /// Earlier versions, each a release directory or a plain tree.
     pub from: &'a [PathBuf],
+    /// Earlier trees, each for one platform alone.
+    pub from_by_platform: &'a [PlatformTree],
     /// Position in the component's release order. Defaults to the highest known sequence plus one.
     pub sequence: Option<u64>,
     /// The component's highest sequence known from another source, such as an agent.
@@ -76,6 +82,14 @@ pub struct BuildRequest<'a> {
     pub delta_time: Duration,
     /// The release directory to create.
     pub out: &'a Path,
+}
+
+/// A folder of files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlatformTree {
+    /// Empty if it is for all.
+    pub platform: String,
+    pub path: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,19 +137,12 @@ pub struct BuiltDelta {
 #[derive(Clone, Debug)]
 pub struct BuiltRelease {
     pub release: ReleaseDirectory,
-    /// In the order of [`BuildRequest::from`].
+    /// For each build, in the order of [`BuildRequest::from`].
     pub deltas: Vec<BuiltDelta>,
     /// Number of distinct chunks.
     pub chunks: usize,
     /// Number of files and directories that are not world-readable.
     pub private: usize,
-}
-
-struct EarlierVersion {
-    path: PathBuf,
-    tree: Tree,
-    /// None for a plain directory.
-    release: Option<ReleaseDirectory>,
 }
 
 type ProgressFn<'a> = &'a dyn Fn(BuildProgress);
@@ -170,35 +177,19 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let definition = request.definition.map(|source| &source.definition);
     limits::check_contents(policy, definition, &request.plan, "cannot build the release")?;
     rules::check_controls(&request.plan, count, "cannot build the release")?;
-    check_ring_programs(&request.plan, request.tree)?;
-    reject_release_as_tree(request.tree)?;
     let pending = NewDirectory::begin(request.out)?;
     let paths = ReleasePaths(pending.path());
-    let mut new_files = open_directory(request.tree)?;
-    let total = Some(size::measure(&new_files)?);
-    check_privileges(&new_files)?;
-    new_files.definition = request.definition.map(|source| source.path.clone());
-    contents::check(&new_files)?;
-    let new = scan_with_progress(&new_files, BuildStep::Scan, 0, &|progress| {
-        report(BuildProgress { total, ..progress });
-    })?;
-    size::check_free_space(&new, pending.path())?;
-    if new.bytes() == 0 {
-        return Err(Problem::bad_input(
-            format!("cannot build a release of {}", request.tree.display()),
-            "it contains no data",
-            "name the directory with the new version's files",
-        ));
-    }
-    let earlier = open_earlier(request, report)?;
-    let order = choose_order(request, &earlier)?;
-
     fs::create_dir(paths.blobs()).map_err(|error| Problem::writing(&paths.blobs(), &error))?;
-    let index = new.encode();
-    let tree = Digest::of(&index);
-    write_file(&paths.blob(&tree), &index)?;
-    let chunks = write_chunks(&paths, &new, request.tree, &new_files, report)?;
-    let (offers, deltas) = write_deltas(&paths, &earlier, &new, &new_files, request.delta_time, report)?;
+    let earlier = open_releases(request)?;
+    let order = choose_order(request, &earlier)?;
+    let mut totals = Totals::default();
+    let mut write =
+        |platform, tree| write_build(request, (platform, tree), &earlier, &paths, &mut totals, report);
+    let first = write(request.platform, request.tree)?;
+    let others = request.other_trees.iter().map(|one| write(&one.platform, &one.path));
+    let others = others.collect::<Result<Vec<_>, _>>()?;
+    let Totals { deltas, chunks, private } = totals;
+    let builds = (!first.platform.is_empty()).then_some(Builds { first: first.platform, others });
 
     let manifest = Manifest {
         component: request.component.clone(),
@@ -207,10 +198,10 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         order,
         policy: request.fleet.newest_policy().version,
         census: census.id,
-        tree,
-        index_bytes: index.len() as u64,
-        bytes: new.bytes(),
-        deltas: offers,
+        tree: first.tree,
+        index_bytes: first.index_bytes,
+        bytes: first.bytes,
+        deltas: first.deltas,
         requires: request.requires.clone(),
         select: request.select.clone(),
         plan: request.plan.clone(),
@@ -218,7 +209,8 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         note: request.note.clone(),
         needs_agent: request
             .needs_agent
-            .max(min_agent_version(new.has_private()))
+            .max(min_agent_version(private > 0))
+            .max(builds.as_ref().map_or(AgentVersion::FIRST, |_| AgentVersion::DEPLOY))
             .max(min_agent_for(definition, &request.plan))
             .max(audiences::min_agent(&request.select)),
         left_out,
@@ -228,11 +220,58 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         uses: request.definition.map(|source| used_components(&source.definition)).unwrap_or_default(),
         bundle: None,
         labelled: Labelled::of(&request.select, members),
+        builds,
     };
     write_documents(&paths, request, manifest, census, &earlier)?;
     pending.finish()?;
-    let private = new.entries().iter().filter(|entry| entry.private.is_some()).count();
     Ok(BuiltRelease { release: ReleaseDirectory::open(request.out)?, deltas, chunks, private })
+}
+
+/// Over all builds.
+#[derive(Default)]
+struct Totals {
+    deltas: Vec<BuiltDelta>,
+    chunks: usize,
+    private: usize,
+}
+
+/// Checks one platform's files, and writes their index, chunks and deltas.
+fn write_build(
+    request: &BuildRequest<'_>,
+    (platform, path): (&str, &Path),
+    releases: &[Option<ReleaseDirectory>],
+    paths: &ReleasePaths<'_>,
+    totals: &mut Totals,
+    report: ProgressFn<'_>,
+) -> Result<Build, Problem> {
+    check_ring_programs(&request.plan, path)?;
+    reject_release_as_tree(path)?;
+    let mut files = open_directory(path)?;
+    let total = Some(size::measure(&files)?);
+    check_privileges(&files)?;
+    files.definition = request.definition.map(|source| source.path.clone());
+    contents::check(&files)?;
+    let new = scan_with_progress(&files, BuildStep::Scan, 0, &|progress| {
+        report(BuildProgress { total, ..progress });
+    })?;
+    size::check_free_space(&new, paths.0)?;
+    if new.bytes() == 0 {
+        return Err(Problem::bad_input(
+            format!("cannot build a release of {}", path.display()),
+            "it contains no data",
+            "name the directory with the new version's files",
+        ));
+    }
+    let earlier = open_earlier(request, releases, platform, report)?;
+    let index = new.encode();
+    let tree = Digest::of(&index);
+    write_file(&paths.blob(&tree), &index)?;
+    totals.chunks += write_chunks(paths, &new, path, &files, report)?;
+    let (deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_time, report)?;
+    totals.deltas.extend(built);
+    totals.private += new.entries().iter().filter(|entry| entry.private.is_some()).count();
+    let (platform, index_bytes) = (platform.to_owned(), index.len() as u64);
+    Ok(Build { platform, tree, index_bytes, bytes: new.bytes(), deltas })
 }
 
 /// Needs beyond a manifest's limit still apply on the machine.
@@ -366,53 +405,11 @@ pub(crate) fn scan_with_progress(
     })
 }
 
-fn open_earlier(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Vec<EarlierVersion>, Problem> {
-    let mut earlier = Vec::new();
-    for (path, number) in request.from.iter().zip(1..) {
-        let part = part_of_bundle(path, &request.component)?;
-        if part.is_none() && !ReleaseDirectory::is_at(path) {
-            let files = open_directory(path)?;
-            let tree = scan_with_progress(&files, BuildStep::ScanFrom, number, report)?;
-            earlier.push(EarlierVersion { path: path.clone(), tree, release: None });
-            continue;
-        }
-        let release = part.map_or_else(|| ReleaseDirectory::open(path), Ok)?;
-        let what = || format!("cannot build from the release {}", path.display());
-        if release.fleet() != request.fleet.fleet() {
-            return Err(Problem::bad_input(
-                what(),
-                format!("it belongs to fleet {:?}, this one is {:?}", release.fleet(), request.fleet.fleet()),
-                "name a release of this fleet, or the plain directory of its files",
-            ));
-        }
-        if release.manifest().component != request.component {
-            return Err(Problem::bad_input(
-                what(),
-                format!("it is a release of {}, not of {}", release.manifest().component, request.component),
-                "name a release of the same component, or the plain directory of its files",
-            ));
-        }
-        let tree = release.read_tree()?;
-        earlier.push(EarlierVersion { path: path.clone(), tree, release: Some(release) });
-    }
-    Ok(earlier)
-}
-
-/// `None` if `path` is no bundle.
-fn part_of_bundle(path: &Path, component: &ComponentName) -> Result<Option<ReleaseDirectory>, Problem> {
-    let Some(set) = ReleaseSet::open(path).ok().filter(|set| set.bundle().is_some()) else { return Ok(None) };
-    let part = set.releases().iter().find(|part| part.manifest().component == *component);
-    part.cloned().map(Some).ok_or_else(|| {
-        Problem::bad_input(
-            format!("cannot build from the bundle {}", path.display()),
-            format!("it holds {}, and no {component}", set.name()),
-            "name a release of the same component, or the plain directory of its files",
-        )
-    })
-}
-
-fn choose_order(request: &BuildRequest<'_>, earlier: &[EarlierVersion]) -> Result<ReleaseOrder, Problem> {
-    let releases = earlier.iter().filter_map(|one| one.release.as_ref());
+fn choose_order(
+    request: &BuildRequest<'_>,
+    earlier: &[Option<ReleaseDirectory>],
+) -> Result<ReleaseOrder, Problem> {
+    let releases = earlier.iter().flatten();
     let highest =
         releases.map(|release| release.manifest().order.sequence).chain(request.known_sequence).max();
     let epoch = request.fleet.newest_policy().epoch;
@@ -484,74 +481,12 @@ pub(crate) fn write_chunks(
     Ok(written.len())
 }
 
-/// A delta is offered only if it is smaller than the files themselves.
-fn write_deltas(
-    paths: &ReleasePaths<'_>,
-    earlier: &[EarlierVersion],
-    new: &Tree,
-    new_files: &Directory,
-    time: Duration,
-    report: ProgressFn<'_>,
-) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
-    let mut offers: Vec<DeltaOffer> = Vec::new();
-    let mut deltas = Vec::new();
-    let mut budget = DeltaBudget::new(time, crate::memory::available());
-    for (version, number) in earlier.iter().zip(1..) {
-        let from = Digest(*version.tree.digest().as_bytes());
-        let none = |why: &str| BuiltDelta {
-            from: version.path.clone(),
-            bytes: None,
-            why_none: Some(why.to_owned()),
-            why_quick: None,
-        };
-        if version.tree == *new {
-            deltas.push(none("it is the same version"));
-            continue;
-        }
-        if offers.iter().any(|offer| offer.from == from) {
-            deltas.push(none("the same version was named twice"));
-            continue;
-        }
-        let report = |quick, done, left| {
-            let step = BuildStep::Diff { quick, left };
-            report(BuildProgress { step, number, done, total: Some(new.bytes()) });
-        };
-        let old = version.release.as_ref().map_or_else(
-            || OldFiles::Plain(version.path.clone()),
-            |release| OldFiles::Chunks(release.blobs_path()),
-        );
-        let pair = VersionPair {
-            old_tree: version.tree.clone(),
-            old,
-            new_tree: new.clone(),
-            new: new_files.path().to_owned(),
-            new_definition: new_files.definition.clone(),
-        };
-        let DeltaOutcome { blob, mut why_not } = delta::make(pair, paths, &mut budget, &report)?;
-        let Some((blob, bytes)) = blob else {
-            why_not.dedup();
-            deltas.push(none(&why_not.join("; as a quicker one, ")));
-            continue;
-        };
-        let why_quick = why_not.pop();
-        if bytes >= new.bytes() {
-            let path = paths.blob(&blob);
-            fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
-            deltas.push(BuiltDelta { why_quick, ..none("it would be no smaller than the files themselves") });
-            continue;
-        }
-        offers.push(DeltaOffer { from, blob, bytes });
-        deltas.push(BuiltDelta { from: version.path.clone(), bytes: Some(bytes), why_none: None, why_quick });
-    }
-    Ok((offers, deltas))
-}
-
 fn write_documents(
     paths: &ReleasePaths<'_>,
     request: &BuildRequest<'_>,
     manifest: Manifest,
     census: &Fact,
-    earlier: &[EarlierVersion],
+    earlier: &[Option<ReleaseDirectory>],
 ) -> Result<(), Problem> {
     manifest.check().map_err(|bad| {
         Problem::usage("cannot build the release", bad.to_string(), "correct it and build again")
@@ -567,8 +502,7 @@ fn write_documents(
     write_file(&paths.manifest(), &codec::encode(&SignedFact { body, signatures: Vec::new().into() }))?;
     debug_assert!(census.signed.body.len() <= CENSUS_MAX);
     write_file(&paths.census(), &codec::encode(&census.signed))?;
-    let newest =
-        earlier.iter().filter_map(|one| one.release.as_ref()).max_by_key(|release| release.manifest().order);
+    let newest = earlier.iter().flatten().max_by_key(|release| release.manifest().order);
     // Only used to show changes in the review, so a missing census is not an error.
     if let Some(before) = newest.and_then(|release| release.pinned_census().ok()) {
         write_file(&paths.census_before(), &codec::encode(&before.signed))?;

@@ -1,0 +1,186 @@
+//! What a deployment says of itself before it is signed, in words and as JSON.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::builds::Builds;
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences::{self, members_of};
+use groundswell_release::definition::{Source, SwitchMode};
+use groundswell_release::exposure;
+use groundswell_release::release_set::ReleaseSet;
+use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
+use serde::Serialize;
+
+use super::changes::Changes;
+use super::parts::{Part, Parts, definition_of};
+use super::session::Session;
+use crate::following::{Followed, estimate_for};
+use crate::release::publish::render_unwatched;
+use crate::release::render_warnings;
+
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum State {
+    Unchanged,
+    DryRun,
+    /// It needs more signatures.
+    Unsigned,
+    Published,
+}
+
+#[derive(Serialize)]
+pub(super) struct Report<'a> {
+    pub(super) state: State,
+    pub(super) releases: Vec<ReleaseReport<'a>>,
+    /// The components of the project that are not released.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub(super) unchanged: &'a [ComponentName],
+    /// Where it waits for more signatures.
+    pub(super) directory: Option<PathBuf>,
+    pub(super) warnings: Vec<String>,
+    /// Unless it was not followed.
+    pub(super) result: Option<&'a Followed>,
+}
+
+#[derive(Serialize)]
+pub(super) struct ReleaseReport<'a> {
+    pub(super) component: ComponentName,
+    pub(super) version: String,
+    pub(super) rollout: RolloutId,
+    pub(super) bytes: u64,
+    pub(super) delta_bytes: Option<u64>,
+    #[serde(flatten)]
+    pub(super) part: &'a Part,
+}
+
+pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, parts: &Parts<'_>) -> String {
+    let (session, screen, mut text) = (parts.session, parts.session.context.screen, String::new());
+    let all: Vec<&Manifest> = set.manifests().collect();
+    let services: Vec<&Manifest> =
+        all.iter().copied().filter(|one| one.kind != ComponentKind::Config).collect();
+    for (index, (manifest, one)) in all.iter().zip(&report.releases).enumerate() {
+        let before = one
+            .part
+            .before
+            .as_ref()
+            .map_or_else(|| "its first release".to_owned(), |before| format!("after {before}"));
+        let _ = writeln!(
+            text,
+            "release {}, {before}",
+            screen.strong(&format!("{} {}", one.component, one.version))
+        );
+        match &one.part.image {
+            Some(image) => text += &describe_image(image, manifest),
+            None => text.extend(one.part.changes.iter().flat_map(Changes::lines).map(|line| line + "\n")),
+        }
+        let _ = match (
+            definition_of(manifest),
+            one.delta_bytes.or(one.part.new_bytes.filter(|new| *new < one.bytes / 10 * 9)),
+        ) {
+            (Some(definition), _) if definition.is_removal() => {
+                writeln!(text, "        {}", screen.warn(&manifest.note))
+            }
+            _ if manifest.kind == ComponentKind::Config => Ok(()),
+            (_, Some(delta)) => {
+                writeln!(text, "sends   {} of {} to each machine", bytes(delta), bytes(one.bytes))
+            }
+            (_, None) => writeln!(text, "sends   {} to each machine", bytes(one.bytes)),
+        };
+        text.extend(manifest.migrates.then_some("first   its migration runs, on one machine\n"));
+        if manifest.kind != ComponentKind::Config && index + 1 < all.len() {
+            text += &describe_machines(manifest, session);
+        }
+    }
+    let Some(last) = all.last() else { return text };
+    text += &describe_machines(last, session);
+    if !services.is_empty() && services.iter().all(|one| one.builds.is_some()) && !report.unchanged.is_empty()
+    {
+        let _ = writeln!(text, "keeps   {}", truncated_list(report.unchanged, 16));
+    }
+    let mut warnings = report.warnings.clone();
+    let left_out = last.left_out.indexes().count() as u64;
+    warnings.extend((left_out > 0).then(|| {
+        format!("it leaves out {} with an agent before {}", count(left_out, "machine"), last.needs_agent)
+    }));
+    let as_root = |one: &Manifest| {
+        let is_refused =
+            session.node.takes_all && definition_of(one).is_none_or(|own| own.container().is_none());
+        let refusal = if is_refused { "; machines that joined without --component refuse root" } else { "" };
+        Some(exposure::as_root(one, session.fleet.newest_policy())? + refusal)
+    };
+    warnings.extend(set.manifests().filter_map(as_root));
+    let unwatched = match &services[..] {
+        [] | [_] => exposure::unwatched(last),
+        several => several.iter().filter_map(|one| unwatched_of_service(one)).collect(),
+    };
+    text + &render_warnings(&warnings, screen) + &render_unwatched(&unwatched, screen)
+}
+
+/// In the words of a Compose file.
+fn unwatched_of_service(manifest: &Manifest) -> Option<String> {
+    let definition = definition_of(manifest).filter(|_| !exposure::unwatched(manifest).is_empty())?;
+    let what = match (definition.own_probe().is_some(), definition.is_counted()) {
+        (_, true) => return None,
+        (true, false) => "the errors and latency of {}, since it has no port for HTTP",
+        (false, false) => "whether {} answers, since it has no healthcheck and no port for HTTP",
+    };
+    Some(what.replace("{}", manifest.component.as_str()))
+}
+
+/// With what it opens and keeps on each machine, since an image may ask for that by itself.
+fn describe_image((name, origin): &(String, &str), manifest: &Manifest) -> String {
+    let (name, digits) = name.split_once("@sha256:").unwrap_or((name, ""));
+    let platforms: Vec<&String> = manifest.builds.iter().flat_map(Builds::platforms).collect();
+    let mut text =
+        format!("image   {name} ({digits:.12}) for {}, from {origin}\n", truncated_list(&platforms, 8));
+    let Some((definition, own)) =
+        definition_of(manifest).and_then(|one| Some((one.clone(), one.container()?.clone())))
+    else {
+        return text;
+    };
+    let ports: Vec<String> =
+        definition.ports.iter().map(|port| format!("{} to {}", port.address, own.inside_of(port))).collect();
+    let state: Vec<&String> = own
+        .volumes
+        .iter()
+        .filter(|one| matches!(one.source, Source::Own(_)))
+        .map(|one| &one.target)
+        .collect();
+    text.extend((!ports.is_empty()).then(|| format!("ports   {}\n", truncated_list(&ports, 8))));
+    text.extend(
+        (!state.is_empty())
+            .then(|| format!("state   {}, so the old version stops first\n", truncated_list(&state, 8)))
+            .filter(|_| definition.switch_mode() == SwitchMode::InTurn),
+    );
+    text
+}
+
+fn describe_machines(last: &Manifest, session: &Session) -> String {
+    let (Some(census), mut text) = (session.fleet.census(), String::new()) else { return String::new() };
+    let machines = count(members_of(census, &last.select, &last.left_out), "machine");
+    let _ = write!(
+        text,
+        "for     {machines}{}",
+        if last.select.is_everybody() {
+            String::new()
+        } else {
+            format!(" of {}", audiences::describe(&last.select))
+        }
+    );
+    if let Some(estimate) = estimate_for(last, &session.fleet) {
+        let steps: Vec<u32> = estimate
+            .rings
+            .iter()
+            .flat_map(|ring| {
+                ring.steps.iter().scan(0, |before, step| Some(step - std::mem::replace(before, *step)))
+            })
+            .collect();
+        let [least, likely] = [estimate.earliest_end, estimate.likeliest_end]
+            .map(|end| roughly(end.saturating_sub(estimate.begins)));
+        let _ = write!(text, ", in steps of {}; {least} to {likely}", truncated_list(&steps, 8));
+    }
+    text + "\n"
+}

@@ -1,0 +1,72 @@
+//! The machines that a service names, by the labels in `deploy.placement.constraints`.
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::trust::manifest::Select;
+
+use super::keys::Keys;
+use crate::labels::{LabelKey, parse_label};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Placement {
+    /// By their keys as they are written.
+    pub(crate) labels: BTreeMap<String, String>,
+    /// It is meant for several machines, although each has state of its own.
+    pub(crate) is_global: bool,
+}
+
+fn values_of<'a>(audience: &'a mut Select, key: &str) -> Option<&'a mut Vec<String>> {
+    Some(match key.parse().ok()? {
+        LabelKey::Zone => &mut audience.zones,
+        LabelKey::Ring => &mut audience.rings,
+        LabelKey::Class => &mut audience.classes,
+        LabelKey::Own(key) => audience.labels.entry(key).or_default(),
+    })
+}
+
+/// The audience that a placement by these keys has narrowed.
+pub(crate) fn without(mut audience: Select, keys: &[String]) -> Select {
+    for key in keys {
+        values_of(&mut audience, key).map(Vec::clear);
+    }
+    audience.labels.retain(|_, values| !values.is_empty());
+    audience
+}
+
+impl Placement {
+    pub(super) fn take(deploy: &mut Keys<'_>) -> Self {
+        let mode = deploy.text("mode");
+        if mode.as_ref().is_some_and(|mode| mode.ends_with("-job")) {
+            deploy.refuse("mode", "write `restart: on-failure` for a service that completes");
+        }
+        let (mut placement, mut labels) = (deploy.table("placement"), BTreeMap::new());
+        placement.note_unused(&["preferences"], "it runs on every machine that has the labels");
+        for mut constraint in placement.tables("constraints", "text") {
+            let text = constraint.text("text").unwrap_or_default();
+            let label = text.trim().strip_prefix("node.labels.").and_then(|rest| rest.split_once("=="));
+            let Some((key, value)) =
+                label.map(|(key, value)| (key.trim(), value.trim().trim_matches(['"', '\''])))
+            else {
+                constraint.refuse("", "machines are chosen by label, like `node.labels.role == db`; `swell fleet enrol MACHINE --labels role=db` gives one");
+                continue;
+            };
+            match key.parse::<LabelKey>().and_then(|_| parse_label(value)) {
+                Ok(value) if labels.get(key).is_some_and(|other| *other != value) => {
+                    constraint.refuse("", "no machine has two values of one label");
+                }
+                Ok(value) => _ = labels.insert(key.to_owned(), value),
+                Err(why) => constraint.refuse("", why),
+            }
+        }
+        Self { labels, is_global: mode.is_some_and(|mode| mode == "global") }
+    }
+
+    /// `None` if the audience has none of its machines.
+    pub(crate) fn narrow(&self, mut audience: Select) -> Option<Select> {
+        for (key, value) in &self.labels {
+            *values_of(&mut audience, key).filter(|all| all.is_empty() || all.contains(value))? =
+                vec![value.clone()];
+        }
+        Some(audience)
+    }
+}

@@ -1,0 +1,154 @@
+//! The earlier versions that a build names, and the deltas from them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use groundswell_delta::Tree;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::manifest::DeltaOffer;
+use groundswell_protocol::trust::names::ComponentName;
+
+use super::{
+    BuildProgress, BuildRequest, BuildStep, BuiltDelta, ProgressFn, open_directory, scan_with_progress,
+};
+use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
+use crate::directory::{ReleaseDirectory, ReleasePaths};
+use crate::problem::Problem;
+use crate::release_set::ReleaseSet;
+use crate::tree_files::Directory;
+
+pub(super) struct EarlierVersion {
+    path: PathBuf,
+    tree: Tree,
+    /// None for a plain directory.
+    release: Option<ReleaseDirectory>,
+}
+
+/// For each of `from`; `None` for a plain directory.
+pub(super) fn open_releases(request: &BuildRequest<'_>) -> Result<Vec<Option<ReleaseDirectory>>, Problem> {
+    request.from.iter().map(|path| open_release(request, path)).collect()
+}
+
+fn open_release(request: &BuildRequest<'_>, path: &Path) -> Result<Option<ReleaseDirectory>, Problem> {
+    let part = part_of_bundle(path, &request.component)?;
+    if part.is_none() && !ReleaseDirectory::is_at(path) {
+        return open_directory(path).map(|_| None);
+    }
+    let release = part.map_or_else(|| ReleaseDirectory::open(path), Ok)?;
+    let what = || format!("cannot build from the release {}", path.display());
+    if release.fleet() != request.fleet.fleet() {
+        return Err(Problem::bad_input(
+            what(),
+            format!("it belongs to fleet {:?}, this one is {:?}", release.fleet(), request.fleet.fleet()),
+            "name a release of this fleet, or the plain directory of its files",
+        ));
+    }
+    if release.manifest().component != request.component {
+        return Err(Problem::bad_input(
+            what(),
+            format!("it is a release of {}, not of {}", release.manifest().component, request.component),
+            "name a release of the same component, or the plain directory of its files",
+        ));
+    }
+    Ok(Some(release))
+}
+
+/// Those that machines of the platform may have. A build for all platforms follows each build of an earlier release.
+pub(super) fn open_earlier(
+    request: &BuildRequest<'_>,
+    releases: &[Option<ReleaseDirectory>],
+    platform: &str,
+    report: ProgressFn<'_>,
+) -> Result<Vec<EarlierVersion>, Problem> {
+    let fits = |other: &str| other == platform || other.is_empty() || platform.is_empty();
+    let own = request.from_by_platform.iter().filter(|one| fits(&one.platform)).map(|one| (&one.path, &None));
+    let mut earlier = Vec::new();
+    for ((path, release), number) in request.from.iter().zip(releases).chain(own).zip(1..) {
+        let Some(release) = release else {
+            let tree = scan_with_progress(&open_directory(path)?, BuildStep::ScanFrom, number, report)?;
+            earlier.push(EarlierVersion { path: path.clone(), tree, release: None });
+            continue;
+        };
+        for build in release.manifest().all_builds().iter().filter(|build| fits(&build.platform)) {
+            let tree = release.read_tree_of(build)?;
+            earlier.push(EarlierVersion { path: path.clone(), tree, release: Some(release.clone()) });
+        }
+    }
+    Ok(earlier)
+}
+
+/// `None` if `path` is no bundle.
+fn part_of_bundle(path: &Path, component: &ComponentName) -> Result<Option<ReleaseDirectory>, Problem> {
+    let Some(set) = ReleaseSet::open(path).ok().filter(|set| set.bundle().is_some()) else { return Ok(None) };
+    let part = set.releases().iter().find(|part| part.manifest().component == *component);
+    part.cloned().map(Some).ok_or_else(|| {
+        Problem::bad_input(
+            format!("cannot build from the bundle {}", path.display()),
+            format!("it holds {}, and no {component}", set.name()),
+            "name a release of the same component, or the plain directory of its files",
+        )
+    })
+}
+
+/// A delta is offered only if it is smaller than the files themselves.
+pub(super) fn write_deltas(
+    paths: &ReleasePaths<'_>,
+    earlier: &[EarlierVersion],
+    new: &Tree,
+    new_files: &Directory,
+    time: Duration,
+    report: ProgressFn<'_>,
+) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
+    let mut offers: Vec<DeltaOffer> = Vec::new();
+    let mut deltas = Vec::new();
+    let mut budget = DeltaBudget::new(time, crate::memory::available());
+    for (version, number) in earlier.iter().zip(1..) {
+        let from = Digest(*version.tree.digest().as_bytes());
+        let none = |why: &str| BuiltDelta {
+            from: version.path.clone(),
+            bytes: None,
+            why_none: Some(why.to_owned()),
+            why_quick: None,
+        };
+        if version.tree == *new {
+            deltas.push(none("it is the same version"));
+            continue;
+        }
+        if offers.iter().any(|offer| offer.from == from) {
+            deltas.push(none("the same version was named twice"));
+            continue;
+        }
+        let report = |quick, done, left| {
+            let step = BuildStep::Diff { quick, left };
+            report(BuildProgress { step, number, done, total: Some(new.bytes()) });
+        };
+        let old = version.release.as_ref().map_or_else(
+            || OldFiles::Plain(version.path.clone()),
+            |release| OldFiles::Chunks(release.blobs_path()),
+        );
+        let pair = VersionPair {
+            old_tree: version.tree.clone(),
+            old,
+            new_tree: new.clone(),
+            new: new_files.path().to_owned(),
+            new_definition: new_files.definition.clone(),
+        };
+        let DeltaOutcome { blob, mut why_not } = delta::make(pair, paths, &mut budget, &report)?;
+        let Some((blob, bytes)) = blob else {
+            why_not.dedup();
+            deltas.push(none(&why_not.join("; as a quicker one, ")));
+            continue;
+        };
+        let why_quick = why_not.pop();
+        if bytes >= new.bytes() {
+            let path = paths.blob(&blob);
+            fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
+            deltas.push(BuiltDelta { why_quick, ..none("it would be no smaller than the files themselves") });
+            continue;
+        }
+        offers.push(DeltaOffer { from, blob, bytes });
+        deltas.push(BuiltDelta { from: version.path.clone(), bytes: Some(bytes), why_none: None, why_quick });
+    }
+    Ok((offers, deltas))
+}

@@ -1,0 +1,198 @@
+//! `image` and `[container]`: a container with a network, users and files of its own.
+//!
+//! An archive in the tree that asks for none of this runs on the machine's network, with the machine's users.
+
+mod options;
+#[cfg(test)]
+mod tests;
+mod volumes;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::options::is_known_option;
+pub use self::volumes::{Source, Volume};
+use super::kinds::Privilege;
+use super::mistakes::{Mistake, broken, is_name};
+use super::types::{Definition, OpenedBy, Port};
+
+/// In the `image` of a release, between the name and its digest.
+const PINNED: &str = "@sha256:";
+
+/// What `image` says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ImageSource {
+    /// A file in the tree.
+    Archive(PathBuf),
+    /// A name or a Dockerfile. `swell deploy` puts the image into the tree, and adds its digest to the name.
+    Named(String),
+}
+
+impl ImageSource {
+    /// A project's `folder` tells names from files. In a release only a digest does, so old ones keep their meaning.
+    pub(super) fn of(written: &str, folder: Option<&Path>) -> Self {
+        let written = written.trim();
+        let looks_like_file = written.starts_with(['.', '/']) || written.contains(".tar");
+        let is_name =
+            |folder: &Path| is_dockerfile(written) || !looks_like_file && !folder.join(written).is_file();
+        match written.contains(PINNED) || folder.is_some_and(is_name) {
+            true => Self::Named(written.to_owned()),
+            false => Self::Archive(written.into()),
+        }
+    }
+
+    /// In a release's tree.
+    pub fn path(&self) -> &Path {
+        match self {
+            Self::Archive(path) => path,
+            Self::Named(_) => Path::new(crate::image::FOLDER),
+        }
+    }
+}
+
+/// Such as `Dockerfile`, `docker/Dockerfile.web` or `web.Containerfile`.
+pub fn is_dockerfile(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path).to_lowercase();
+    !path.contains(':')
+        && name.split(['.', '-', '_']).any(|part| ["dockerfile", "containerfile"].contains(&part))
+}
+
+/// `[container]`. The serde form is also that of the agent's records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Container {
+    /// Replaces the image's. An empty one takes that away.
+    pub entrypoint: Option<Vec<String>>,
+    pub volumes: Vec<Volume>,
+    /// Containers of one machine reach each other by name if they share one.
+    pub networks: Vec<String>,
+    /// What it is called there.
+    pub names: Vec<String>,
+    /// Names in its network that keep their address for it, also over an update.
+    pub links: Vec<String>,
+    /// Ports that only other containers use. It gets their connections once it listens on one.
+    pub expose: Vec<u16>,
+    /// As for `docker run`, each one word.
+    pub options: Vec<String>,
+    pub completes: Completes,
+    /// By the names of `[ports]`: where the program listens, if not at the same number.
+    #[serde(skip)]
+    pub inside: BTreeMap<String, u16>,
+}
+
+/// Whether it may end with 0, and is then not started again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Completes {
+    #[default]
+    Never,
+    May,
+    /// It is ready only then.
+    Must,
+}
+
+impl Container {
+    pub fn inside_of(&self, port: &Port) -> u16 {
+        self.inside.get(&port.name).copied().unwrap_or(port.address.port())
+    }
+
+    pub fn has_own_volume(&self) -> bool {
+        self.volumes.iter().any(|volume| matches!(volume.source, Source::Own(_)))
+    }
+
+    /// Those that need `allow.paths`.
+    pub fn machine_paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.volumes.iter().filter_map(Volume::guarded_path)
+    }
+
+    pub(super) fn privileges(&self) -> impl Iterator<Item = Privilege<'_>> {
+        let socket = self.volumes.iter().any(Volume::reaches_engine).then_some(Privilege::EngineSocket);
+        self.options.iter().filter_map(|option| options::privilege(option)).chain(socket)
+    }
+
+    /// Whether two at once would want the same port of the machine.
+    pub(super) fn is_single(&self) -> bool {
+        !self.published_ports().is_empty()
+    }
+
+    /// Whether two at once could get in each other's way, by a device or by files that they both write.
+    pub fn shares_with_itself(&self) -> bool {
+        let is_device = |one: Privilege<'_>| matches!(one, Privilege::Device(_) | Privilege::Gpus);
+        self.is_single()
+            || self.privileges().any(is_device)
+            || self.volumes.iter().any(|volume| !volume.is_read_only && !volume.is_engine_socket())
+    }
+
+    pub(super) fn contradictions(&self, all: &Definition) -> Vec<Mistake> {
+        let network = self.option_values("--network").next();
+        let is_inherited = |port: &Port| port.opened_by == OpenedBy::Agent;
+        let is_unlisted =
+            |volume: &Volume| matches!(&volume.source, Source::Secret(name) if !all.secrets.contains(name));
+        let targets: Vec<&Path> = self.volumes.iter().map(|volume| Path::new(&volume.target)).collect();
+        broken(&[
+            (
+                all.proxied.is_empty() && all.ports.iter().any(is_inherited),
+                "ports",
+                "a container inherits no socket: leave `opened_by` out",
+            ),
+            (
+                network.is_some() && (all.ports.iter().any(is_inherited) || !self.networks.is_empty()),
+                "container.options",
+                "with --network it has neither `networks` nor ports behind the proxy",
+            ),
+            (
+                self.networks.is_empty() && !self.names.is_empty(),
+                "container.names",
+                "`names` need `networks`",
+            ),
+            (
+                self.networks.len() != 1 && !self.links.is_empty(),
+                "container.links",
+                "`links` need exactly one of `networks`",
+            ),
+            (
+                self.completes != Completes::Never && all.has_proxy(),
+                "container.completes",
+                "one that completes has no ports",
+            ),
+            (
+                self.volumes.iter().any(is_unlisted),
+                "container.volumes",
+                "a secret that it mounts must be in `secrets`",
+            ),
+            (
+                targets.iter().enumerate().any(|(index, one)| targets[..index].contains(one)),
+                "container.volumes",
+                "two of them have the same path in the container",
+            ),
+            (all.installs.is_machine_wide(), "packages", "a container of its own installs no packages"),
+            (
+                all.build.as_ref().is_some_and(|build| build.dependencies.is_some()),
+                "build.dependencies",
+                "an image brings its dependencies itself",
+            ),
+        ])
+    }
+
+    pub(super) fn bad_values(&self) -> Vec<Mistake> {
+        let lists = [("networks", &self.networks), ("names", &self.names), ("links", &self.links)];
+        let names = lists.into_iter().filter(|(_, all)| !all.iter().all(|name| is_name(name, "_-.")));
+        let names = names.map(|(key, _)| {
+            (format!("container.{key}"), "a name has only letters, digits, _, - and .".to_owned())
+        });
+        let options = self.options.iter().filter_map(|option| options::check(option).err());
+        names.chain(options.map(|why| ("container.options".to_owned(), why))).collect()
+    }
+
+    pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
+        let missing = self.volumes.iter().filter_map(|volume| match &volume.source {
+            Source::Files(path) if !tree.join(path).exists() => Some(path),
+            _ => None,
+        });
+        missing
+            .map(|path| ("container.volumes".to_owned(), format!("the tree has no {}", path.display())))
+            .collect()
+    }
+}

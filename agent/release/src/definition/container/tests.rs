@@ -1,0 +1,93 @@
+//! What a container's definition means, and what it is refused for.
+
+use super::*;
+use crate::definition::{Protocol, Runs, SwitchMode};
+
+fn named(more: &str) -> Result<Definition, String> {
+    Definition::parse(&format!("image = 'web:1@sha256:00'\n{more}")).map_err(|all| all[0].to_string())
+}
+
+#[test]
+fn an_archive_is_as_before_unless_it_asks() {
+    let plain = Definition::parse("image = 'shop'\nports.http = 80").unwrap();
+    assert!(matches!(&plain.runs, Runs::Container { image: ImageSource::Archive(_), own: None, .. }));
+    assert_eq!(plain.ports[0].opened_by, OpenedBy::Program);
+    for asks in ["[container]", "ports.http = { address = 80, opened_by = 'proxy' }"] {
+        assert!(Definition::parse(&format!("image = 'shop.tar'\n{asks}")).unwrap().container().is_some());
+    }
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("shop"), "").unwrap();
+    for (written, is_name) in [
+        ("shop", false),
+        ("out/web.tar", false),
+        ("nginx", true),
+        ("a.example/b:1", true),
+        ("./Dockerfile.web", true),
+    ] {
+        assert_eq!(
+            matches!(ImageSource::of(written, Some(folder.path())), ImageSource::Named(_)),
+            is_name,
+            "{written}"
+        );
+    }
+}
+
+#[test]
+fn its_ports_go_through_the_proxy_and_versions_overlap_unless_they_would_share() {
+    let ports = "[ports]\nweb = { address = 81, inside = 8080 }\ndb = 5432\nother = 1234\n";
+    let web = named(ports).unwrap();
+    let protocols = ["web", "db", "other"].map(|name| web.proxied[name].protocol);
+    assert_eq!(protocols, [Protocol::Http, Protocol::Tcp, Protocol::Auto]);
+    assert_eq!(web.container().unwrap().inside_of(&web.ports[0]), 8080);
+    for (more, mode) in [
+        ("volumes = ['./conf:/conf', '/srv:/srv:ro', '/var/run/docker.sock:/s']", SwitchMode::Overlap),
+        ("volumes = ['/data']", SwitchMode::InTurn),
+        ("volumes = ['/srv:/srv']", SwitchMode::InTurn),
+        ("options = ['--publish=53:53/udp']", SwitchMode::InTurn),
+        ("options = ['--device=/dev/ttyUSB0']", SwitchMode::InTurn),
+    ] {
+        let one = named(&format!("{ports}[container]\n{more}")).unwrap();
+        assert_eq!((one.switch_mode(), one.state.is_some()), (mode, more.contains("/data")), "{more}");
+    }
+}
+
+#[test]
+fn volumes_read_back_as_they_are_written() {
+    for text in
+        ["data:/d", "./a b/c:/c:ro", "/srv:/s:ro,z", "shop-web/static:/s", "secret:db:/etc/pw", "./:/app:ro"]
+    {
+        assert_eq!(Volume::try_from(text.to_owned()).unwrap().to_string(), text);
+    }
+    for text in ["", "data", "a:b", "../x:/x", "./../x:/x", "a:/", "a:/x:rx", "a/b/c:/x", "a:/x/../y", "/"] {
+        assert!(Volume::try_from(text.to_owned()).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn no_option_gets_around_a_permission() {
+    for option in [
+        "--volume=/:/host",
+        "-v",
+        "--privileged=true",
+        "--net=host",
+        "--network=container:db",
+        "--pid=container:db",
+        "--device=/dev/snd/../sda",
+        "--publish=http",
+        "--shm-size 1g",
+        "--userns=host",
+        "--env-file=/etc/shadow",
+    ] {
+        assert!(
+            named(&format!("container.options = [{option:?}]")).unwrap_err().contains("no option"),
+            "{option}"
+        );
+    }
+    let asked = |more: &str| format!("{:?}", named(more).unwrap().privileges().skip(1).collect::<Vec<_>>());
+    assert_eq!(asked("container.options = ['--init', '--security-opt=no-new-privileges:true']"), "[]");
+    assert_eq!(asked("container.options = ['--security-opt=seccomp=unconfined']"), "[Privileged]");
+    assert_eq!(asked("container.options = ['--pid=host']"), "[HostNamespace(\"pid\")]");
+    for path in ["/var/run/docker.sock", "/var/run", "/run/./podman", "/"] {
+        assert_eq!(asked(&format!("container.volumes = ['{path}:/x:ro']")), "[EngineSocket]");
+    }
+}

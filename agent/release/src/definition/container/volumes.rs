@@ -1,0 +1,136 @@
+//! `volumes` in `[container]`, written as for `docker run --volume`.
+
+use std::fmt;
+use std::path::{Component, Path, PathBuf};
+
+use groundswell_protocol::trust::names::ComponentName;
+use serde::{Deserialize, Serialize};
+
+use crate::definition::mistakes::{goes_up, is_name};
+
+const FORMS: &str = "write \"data:/var/lib/app\" for state, \"./conf:/etc/app\" for files of the project, or \"/srv:/srv:ro\" for the machine's";
+const ENGINE_SOCKETS: [&str; 3] =
+    ["/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock"];
+/// Every user of a machine may read these.
+const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Volume {
+    pub source: Source,
+    /// A whole path in the container.
+    pub target: String,
+    pub is_read_only: bool,
+    /// SELinux's label on a path of the machine may be changed. The agent's own folders are always labelled.
+    pub relabels: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// A folder in the component's state.
+    Own(String),
+    /// One in the state of another container.
+    Shared(ComponentName, String),
+    /// In the release's tree.
+    Files(PathBuf),
+    Machine(PathBuf),
+    Secret(String),
+}
+
+impl Volume {
+    /// Files and secrets are always read-only.
+    pub fn new(source: Source, target: &str, is_read_only: bool) -> Self {
+        let is_read_only = is_read_only || matches!(source, Source::Files(_) | Source::Secret(_));
+        Self { source, target: format!("/{}", target.trim_matches('/')), is_read_only, relabels: false }
+    }
+
+    /// State for a path that nobody has named, as for an image's `VOLUME`.
+    pub fn unnamed(target: &str) -> Self {
+        let name = target.trim_matches('/').replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+        let name = name.trim_start_matches('-');
+        Self::new(Source::Own(name[name.len().saturating_sub(100)..].to_owned()), target, false)
+    }
+
+    /// `/var/run` is a link to `/run`.
+    fn machine_path(&self) -> Option<PathBuf> {
+        let Source::Machine(path) = &self.source else { return None };
+        Some(
+            path.strip_prefix("/var/run")
+                .map_or_else(|_| path.clone(), |inner| Path::new("/run").join(inner)),
+        )
+    }
+
+    pub fn is_engine_socket(&self) -> bool {
+        self.machine_path().is_some_and(|path| ENGINE_SOCKETS.iter().any(|socket| path == Path::new(socket)))
+    }
+
+    pub(super) fn reaches_engine(&self) -> bool {
+        self.machine_path()
+            .is_some_and(|path| ENGINE_SOCKETS.iter().any(|socket| Path::new(socket).starts_with(&path)))
+    }
+
+    pub(super) fn guarded_path(&self) -> Option<&PathBuf> {
+        let Source::Machine(path) = &self.source else { return None };
+        let is_time_zone =
+            self.is_read_only && !self.relabels && TIME_ZONE_FILES.iter().any(|file| path == Path::new(file));
+        (!is_time_zone && !self.is_engine_socket()).then_some(path)
+    }
+}
+
+impl TryFrom<String> for Volume {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let bad = || format!("{text:?} is no volume: {FORMS}");
+        let named = |name: &str| is_name(name, "_-.").then(|| name.to_owned()).ok_or_else(bad);
+        let (source, target, modes) = match text.trim().split(':').collect::<Vec<_>>()[..] {
+            [target] if target.starts_with('/') => (Self::unnamed(target).source, target, ""),
+            ["secret", name, target] if !name.starts_with('/') => (Source::Secret(named(name)?), target, ""),
+            [source, target, ref modes @ ..] if modes.len() < 2 && !goes_up(Path::new(source)) => {
+                let plain =
+                    || Path::new(source).components().filter(|part| *part != Component::CurDir).collect();
+                let source = match source.split_once('/') {
+                    Some(("", _)) => Source::Machine(plain()),
+                    Some((".", _)) => Source::Files(plain()),
+                    None if source == "." => Source::Files(plain()),
+                    Some((owner, name)) => {
+                        Source::Shared(ComponentName::new(owner).map_err(|_| bad())?, named(name)?)
+                    }
+                    None => Source::Own(named(source)?),
+                };
+                (source, target, modes.first().copied().unwrap_or_default())
+            }
+            _ => return Err(bad()),
+        };
+        let modes: Vec<&str> = modes.split(',').filter(|mode| !mode.is_empty()).collect();
+        let is_path =
+            target.starts_with('/') && !target.trim_matches('/').is_empty() && !goes_up(Path::new(target));
+        if !is_path || text.contains('\0') || !modes.iter().all(|mode| ["ro", "rw", "z", "Z"].contains(mode))
+        {
+            return Err(bad());
+        }
+        let relabels = modes.iter().any(|mode| mode.eq_ignore_ascii_case("z"));
+        Ok(Self { relabels, ..Self::new(source, target, modes.contains(&"ro")) })
+    }
+}
+
+impl fmt::Display for Volume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.source {
+            Source::Secret(name) => return write!(f, "secret:{name}:{}", self.target),
+            Source::Own(name) => write!(f, "{name}"),
+            Source::Shared(owner, name) => write!(f, "{owner}/{name}"),
+            Source::Files(path) => write!(f, "./{}", path.display()),
+            Source::Machine(path) => write!(f, "{}", path.display()),
+        }?;
+        let modes =
+            [["", ":z"], [":ro", ":ro,z"]][usize::from(self.is_read_only)][usize::from(self.relabels)];
+        write!(f, ":{}{modes}", self.target)
+    }
+}
+
+impl From<Volume> for String {
+    fn from(volume: Volume) -> Self {
+        volume.to_string()
+    }
+}

@@ -1,0 +1,105 @@
+//! The syntax of `[ports]`, and who opens a port that does not say.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde::Deserialize;
+use toml::{Spanned, Value};
+
+use super::container::Container;
+use super::mistakes::Mistake;
+use super::proxy::{Passing, Protocol};
+use super::types::{OpenedBy, Port};
+use super::values::address;
+use crate::fields::check_fields;
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Opener {
+    Proxy,
+    Agent,
+    Program,
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "Value")]
+struct PortFile {
+    address: SocketAddr,
+    opened_by: Option<Opener>,
+    protocol: Option<Protocol>,
+    proxy_protocol: Option<bool>,
+    inside: Option<u16>,
+}
+
+impl TryFrom<Value> for PortFile {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let Value::Table(table) = &value else {
+            let address = address(&value)?;
+            return Ok(Self { address, opened_by: None, protocol: None, proxy_protocol: None, inside: None });
+        };
+        check_fields(table, "a port", &["address", "opened_by", "protocol", "proxy_protocol", "inside"])?;
+        let field = |name: &str| table.get(name).cloned();
+        let passing = |_| "`protocol` is \"http\", \"tcp\" or \"auto\", and `proxy_protocol` true or false";
+        Ok(Self {
+            address: address(table.get("address").ok_or("the port's `address` is missing")?)?,
+            opened_by: (field("opened_by").map(Value::try_into).transpose())
+                .map_err(|_| "`opened_by` is \"proxy\", \"agent\" or \"program\"")?,
+            protocol: field("protocol").map(Value::try_into).transpose().map_err(passing)?,
+            proxy_protocol: field("proxy_protocol").map(Value::try_into).transpose().map_err(passing)?,
+            inside: table.get("inside").map(address).transpose()?.map(|inside| inside.port()),
+        })
+    }
+}
+
+#[derive(Default, Deserialize)]
+pub(super) struct PortsFile(BTreeMap<String, Spanned<PortFile>>);
+
+impl PortsFile {
+    /// Whether one of them makes sense for a container only if that has a network of its own.
+    pub(super) fn ask_for_own_network(&self) -> bool {
+        self.0
+            .values()
+            .map(Spanned::get_ref)
+            .any(|port| port.opened_by == Some(Opener::Proxy) || port.inside.is_some())
+    }
+
+    /// In the order of the file, and those behind the proxy. Tells the `container` where it listens.
+    pub(super) fn into_ports(
+        self,
+        usual: OpenedBy,
+        mut container: Option<&mut Container>,
+        mistakes: &mut Vec<Mistake>,
+    ) -> (Vec<Port>, BTreeMap<String, Passing>) {
+        let usual = match (container.as_deref().map(Container::has_host_network), usual) {
+            (Some(false), _) => Opener::Proxy,
+            (Some(true), _) | (None, OpenedBy::Program) => Opener::Program,
+            (None, OpenedBy::Agent) => Opener::Agent,
+        };
+        let mut written: Vec<_> = self.0.into_iter().collect();
+        written.sort_by_key(|(_, port)| port.span().start);
+        let (mut ports, mut proxied) = (Vec::new(), BTreeMap::new());
+        for (name, port) in written {
+            let PortFile { address, opened_by, protocol, proxy_protocol, inside } = port.into_inner();
+            let (opener, inside_number) = (opened_by.unwrap_or(usual), inside.unwrap_or(address.port()));
+            let mut note = |why: &str| mistakes.push((format!("ports.{name}"), why.to_owned()));
+            if opener == Opener::Proxy {
+                let usual = container.as_ref().map_or(Protocol::Http, |_| Protocol::usual_on(inside_number));
+                let proxy_protocol = proxy_protocol.unwrap_or_default();
+                proxied.insert(name.clone(), Passing { protocol: protocol.unwrap_or(usual), proxy_protocol });
+            } else if protocol.is_some() || proxy_protocol.is_some() {
+                note("`protocol` and `proxy_protocol` need opened_by = \"proxy\"");
+            }
+            match container.as_mut().filter(|container| !container.has_host_network()) {
+                // Also if they are equal, since a machine may move the address.
+                Some(container) => drop(container.inside.insert(name.clone(), inside_number)),
+                None if inside.is_some() => note("`inside` is for a container with a network of its own"),
+                None => {}
+            }
+            let opened_by = if opener == Opener::Program { OpenedBy::Program } else { OpenedBy::Agent };
+            ports.push(Port { name, address, opened_by });
+        }
+        (ports, proxied)
+    }
+}
