@@ -64,11 +64,11 @@ END
     cd "$top/work" || return
 }
 
-# join_all [OPTION OF swell join]...: founds ./fleet. web-1 gets the label role=db.
+# join_all [OPTION OF swell join]...: founds ./fleet. web-1 gets the label class=db.
 join_all() {
     local token name
     token=$(swell fleet init --name shop --peer web-1 --json </dev/null | json 'it["token"]')
-    quietly ssh web-1 swell join "$token" --labels role=db "$@"
+    quietly ssh web-1 swell join "$token" --labels class=db "$@"
     for name in "${names[@]:2}"; do quietly ssh "$name" swell join "$token" "$@"; done
     quietly swell fleet admit --all --agent ssh://web-1
 }
@@ -79,7 +79,7 @@ reboot() { machine_stop "$top/$1" && machines_boot "$top" "$1"; }
 
 # load_start CLIENTS URL...: each sends one request after the other, and never retries.
 load_start() {
-    nsenter --target "$(_machine_init "$top/desk")" --net python3 "$tests/load.py" "$@" >"$top/load.txt" &
+    nsenter --target "$(_machine_init "$top/desk")" --net --mount /usr/bin/python3 - "$@" <"$tests/load.py" >"$top/load.txt" &
     load=$!
 }
 
