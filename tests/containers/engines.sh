@@ -64,12 +64,12 @@ END
     cd "$top/work" || return
 }
 
-# join_all [OPTION OF swell join]...: founds ./fleet. web-1 gets the label class=db.
+# join_all [OPTION OF swell join]...: founds ./fleet. web-1 gets the label class=db, and `puller` stays out.
 join_all() {
     local token name
     token=$(swell fleet init --name shop --peer web-1 --json </dev/null | json 'it["token"]')
     quietly ssh web-1 swell join "$token" --labels class=db "$@"
-    for name in "${names[@]:2}"; do quietly ssh "$name" swell join "$token" "$@"; done
+    for name in "${names[@]:2}"; do [ "$name" = puller ] || quietly ssh "$name" swell join "$token" "$@"; done
     quietly swell fleet admit --all --agent ssh://web-1
 }
 

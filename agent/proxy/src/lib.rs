@@ -5,8 +5,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`process`] | its start and its end, and those of the program |
-//! | `container` | the same for a container |
+//! | [`process`] | its start and its end, and those of the program or container |
 //! | `connections` | accepts clients, and lets them go without losing a request |
 //! | `sniffing` | tells HTTP from the rest, for `protocol = "auto"` |
 //! | `forwarding` | one request: what is refused, its headers, its upgrade |
@@ -22,7 +21,6 @@
 
 mod activity;
 mod connections;
-mod container;
 pub mod control;
 mod counting;
 pub mod distribution;

@@ -5,5 +5,7 @@ mod deploying;
 mod fixture;
 mod labels;
 mod migrations;
+mod platforms;
 mod project;
+mod registries;
 mod switches;

@@ -21,6 +21,7 @@ mod membership;
 mod merge_properties;
 mod mixed_versions;
 mod pins;
+mod platforms;
 mod pool;
 mod recordings;
 mod rings;

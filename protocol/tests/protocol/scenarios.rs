@@ -219,7 +219,7 @@ impl ScenarioRunner {
     }
 
     fn version(&self, tree: Digest) -> String {
-        let published = self.fleet.checker.published.values().find(|p| p.tree == tree);
+        let published = self.fleet.checker.published.values().find(|p| p.trees.contains(&tree));
         published.map_or_else(|| crate::fleet::FIRST.to_owned(), |p| p.version.clone())
     }
 

@@ -53,8 +53,11 @@ impl Parts<'_> {
             let of_tag =
                 tag.map(|version| git::Commit { version, subject: String::new(), has_changes: false });
             let is_taken = |version: &str| {
-                version == "latest"
-                    || used.iter().any(|one| one.manifest.version == version && one.manifest.tree != digest)
+                let has_other_files = |one: &Manifest| match one.version.strip_prefix(version) {
+                    Some("") => one.tree != digest,
+                    rest => rest.is_some_and(|rest| rest.starts_with('+')),
+                };
+                version == "latest" || used.iter().any(|one| has_other_files(&one.manifest))
             };
             name_version(
                 build,

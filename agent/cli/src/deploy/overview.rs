@@ -18,6 +18,7 @@ use super::changes::Changes;
 use super::parts::{Part, Parts, definition_of};
 use super::session::Session;
 use crate::following::{Followed, estimate_for};
+use crate::project::compose::Mark;
 use crate::release::publish::render_unwatched;
 use crate::release::render_warnings;
 
@@ -109,12 +110,14 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, parts: &Parts<'_>)
         let is_refused =
             session.node.takes_all && definition_of(one).is_none_or(|own| own.container().is_none());
         let refusal = if is_refused { "; machines that joined without --component refuse root" } else { "" };
-        Some(exposure::as_root(one, session.fleet.newest_policy())? + refusal)
+        let name = if services.len() > 1 { format!("{}: ", one.component) } else { String::new() };
+        Some(name + &exposure::as_root(one, session.fleet.newest_policy())? + refusal)
     };
     warnings.extend(set.manifests().filter_map(as_root));
-    let unwatched = match &services[..] {
-        [] | [_] => exposure::unwatched(last),
-        several => several.iter().filter_map(|one| unwatched_of_service(one)).collect(),
+    let is_compose = |one: &&Manifest| one.definition.as_deref().and_then(Mark::of).is_some();
+    let unwatched = match services.iter().any(is_compose) {
+        true => services.iter().filter_map(|one| unwatched_of_service(one)).collect(),
+        false => exposure::unwatched(last),
     };
     text + &render_warnings(&warnings, screen) + &render_unwatched(&unwatched, screen)
 }
@@ -141,8 +144,8 @@ fn describe_image((name, origin): &(String, &str), manifest: &Manifest) -> Strin
     else {
         return text;
     };
-    let ports: Vec<String> =
-        definition.ports.iter().map(|port| format!("{} to {}", port.address, own.inside_of(port))).collect();
+    let ports = definition.ports.iter().map(|port| format!("{} to {}", port.address, own.inside_of(port)));
+    let ports: Vec<String> = ports.chain(own.option_values("--publish").map(str::to_owned)).collect();
     let state: Vec<&String> = own
         .volumes
         .iter()

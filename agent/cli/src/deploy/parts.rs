@@ -13,6 +13,7 @@ use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::definition::Definition;
+use groundswell_release::dependencies::PUBLISH_BOTH;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::rollback::PastRelease;
 use serde::Serialize;
@@ -199,8 +200,11 @@ impl<'a> Parts<'a> {
         self.refuse_second(&args.component)?;
         let built = build_release(args, Some(&self.session.daemon), &self.session.context)
             .map_err(|error| self.session.reword(error))?;
-        // The overview says what is sent, and nothing here could make that less.
-        let warnings = built.warnings.iter().filter(|warning| !warning.starts_with(QUICKER_DELTA));
+        // The overview says what is sent, and nothing here could make that less. All parts go out together.
+        let warnings = built
+            .warnings
+            .iter()
+            .filter(|warning| !warning.starts_with(QUICKER_DELTA) && !warning.ends_with(PUBLISH_BOTH));
         self.warnings.extend(warnings.map(|warning| self.session.with_project_paths(warning)));
         let present = self.present(&args.component);
         let has_run = |one: &&PastRelease| {

@@ -58,7 +58,7 @@ pub(super) fn ship(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliError> 
             .bundle
         }
     };
-    let status = session.daemon.status()?;
+    let (status, mut refusals) = (session.daemon.status()?, Vec::new());
     for release in set.releases() {
         report.warnings.extend(check_release(
             release,
@@ -67,12 +67,15 @@ pub(super) fn ship(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliError> 
             args.force,
             &context.names(),
         )?);
-        report.warnings.extend(acceptance::check(
+        match acceptance::check(
             release.manifest(),
             (&session.daemon, &status.node),
             &context.names(),
             (UNDEPLOYED, args.force),
-        )?);
+        ) {
+            Ok(warnings) => report.warnings.extend(warnings),
+            Err(refusal) => refusals.push(refusal),
+        }
         let Manifest { component, version, bytes, deltas, .. } = Manifest::clone(release.manifest());
         let part = built.iter().find(|part| part.release.manifest().component == component);
         let delta_bytes = deltas.first().map(|delta| delta.bytes);
@@ -84,6 +87,12 @@ pub(super) fn ship(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliError> 
             delta_bytes,
             part,
         }));
+    }
+    if let Some(all) = refusals
+        .into_iter()
+        .reduce(|all, next| CliError { why: format!("{}\n  {}", all.why, next.why), ..all })
+    {
+        return Err(all);
     }
     let mut seen = std::collections::BTreeSet::new();
     report.warnings.retain(|warning| seen.insert(warning.clone()));

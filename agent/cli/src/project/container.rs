@@ -23,7 +23,7 @@ pub(super) fn make(
     let (Some(source), Some(container)) = (definition.image(), definition.container()) else {
         return Ok(Made::default());
     };
-    let output = images.scratch_folder()?;
+    let (output, _in_use) = images.scratch_folder()?;
     let build = |platform: &str| project.run_command(output.path(), platform, images.tools);
     let has_command = definition.build.as_ref().is_some_and(|build| build.command.is_some());
     let mut image = match source {

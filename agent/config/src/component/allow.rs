@@ -117,16 +117,22 @@ impl ComponentConfig {
     /// Whether `allow` covers a release. What this machine overrides is not checked. `runs_more` says that commands run
     /// besides those of the definition.
     pub fn check_permitted(&self, released: Option<&Definition>, runs_more: bool) -> Result<(), String> {
-        match self.first_forbidden(released, runs_more) {
+        let all = self.forbidden(released, runs_more);
+        match all.first() {
             Some((what, "root")) => Err(format!(
                 "it asks for {what}, and `allow.root` in agent.toml is not true: write user = \"swell-{}\" in its \
                  definition, with no `group`",
                 self.name
             )),
             Some((what, key)) => {
-                let word = released.and_then(Definition::image).and_then(|_| word_for_join(&what, key));
-                let todo =
-                    word.map(|word| format!(": run `swell join --allow {word}` there")).unwrap_or_default();
+                let words = all.iter().filter_map(|(what, key)| word_for_join(what, key));
+                let mut words: Vec<String> =
+                    words.filter(|_| released.and_then(Definition::image).is_some()).collect();
+                words.dedup();
+                let todo = match &words[..] {
+                    [] => String::new(),
+                    words => format!(": run `swell join --allow {}` there", words.join(",")),
+                };
                 Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow{todo}"))
             }
             None => Ok(()),
@@ -167,11 +173,8 @@ impl ComponentConfig {
             .map_or(Ok(()), |(_, why)| Err(format!("with the settings of agent.toml, {why}")))
     }
 
-    fn first_forbidden(
-        &self,
-        released: Option<&Definition>,
-        runs_more: bool,
-    ) -> Option<(String, &'static str)> {
+    /// Each with its key in `allow`.
+    fn forbidden(&self, released: Option<&Definition>, runs_more: bool) -> Vec<(String, &'static str)> {
         let (allow, all) = (&self.allow, &self.resolve(released));
         let asked = all
             .ports
@@ -185,26 +188,24 @@ impl ComponentConfig {
         let port = asked.map(|port| port.address.port()).chain(published).find(is_closed);
         let writable = all.sandbox.writable.iter().filter(|_| self.writable.is_none());
         let mounted = container.iter().flat_map(|one| one.machine_paths());
-        let mut paths = writable.chain(all.state.iter().flat_map(|state| &state.folders)).chain(mounted);
-        let path = paths
-            .find(|path| path.is_absolute() && !allow.paths.iter().any(|allowed| path.starts_with(allowed)));
-        let capability = self
-            .asked_capabilities(all)
-            .into_iter()
-            .find(|name| allow.capabilities.iter().all(|allowed| allowed.0 != *name));
-        let privilege = all.privileges().filter(|privilege| !allow.grants(*privilege)).min();
-        [
-            // The first thing to allow, whatever else it asks for.
-            ((privilege == Some(Privilege::Images)).then(|| "a container".to_owned()), "images"),
+        let paths = writable.chain(all.state.iter().flat_map(|state| &state.folders)).chain(mounted);
+        let paths = paths.filter(|path| {
+            path.is_absolute() && !allow.paths.iter().any(|allowed| path.starts_with(allowed))
+        });
+        let capabilities = self.asked_capabilities(all).into_iter();
+        let capabilities =
+            capabilities.filter(|name| allow.capabilities.iter().all(|allowed| allowed.0 != *name));
+        let mut privileges: Vec<_> = all.privileges().filter(|privilege| !allow.grants(*privilege)).collect();
+        privileges.sort();
+        let single = [
             (port.map(|port| format!("port {port}")), "ports"),
             (self.forbidden_account(all).filter(|_| self.uses_account(all, runs_more)), "users"),
             (self.forbidden_root(all).filter(|_| self.uses_account(all, runs_more)), "root"),
-            (path.map(|path| path.display().to_string()), "paths"),
-            (capability, "capabilities"),
-        ]
-        .into_iter()
-        .find_map(|(what, key)| Some((what?, key)))
-        .or(privilege.map(|privilege| match privilege {
+        ];
+        let mut found: Vec<_> = single.into_iter().filter_map(|(what, key)| Some((what?, key))).collect();
+        found.extend(paths.map(|path| (path.display().to_string(), "paths")));
+        found.extend(capabilities.map(|name| (name, "capabilities")));
+        found.extend(privileges.into_iter().map(|privilege| match privilege {
             Privilege::Unit(unit) => (unit.to_owned(), "units"),
             Privilege::Packages => ("a package".to_owned(), "packages"),
             Privilege::Images => ("a container".to_owned(), "images"),
@@ -214,7 +215,10 @@ impl ComponentConfig {
             Privilege::HostNamespace(name) => (format!("the machine's namespace {name}"), "host_namespaces"),
             Privilege::Device(device) => (device.to_owned(), "devices"),
             Privilege::Gpus => ("GPUs".to_owned(), "gpus"),
-        }))
+        }));
+        // The first thing to allow, whatever else it asks for.
+        found.sort_by_key(|(_, key)| *key != "images");
+        found
     }
 
     /// Those that a release asks for, and a container does not have anyway.

@@ -172,7 +172,9 @@ impl Survey {
             (
                 credentials,
                 "every member can read what looks like credentials",
-                format!("hand them over with `swell secret set`, and name them in {IGNORE_FILE}"),
+                format!(
+                    "hand them over with `swell secret set` or as `secrets` of a Compose file, and name them in {IGNORE_FILE}"
+                ),
             ),
             (
                 &self.ignored_above,

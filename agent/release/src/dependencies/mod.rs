@@ -145,6 +145,7 @@ impl fmt::Display for Finding {
     }
 }
 
+pub const PUBLISH_BOTH: &str = "publish that too, or make one release of both with `swell release bundle`";
 const BREAK_CYCLE: &str = "take one of these out and build that release again";
 
 /// Checks the releases that are [`Standing::Checked`], which come in the order in which they go live. `knows_fleet`
@@ -256,10 +257,7 @@ fn find_unmet(
         return None;
     }
     let (why, todo) = match (meeting.first(), newest) {
-        (Some(local), _) => (
-            format!("{} is not published", local.described()),
-            "publish that too, or make one release of both with `swell release bundle`",
-        ),
+        (Some(local), _) => (format!("{} is not published", local.described()), PUBLISH_BOTH),
         (None, None) if !knows_fleet => return None,
         (None, None) => {
             ("no release of it is done or under way".to_owned(), "this one waits until there is one")

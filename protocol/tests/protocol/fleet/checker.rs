@@ -22,7 +22,8 @@ pub(crate) struct Published {
     pub(crate) order: ReleaseOrder,
     pub(crate) select: Select,
     pub(crate) version: String,
-    pub(crate) tree: Digest,
+    /// One for each platform.
+    pub(crate) trees: Vec<Digest>,
     pub(crate) roster: Roster,
 }
 
@@ -125,7 +126,7 @@ impl Checker {
             return;
         }
         self.switches += 1;
-        let of_tree = |p: &&Published| p.tree == tree && p.component == *component;
+        let of_tree = |p: &&Published| p.trees.contains(&tree) && p.component == *component;
         let newest = self.published.iter().filter(|(_, p)| of_tree(p)).max_by_key(|(_, p)| p.order);
         let (rollout, published) = newest.expect("S1: only signed trees activate");
         let stopped = by.stops.contains(rollout);

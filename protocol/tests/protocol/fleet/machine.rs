@@ -6,11 +6,14 @@ use std::sync::Arc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::node::Input;
 use groundswell_protocol::node::{Config, Entropy, Node, Record, WriteId};
+use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
 
+use super::effects::CollectedEffects;
 use super::reader::CachingReader;
 
 /// How the disk responds to writes.
@@ -76,6 +79,7 @@ pub(crate) struct Machine {
     pub(crate) components: BTreeSet<ComponentName>,
     pub(crate) reader: Arc<CachingReader>,
     pub(crate) version: AgentVersion,
+    pub(crate) platform: Option<&'static str>,
     /// Absent while the agent is down.
     pub(crate) node: Option<Node>,
     /// Incremented on each boot and crash, to discard callbacks scheduled earlier.
@@ -99,6 +103,7 @@ impl Machine {
             components,
             reader,
             version: AgentVersion::OWN,
+            platform: None,
             node: None,
             generation: 0,
             disk: Disk {
@@ -122,7 +127,10 @@ impl Machine {
         let salt = [&self.id.0[..], &self.generation.to_le_bytes()].concat();
         let records: Vec<Record> = self.disk.durable.values().rev().cloned().collect();
         let entropy = Entropy(Digest::of(&salt).0);
-        let node = Node::reading(config, records, entropy, self.reader.clone());
+        let mut node = Node::reading(config, records, entropy, self.reader.clone());
+        if let Some(platform) = self.platform {
+            node.handle(Time(0), Input::Platform(platform.to_owned()), &mut CollectedEffects::default());
+        }
         self.node = Some(node.as_version(self.version));
     }
 

@@ -287,8 +287,11 @@ impl Fleet {
 
     fn register_release_for(&mut self, rollout: RolloutId, manifest: Manifest, census: &Census) {
         let roster = Roster::draw(rollout, &manifest, census);
-        let Manifest { component, order, select, version, tree, .. } = manifest;
-        self.checker.published.insert(rollout, Published { component, order, select, version, tree, roster });
+        let trees = manifest.trees().collect();
+        let Manifest { component, order, select, version, .. } = manifest;
+        self.checker
+            .published
+            .insert(rollout, Published { component, order, select, version, trees, roster });
     }
 
     /// Signs a release and submits it to node `at`.

@@ -111,9 +111,14 @@ impl<'a> Keys<'a> {
     pub(super) fn tables(&mut self, key: &str, text_key: &str) -> Vec<Self> {
         let all = self.take(key).and_then(|value| value.as_array().cloned()).unwrap_or_default();
         let as_table = |one: Value| if one.is_object() { one } else { serde_json::json!({ text_key: one }) };
+        // Compose merges mounts from several files, so their numbers say nothing.
+        let name = |index: usize, one: &Value| {
+            one["target"].as_str().filter(|_| key == "volumes").map_or(index.to_string(), str::to_owned)
+        };
         all.into_iter()
+            .map(as_table)
             .enumerate()
-            .map(|(index, one)| self.inner(&as_table(one), &[key, &index.to_string()]))
+            .map(|(index, one)| self.inner(&one, &[key, &name(index, &one)]))
             .collect()
     }
 

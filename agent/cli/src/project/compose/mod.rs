@@ -193,7 +193,7 @@ impl Compose {
             .zip(named("-values"))
             .filter(|(component, values)| !is_taken(component) && !is_taken(values));
         let Some((component, values)) = names else {
-            about.refuse("", "with the project's name, it must make a name of at most 57 letters that no other service makes; --component names the project");
+            about.refuse("", format!("its component would be {}-{name}, which has more than 57 letters or clashes with another service's; rename it, or the project", self.name));
             return None;
         };
         // What is wrong with it is found when it is translated.
@@ -253,8 +253,11 @@ impl Compose {
     /// Each with its file and line, in their order.
     fn lines(&self, remarks: &Remarks) -> Vec<String> {
         let line = |(path, why): &(Vec<String>, String)| {
-            let keys: Vec<&str> =
-                path.iter().map(String::as_str).filter(|key| key.parse::<usize>().is_err()).collect();
+            let keys: Vec<&str> = path
+                .iter()
+                .map(String::as_str)
+                .filter(|key| key.parse::<usize>().is_err() && !key.starts_with('/'))
+                .collect();
             let place = self
                 .written
                 .place_of(path)

@@ -145,11 +145,10 @@ impl Translation<'_> {
     fn named_volume(&mut self, mount: &Keys<'_>, name: &str) -> Source {
         let mut volume = self.declared("volumes", name);
         if volume.flag("external") == Some(true) {
-            volume.refuse_all("a volume is a folder in its service's state, which the agent makes; mount a path of the machine for data that is there");
+            volume.refuse_all("it is `external`, and here the agent makes each volume, in its service's state; remove that key, or mount a path of the machine for data that is there");
         }
-        if volume.text("driver").is_some_and(|driver| driver != "local")
-            || volume.take("driver_opts").is_some()
-        {
+        let driver = volume.text("driver");
+        if volume.take("driver_opts").is_some() || driver.is_some_and(|driver| driver != "local") {
             volume.refuse("", "a volume is a folder in its service's state; mount other storage on the machines, and name its path");
         }
         volume.skip(&["name"]);
@@ -212,7 +211,7 @@ impl Translation<'_> {
         };
         let is_state = self.fleet.owners.borrow().contains_key(&name);
         if !path.exists() && !is_state && (is_read_only || is_like_file) {
-            mount.refuse("", format!("{shown} is not there"));
+            mount.refuse("", format!("{shown} is not there; make it, or take the mount out"));
             return None;
         }
         if path.is_file() && self.project.is_private(path) {
@@ -233,7 +232,7 @@ impl Translation<'_> {
             }
             return Some(self.state(mount, &name));
         }
-        if !is_read_only && path.is_dir() {
+        if !is_read_only {
             mount.note("", format!("{shown} travels with the release, and cannot be written to; add `:ro`, or use a named volume for data"));
         }
         self.mounted.push(path.to_owned());

@@ -26,16 +26,15 @@ impl Translation<'_> {
             let priority: i64 = own.number("priority").unwrap_or_default();
             let mut network = self.declared("networks", &name);
             if network.flag("external") == Some(true) {
-                network.refuse_all("the machines' own networks are out of reach; projects share one if each gives it the same `name`");
+                network.refuse_all("it is `external`, and the machines' own networks are out of reach; projects share one if each gives it the same `name`");
             }
             if network.text("driver").is_some_and(|driver| driver != "bridge") {
                 network.refuse("driver", "a network is a bridge on each machine");
             }
             let mut addresses = network.table("ipam");
-            if addresses.take("config").is_some()
-                || addresses.text("driver").is_some_and(|driver| driver != "default")
-            {
-                addresses.refuse("", "each machine's engine chooses the addresses");
+            let driver = addresses.text("driver");
+            if addresses.take("config").is_some() || driver.is_some_and(|driver| driver != "default") {
+                addresses.refuse_all("each machine's engine chooses the addresses");
             }
             network.skip(&["attachable"]);
             network.note_unused(&["labels"], "the agent makes the network");

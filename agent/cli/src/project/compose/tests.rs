@@ -1,1 +1,244 @@
 //! Services in the form in which Compose prints them, and the definitions that they become.
+
+use std::fs;
+
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_release::definition::{Completes, Definition, HealStep, Source, SwitchMode};
+use serde_json::json;
+
+use super::*;
+
+/// `DIR` in the text is the project's folder. `resolved` stands for what Compose makes of variables.
+fn project(folder: &Path, text: &str, resolved: &[(&str, &str)]) -> Compose {
+    let (file, text) = (folder.join("compose.yaml"), text.replace("DIR", &folder.to_string_lossy()));
+    fs::write(&file, &text).unwrap();
+    let text = resolved.iter().fold(text, |text, (from, to)| text.replace(from, to));
+    let mut model: Value = serde_saphyr::from_str(&text).unwrap();
+    model["name"] = "shop".into();
+    Compose::of(model, vec![file], Tool::default(), Vec::new()).unwrap()
+}
+
+fn translate_on(machines: usize, project: &Compose, image: &Value) -> Vec<(Definition, Translated)> {
+    let fleet = Fleet { machines: &|_| machines, runs_beside: &|_, _| true, owners: RefCell::default() };
+    let image: Defaults = serde_json::from_value(image.clone()).unwrap();
+    let translate =
+        |service| translation::translate(project, service, ("a@sha256:0", &image), &fleet, &project.findings);
+    project
+        .services
+        .iter()
+        .map(translate)
+        .map(|one| (Definition::parse(&one.definition).unwrap_or_default(), one))
+        .collect()
+}
+
+fn translate(text: &str) -> Vec<(Definition, Translated)> {
+    let folder = tempfile::tempdir().unwrap();
+    let project = project(folder.path(), text, &[]);
+    let all = translate_on(1, &project, &json!({ "ExposedPorts": { "8000/tcp": {} } }));
+    assert_eq!(project.check().unwrap(), Vec::<String>::new());
+    all
+}
+
+#[test]
+fn only_what_the_file_spells_out_stands_in_a_definition() {
+    let text = "services:\n  a:\n    command: [serve, --port, '80', --requirepass, written1, '${A}']\n    labels: { rule: 'Host(${B})' }\n    \
+                healthcheck: { test: [CMD-SHELL, 'ping -a ${A}'] }\n    environment: { PLAIN: shown, DB_PASSWORD: written2, \
+                URL: 'db://me:written3@db/', MODE: '${C}', EMPTY: '', UNSET: null, KEY_FILE: /run/key, FROM_FILE: 1 }";
+    let resolved = [
+        ("${A}", "Hidden-1"),
+        ("${B}", "Hidden-2"),
+        ("${C}", "production"),
+        ("FROM_FILE: 1", "OTHER: shown"),
+    ];
+    let folder = tempfile::tempdir().unwrap();
+    let (definition, own) = translate_on(1, &project(folder.path(), text, &resolved), &json!({})).remove(0);
+    assert!(
+        !["written", "Hidden", "production", "UNSET"].iter().any(|word| own.definition.contains(word)),
+        "{}",
+        own.definition
+    );
+    let plain: Vec<_> = definition
+        .environment
+        .iter()
+        .filter(|(_, value)| !value.contains("secret:"))
+        .map(|(name, _)| name)
+        .collect();
+    assert_eq!(plain, ["EMPTY", "KEY_FILE", "PLAIN"]);
+    assert!(own.definition.contains(
+        r#"["serve", "--port", "80", "--requirepass", "${secret:command-4}", "${secret:command-5}"]"#
+    ));
+    assert!(definition.all_secrets().into_iter().eq(own.values.keys()));
+    let unmasked: Vec<_> =
+        own.values.iter().filter(|(_, one)| one.is_unmasked).map(|(name, _)| name).collect();
+    assert_eq!(unmasked, ["env-MODE", "env-OTHER"]);
+    assert_eq!(definition.config[0].as_str(), "shop-a-values");
+}
+
+#[test]
+fn every_key_that_cannot_be_honoured_is_named_with_its_line() {
+    let text = "x-common: &common
+  userns_mode: host
+services:
+  a:
+    <<: *common
+    logging: { driver: syslog }
+    networks:
+      back: { ipv4_address: 10.0.0.2 }
+    volumes:
+      - { type: volume, source: data, target: /data }
+      - { type: bind, source: DIR/app.conf, target: /app.conf }
+    deploy:
+      placement: { constraints: [node.role == manager] }
+      not_yet_invented: 1
+    pid: service:b
+networks:
+  back: { internal: true }
+";
+    let folder = tempfile::tempdir().unwrap();
+    let project = project(folder.path(), text, &[]);
+    translate_on(3, &project, &json!({}));
+    let why = project.check().unwrap_err().why;
+    let places: Vec<_> = why
+        .lines()
+        .skip(1)
+        .map(|line| line.trim().split(": ").take(2).collect::<Vec<_>>().join(" "))
+        .collect();
+    let expected = [
+        "2 a.userns_mode",
+        "8 a.networks.back.ipv4_address",
+        "10 a.volumes",
+        "11 a.volumes",
+        "13 a.deploy.placement.constraints",
+        "14 a.deploy.not_yet_invented",
+        "15 a.pid",
+        "17 networks.back.internal",
+    ];
+    assert_eq!(places, expected.map(|place| format!("compose.yaml:{place}")), "{why}");
+    assert!(
+        project.lines(&project.findings.notes)[0].starts_with("compose.yaml:6: a.logging: it has no effect")
+    );
+}
+
+#[test]
+fn servers_overlap_databases_take_turns_and_jobs_complete() {
+    let all = translate(
+        "services:
+  api: { networks: { default: }, restart: always, depends_on: { db: {}, job: { condition: service_completed_successfully } } }
+  db: { networks: { default: }, volumes: [{ type: volume, source: data, target: /data }], restart: 'on-failure:3' }
+  job: { command: [migrate] }
+  worker: { command: [work], volumes: [{ type: volume, source: data, target: /in, read_only: true }] }",
+    );
+    let [db, job, api, worker] = [0, 1, 2, 3].map(|index| &all[index].0);
+    let completes = [db, job, api, worker].map(|one| one.container().unwrap().completes);
+    assert_eq!(completes, [Completes::Never, Completes::Must, Completes::Never, Completes::May]);
+    assert_eq!([db, api].map(Definition::switch_mode), [SwitchMode::InTurn, SwitchMode::Overlap]);
+    assert!(db.state.is_some() && api.ports.is_empty() && api.needs.len() == 2);
+    assert_eq!(api.container().unwrap().links, ["db"]);
+    let heal = [db, api].map(|one| one.heal.clone().map(|heal| (heal.restarts, heal.then)).unwrap());
+    assert_eq!(heal, [(3, vec![HealStep::Stop]), (10, vec![HealStep::Repair])]);
+    assert_eq!(worker.container().unwrap().volumes[0].to_string(), "shop-db/data:/in:ro");
+}
+
+#[test]
+fn one_that_another_depends_on_overlaps_although_it_names_no_port() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = project(folder.path(), "services: { back: {}, front: { depends_on: { back: {} } } }", &[]);
+    let modes: Vec<_> =
+        translate_on(1, &project, &json!({})).iter().map(|(one, _)| one.switch_mode()).collect();
+    assert_eq!(modes, [SwitchMode::Overlap, SwitchMode::InTurn]);
+}
+
+#[test]
+fn ports_limits_and_options_keep_their_meaning() {
+    let (definition, _) = translate(
+        "services:
+  a:
+    ports: [{ target: 5432, published: '5433', host_ip: 127.0.0.1 }, { target: 80, published: '8080' }, { target: 53, published: '53', protocol: udp }]
+    deploy: { resources: { limits: { cpus: '1.5', memory: '536870912' }, reservations: { devices: [{ capabilities: [gpu], count: -1 }] } } }
+    stop_grace_period: 1m30s
+    user: '1000:50'
+    ulimits: { nofile: { soft: 1024, hard: 2048 } }
+    extra_hosts: ['host.docker.internal=host-gateway']",
+    )
+    .remove(0);
+    let own = definition.container().unwrap();
+    let ports: Vec<_> =
+        definition.ports.iter().map(|port| (port.address.to_string(), own.inside_of(port))).collect();
+    assert_eq!(ports, [("0.0.0.0:8080".to_owned(), 80), ("127.0.0.1:5433".to_owned(), 5432)]);
+    assert_eq!(
+        own.options,
+        [
+            "--add-host=host.docker.internal:host-gateway",
+            "--ulimit=nofile=1024:2048",
+            "--gpus=all",
+            "--publish=53:53/udp"
+        ]
+    );
+    assert_eq!(
+        (definition.resources.cpu_max, definition.resources.memory_max),
+        (Some(1500), Some(512 << 20))
+    );
+    assert_eq!((definition.grace().as_secs(), definition.group.as_deref()), (90, Some("50")));
+}
+
+#[test]
+fn mounted_files_travel_without_those_that_are_sealed_and_data_stays() {
+    let (top, tree) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let folder = top.path().join("shop");
+    for name in [
+        "shop/app/main.py",
+        "shop/app/.env",
+        "shop/app/values",
+        "shop/app/password.txt",
+        "shop/pg/PG_VERSION",
+        "common.conf",
+    ] {
+        fs::create_dir_all(top.path().join(name).parent().unwrap()).unwrap();
+        fs::write(top.path().join(name), name).unwrap();
+    }
+    let text = "services:
+  a:
+    env_file: app/values
+    secrets: [{ source: password }]
+    volumes:
+      - { type: bind, source: DIR/app, target: /app, read_only: true }
+      - { type: bind, source: DIR/uploads, target: /app/uploads }
+      - { type: bind, source: DIR/pg, target: /pg }
+      - { type: bind, source: ../common.conf, target: /common.conf, read_only: true }
+      - { type: bind, source: /srv, target: /srv }
+secrets:
+  password: { file: DIR/app/password.txt }";
+    let project = project(&folder, text, &[("..", &top.path().to_string_lossy())]);
+    let (definition, own) = translate_on(1, &project, &json!({ "Volumes": { "/pg": {} } })).remove(0);
+    let volumes = &definition.container().unwrap().volumes;
+    let expected = [
+        "./files/app:/app:ro",
+        "files-uploads:/app/uploads",
+        "files-pg:/pg",
+        "./files-1/common.conf:/common.conf:ro",
+        "/srv:/srv",
+        "secret:file-env:/app/.env",
+        "secret:file-password-txt:/run/secrets/password",
+    ];
+    assert_eq!(volumes.iter().map(ToString::to_string).collect::<Vec<_>>(), expected);
+    assert_eq!(volumes[4].source, Source::Machine("/srv".into()));
+    project.copy_mounted(&own, tree.path()).unwrap();
+    let read = |name: &str| fs::read_to_string(tree.path().join(name)).unwrap_or_default();
+    assert_eq!(["files/app/main.py", "files-1/common.conf"].map(read), ["shop/app/main.py", "common.conf"]);
+    assert_eq!(["files/app/.env", "files/app/values", "files/app/password.txt"].map(read), ["", "", ""]);
+    assert!(tree.path().join("files/app/uploads").is_dir());
+}
+
+#[test]
+fn a_placement_narrows_an_audience_and_can_be_taken_off_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = "services: { a: { deploy: { placement: { constraints: [node.labels.class==db, 'node.labels.disk == ssd'] } } } }";
+    let project = project(folder.path(), text, &[]);
+    let whole = Select { rings: vec!["prod".into()], ..Default::default() };
+    let (service, mark) =
+        (&project.services[0], Mark::of(&project.mark_of(&project.services[0]).line()).unwrap());
+    let own = service.placement.narrow(whole.clone()).unwrap();
+    assert_eq!((&own.classes[0][..], &own.labels["disk"][0][..]), ("db", "ssd"));
+    assert_eq!(placement::without(own.clone(), &mark.placed_by), whole);
+    assert_eq!(service.placement.narrow(Select { classes: vec!["web".into()], ..own }), None);
+}

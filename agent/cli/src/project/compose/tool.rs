@@ -13,6 +13,7 @@ use crate::screen::literal;
 
 const PROGRAMS: [&[&str]; 3] = [&["docker", "compose"], &["docker-compose"], &["podman", "compose"]];
 
+#[derive(Default)]
 pub(super) struct Tool {
     program: &'static [&'static str],
     folder: PathBuf,

@@ -55,6 +55,7 @@ pub(super) fn translate(
         mounted: Vec::new(),
         follows: Vec::new(),
     };
+    own.text["name"] = component.as_str().into();
     own.text["image"] = image_name.into();
     let mut keys = project.keys_of(name, findings);
     let mut deploy = keys.table("deploy");
@@ -137,7 +138,7 @@ impl<'a> Translation<'a> {
         command.is_some() || entrypoint.is_some()
     }
 
-    /// `restart`, `healthcheck` and `expose`. Returns whether it is expected to listen.
+    /// `restart`, `healthcheck` and `expose`. Returns whether others may connect to it.
     fn take_life(
         &mut self,
         keys: &mut Keys<'_>,
@@ -190,7 +191,7 @@ impl<'a> Translation<'a> {
                 "completes",
                 if completes == Completes::Must { "must" } else { "may" }.into(),
             );
-            return false;
+            return completes == Completes::May && self.project.is_needed(self.name);
         }
         if let Some(mut command) = defaults::command_of(&check) {
             if has_own_check {
@@ -204,7 +205,7 @@ impl<'a> Translation<'a> {
         if !has_ports && !exposed.is_empty() {
             self.set_in_container("expose", exposed.iter().map(|port| i64::from(*port)).collect());
         }
-        !exposed.is_empty()
+        !exposed.is_empty() || self.project.is_needed(self.name)
     }
 
     /// The image's, with what the service changes; and whether it has a test of its own.

@@ -13,7 +13,7 @@ const FILES_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct Written {
     files: Vec<PathBuf>,
-    /// In the order of the files. An item of a list has its number as its key.
+    /// In the order of the files. An item of a list has its number as its key, and a mount its target too.
     keys: Vec<Key>,
     /// Every value, with `$` for `$$`.
     texts: BTreeSet<String>,
@@ -92,7 +92,7 @@ impl Written {
                     open.push(Open::List { index: 0 });
                     continue;
                 }
-                (Event::Scalar { value, .. }, _) => self.add_value(file, &path_of(&open), &value),
+                (Event::Scalar { value, .. }, _) => self.add_value((file, line), &path_of(&open), &value),
                 (Event::MappingEnd { .. } | Event::SequenceEnd { .. }, _) => _ = open.pop(),
                 (Event::Alias { .. }, _) => {}
                 _ => continue,
@@ -105,7 +105,17 @@ impl Written {
         }
     }
 
-    fn add_value(&mut self, file: usize, path: &[String], value: &str) {
+    fn add_value(&mut self, (file, line): (usize, usize), path: &[String], value: &str) {
+        let mount = path.strip_suffix(&["target".to_owned()]).unwrap_or(path);
+        if let ([list @ .., _], Some(target)) = (mount, value.rsplit(':').find(|part| part.starts_with('/')))
+            && list.last().is_some_and(|key| key == "volumes")
+        {
+            self.keys.push(Key {
+                path: [list, &[target.trim_end_matches('/').to_owned()]].concat(),
+                file,
+                line,
+            });
+        }
         let (text, is_under) = (value.replace("$$", "$"), |key: &str| path.iter().any(|one| one == key));
         if !value.replace("$$", "").contains('$') {
             self.pairs.extend([format!("{}={text}", path.last().map_or("", String::as_str)), text.clone()]);
@@ -150,8 +160,8 @@ impl Written {
             let mut all = self.keys.iter().filter(|key| key.path.ends_with(below));
             all.clone().find(|key| !of_others(key)).or_else(|| all.next())
         };
-        let found = (3..=path.len()).rev().find_map(exactly).or_else(elsewhere);
-        let found = found.or_else(|| (1..=path.len().min(2)).rev().find_map(exactly))?;
+        let found = exactly(path.len()).or_else(elsewhere);
+        let found = found.or_else(|| (1..path.len()).rev().find_map(exactly))?;
         Some((&self.files[found.file], found.line))
     }
 }

@@ -13,6 +13,7 @@ use groundswell_protocol::bounds::BUILDS_MAX;
 use groundswell_release::image::{self, Image, ImageConfig};
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
+use groundswell_release::unfinished;
 use oci_client::Reference;
 
 use self::cache::Cache;
@@ -101,9 +102,10 @@ impl<'a> Images<'a> {
         Ok(Self { cache: Cache::open()?, tools, screen })
     }
 
-    pub(super) fn scratch_folder(&self) -> Result<tempfile::TempDir, Problem> {
+    /// With the lock that keeps it from being cleared away.
+    pub(super) fn scratch_folder(&self) -> Result<(tempfile::TempDir, std::fs::File), Problem> {
         let folder = cache::folder()?;
-        tempfile::tempdir_in(&folder).map_err(|error| Problem::writing(&folder, &error))
+        unfinished::folder(&folder).map_err(|error| Problem::writing(&folder, &error))
     }
 
     /// The local engine's counts if it was built here and never pushed, or if no registry has the name.
@@ -252,11 +254,9 @@ impl<'a> Images<'a> {
                 .collect();
             return Ok(chosen);
         }
-        let archive = self.cache.scratch_file()?;
-        let mut command = Tools::command(engine.program(), Path::new("."));
-        let written = archive.path().with_extension("tar");
-        // Docker writes another file and renames it, and podman refuses one that is there.
-        let _removed = tempfile::TempPath::try_from_path(&written);
+        let (folder, _in_use) = self.scratch_folder()?;
+        let (mut command, written) =
+            (Tools::command(engine.program(), Path::new(".")), folder.path().join("image.tar"));
         self.tools.run(
             "reading the image",
             command.args(["save", "--output"]).arg(&written).arg(name),

@@ -97,6 +97,17 @@ impl Started<'_> {
                         why
                     }
                 },
+                // While the old version serves, there is time to see whether it opens any port.
+                (None, None)
+                    if setup.own.expose.is_empty()
+                        && !setup.own.names.is_empty()
+                        && self.program.nonblocking =>
+                {
+                    if began.elapsed() >= HINT_AFTER || self.listening().is_none_or(|all| !all.is_empty()) {
+                        return;
+                    }
+                    String::new()
+                }
                 // An image may expose what its program never opens.
                 (None, None) if began.elapsed() < serving.within => {
                     let reasons: Option<Vec<String>> =
@@ -106,7 +117,7 @@ impl Started<'_> {
                 }
                 (_, None) => return,
             };
-            if began.elapsed() >= HINT_AFTER && !std::mem::replace(&mut said.1, true) {
+            if began.elapsed() >= HINT_AFTER && !why.is_empty() && !std::mem::replace(&mut said.1, true) {
                 print_error(&format_args!("still waiting for the container: {why}"));
             }
             if why != said.0 {
@@ -132,12 +143,18 @@ impl Started<'_> {
     }
 
     /// By the kernel's own list, since a connection would leave a complaint in many a log.
-    fn why_not_listening(&self, port: u16) -> Option<String> {
+    fn listening(&self) -> Option<Vec<SocketAddr>> {
         let sockets = sockets_of(self.pid)?.into_iter();
-        let open: Vec<SocketAddr> = sockets
-            .filter(|one| one.listens && one.address.ip() != RESOLVER)
-            .map(|one| one.address)
-            .collect();
+        Some(
+            sockets
+                .filter(|one| one.listens && one.address.ip() != RESOLVER)
+                .map(|one| one.address)
+                .collect(),
+        )
+    }
+
+    fn why_not_listening(&self, port: u16) -> Option<String> {
+        let open = self.listening()?;
         let is_reached = |address: &&SocketAddr| !address.ip().to_canonical().is_loopback();
         let mut reached = open.iter().filter(is_reached);
         if reached.clone().any(|address| address.port() == port) {

@@ -1,5 +1,7 @@
 //! `swell proxy`: takes the service's sockets, starts the program on ports of its own, and ends the two in order.
 
+mod container;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -33,7 +35,7 @@ pub const SETTINGS_VARIABLE: &str = "SWELL_MODEL_PROXY";
 /// Below the kernel's range for outgoing connections, one of which could take the port while the program starts.
 const SERVER_PORTS: std::ops::Range<u16> = 20_000..30_000;
 /// For a server's last bytes, and the error answers to requests that it took with it.
-pub(crate) const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
+const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -60,7 +62,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn target(&self, index: usize, address: SocketAddr) -> Target {
+    fn target(&self, index: usize, address: SocketAddr) -> Target {
         let protocol = if index == 0 { Protocol::Http } else { Protocol::Tcp };
         let named = self.passing.get(&self.ports[index]).copied();
         Target {
@@ -70,7 +72,7 @@ impl Settings {
         }
     }
 
-    pub(crate) fn sign(&self, first: Target) -> Sign<'_> {
+    fn sign(&self, first: Target) -> Sign<'_> {
         match &self.ready_path {
             Some(path) => Sign::Passes(path),
             None if self.must_answer && first.passing.protocol == Protocol::Http => Sign::Answers,
@@ -97,7 +99,7 @@ pub fn run(command: &[String]) -> io::Result<u8> {
     let sockets = (0..settings.ports.len()).map(take).collect::<io::Result<Vec<_>>>()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let status = match settings.is_container {
-        true => runtime.block_on(crate::container::serve(command, settings, sockets))?,
+        true => runtime.block_on(container::serve(command, settings, sockets))?,
         false => runtime.block_on(serve(command, settings, sockets))?,
     };
     let code = status.code().or_else(|| Some(128 + status.signal()?));
@@ -155,7 +157,7 @@ async fn serve(
 }
 
 /// Call once the program has started, since some cannot use more descriptors than is usual.
-pub(crate) fn begin(settings: &Settings, control: tokio::net::UnixListener) -> Arc<Proxy> {
+fn begin(settings: &Settings, control: tokio::net::UnixListener) -> Arc<Proxy> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let proxy = Arc::new(Proxy::new(settings.answers.clone()));
@@ -164,7 +166,7 @@ pub(crate) fn begin(settings: &Settings, control: tokio::net::UnixListener) -> A
 }
 
 /// Lets clients in. `direct` is for another version's proxy.
-pub(crate) fn open(
+fn open(
     proxy: &Arc<Proxy>,
     direct: TcpListener,
     sockets: Vec<std::net::TcpListener>,
@@ -231,10 +233,7 @@ fn start_server(command: &[String], settings: &Settings, addresses: &[SocketAddr
     })
 }
 
-pub(crate) fn spawn(
-    command: &[String],
-    adjust: impl FnOnce(&mut Command) -> &mut Command,
-) -> io::Result<Child> {
+fn spawn(command: &[String], adjust: impl FnOnce(&mut Command) -> &mut Command) -> io::Result<Child> {
     let (program, arguments) =
         command.split_first().ok_or_else(|| io::Error::other("no server was named"))?;
     let mut server = Command::new(program);

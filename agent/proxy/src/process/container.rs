@@ -15,13 +15,13 @@ use tokio::net::unix::OwnedReadHalf;
 use tokio::net::{TcpListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::process::{LAST_ANSWERS_TIME, Settings, begin, open, spawn};
+use super::{LAST_ANSWERS_TIME, Settings, begin, open, spawn};
 use crate::shared::Proxy;
 use crate::{control, readiness};
 
 const NOBODY: u32 = 65_534;
 
-pub(crate) async fn serve(
+pub(super) async fn serve(
     command: &[String],
     settings: Settings,
     sockets: Vec<std::net::TcpListener>,
