@@ -50,16 +50,13 @@ engines_start() {
     mv "$top/bin/swell" "$top/bin/swell.real"
     cat >"$top/bin/swell" <<END
 #!/bin/sh
-XDG_CACHE_HOME=\${SWELL_TEST_CACHE:-$top/cache} exec nsenter --target $desk --net $top/bin/swell.real "\$@"
+XDG_CACHE_HOME=\${SWELL_TEST_CACHE:-$top/work/.cache} exec nsenter --target $desk --net $top/bin/swell.real "\$@"
 END
     cat >"$top/bin/docker" <<END
 #!/bin/sh
 exec nsenter --target $desk --all /usr/bin/env --chdir "\$PWD" PATH=/usr/sbin:/usr/bin docker "\$@"
 END
     chmod +x "$top/bin/swell" "$top/bin/docker"
-    # Archives that `docker save` writes for swell.
-    machine_run "$top/desk" ln -s "$top/work/.cache" "$top/cache"
-    mkdir "$top/work/.cache" && ln -s work/.cache "$top/cache"
     export DOCKER_CONFIG=$top/work/.docker
     cd "$top/work" || return
 }

@@ -1,6 +1,7 @@
 //! Releases with a build for each platform.
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::InputVerdict;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::builds::Build;
@@ -26,7 +27,7 @@ fn each_machine_runs_its_own_build_and_one_without_any_holds_nobody_up() {
         ..plain.all_builds().remove(0)
     };
     let (rollout, fact) = fleet.sign(plain.with_builds(build("amd64"), vec![build("arm64")]));
-    fleet.submit(1, fact);
+    assert_eq!(fleet.submit(1, fact), InputVerdict::Accepted);
     // A restart restores the rollout before the platform is known.
     fleet.advance(Span::seconds(1));
     fleet.crash(3);
@@ -34,7 +35,7 @@ fn each_machine_runs_its_own_build_and_one_without_any_holds_nobody_up() {
     let is_done = |fleet: &Fleet| {
         (0..5).all(|node| fleet.rollout(node, rollout).is_some_and(|one| one.ending == Some(Ending::Done)))
     };
-    assert!(fleet.run_until(minute.times(10), is_done));
+    assert!(fleet.run_until(minute.times(10), is_done), "{:?}", fleet.rollout(0, rollout));
     let runs: Vec<_> = fleet.machines.iter().map(|machine| machine.runs[&web()]).collect();
     assert_eq!(runs, ["amd64", "arm64", "amd64", "arm64", FIRST].map(|name| Digest::of(name.as_bytes())));
 }

@@ -32,9 +32,14 @@ struct Deployed {
 type Audiences<'a> = BTreeMap<&'a str, Select>;
 
 pub(super) fn run(args: &DeployArgs, file: Option<&Path>, context: &Context) -> Result<ExitCode, CliError> {
-    let project = Compose::open(&args.folder, file, args.component.as_ref().map(ComponentName::as_str))?;
+    let mut project = Compose::open(&args.folder, file, args.component.as_ref().map(ComponentName::as_str))?;
     let session = &Session::open(&args.fleet, &args.folder, true, context)?;
     let deployed = find_deployed(&project, session, args.fleet.force)?;
+    let owners = volume_owners(&deployed);
+    project.keep_components(
+        &deployed.iter().map(|one| (one.mark.service.clone(), one.manifest.component.clone())).collect(),
+        &owners,
+    );
     let whole = whole_audience(args, &project, &deployed, session)?;
     let mut parts = Parts::new(session, &args.fleet, whole.clone());
     let audiences =
@@ -46,9 +51,8 @@ pub(super) fn run(args: &DeployArgs, file: Option<&Path>, context: &Context) -> 
     let fleet = Fleet {
         machines: &|service| members(service).len(),
         runs_beside: &|one, other| members(one).is_superset(&members(other)),
-        owners: volume_owners(&deployed).into(),
+        owners: owners.clone().into(),
     };
-    let owners = fleet.owners.borrow().clone();
     let rough: Vec<Translated> =
         project.services.iter().map(|one| project.translate_roughly(one, &fleet)).collect();
     project.check()?;
@@ -58,7 +62,7 @@ pub(super) fn run(args: &DeployArgs, file: Option<&Path>, context: &Context) -> 
         None => add_new(args, &mut parts, (&project, &audiences), &fleet)?,
     }
     parts.warnings.splice(..0, project.check()?);
-    parts.warnings.extend(left_behind(&deployed, &audiences, (&whole, session)));
+    parts.warnings.extend(left_behind(&deployed, (&project, &audiences), (&whole, session)));
     parts.audience = whole;
     shipping::ship(&parts, &project.name)
 }
@@ -204,6 +208,13 @@ fn add_new(
         }));
         digests.insert(&service.name, Digest::of_parts("definition", &[own.definition.as_bytes()]));
         parts.audience = audiences[service.name.as_str()].clone();
+        let is_open = parts.audience.classes.is_empty() && parts.audience.labels.is_empty();
+        if own.has_named_volume() && is_open && !service.placement.is_global {
+            parts.warnings.push(format!(
+                "a machine that joins later would run its own {}, with empty volumes: bind it to this one by a label in `deploy.placement.constraints`",
+                service.name
+            ));
+        }
         if !own.values.is_empty() {
             parts.add_values(&service.values, &own.values, &args.secrets_key)?;
         }
@@ -260,24 +271,25 @@ fn add_same(
 /// Nothing is removed unasked.
 fn left_behind(
     deployed: &[Deployed],
-    audiences: &Audiences<'_>,
+    (project, audiences): (&Compose, &Audiences<'_>),
     (whole, session): (&Select, &Session),
 ) -> Vec<String> {
     let here = deployed
         .iter()
         .filter(|one| placement::without(one.manifest.select.clone(), &one.mark.placed_by) == *whole);
     let warning = |Deployed { manifest, mark }: &Deployed| {
-        let remove = format!(
-            "`swell component remove {}{}` ends it",
-            manifest.component,
-            audiences::options(&manifest.select)
-        );
-        let Some(now) = audiences.get(mark.service.as_str()) else {
+        let Some(service) = project.services.iter().find(|one| one.component == manifest.component) else {
+            let values = definition_of(manifest)
+                .and_then(|one| one.config.first().map(|name| format!("; then remove {name}")));
             return Some(format!(
-                "{} keeps running, although the project has no such service now; {remove}",
-                mark.service
+                "{} keeps running, although the project has no such service now. Once this is done, `swell component remove {}{}` ends it{}",
+                mark.service,
+                manifest.component,
+                audiences::options(&manifest.select),
+                values.unwrap_or_default()
             ));
         };
+        let now = &audiences[service.name.as_str()];
         let staying: BTreeSet<_> = audiences::members(&session.node, now).map(|one| one.node).collect();
         let has_left =
             audiences::members(&session.node, &manifest.select).any(|one| !staying.contains(&one.node));

@@ -77,6 +77,7 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, parts: &Parts<'_>)
             Some(image) => text += &describe_image(image, manifest),
             None => text.extend(one.part.changes.iter().flat_map(Changes::lines).map(|line| line + "\n")),
         }
+        text += &describe_container(manifest);
         let _ = match (
             definition_of(manifest),
             one.delta_bytes.or(one.part.new_bytes.filter(|new| *new < one.bytes / 10 * 9)),
@@ -133,12 +134,15 @@ fn unwatched_of_service(manifest: &Manifest) -> Option<String> {
     Some(what.replace("{}", manifest.component.as_str()))
 }
 
-/// With what it opens and keeps on each machine, since an image may ask for that by itself.
 fn describe_image((name, origin): &(String, &str), manifest: &Manifest) -> String {
     let (name, digits) = name.split_once("@sha256:").unwrap_or((name, ""));
     let platforms: Vec<&String> = manifest.builds.iter().flat_map(Builds::platforms).collect();
-    let mut text =
-        format!("image   {name} ({digits:.12}) for {}, from {origin}\n", truncated_list(&platforms, 8));
+    format!("image   {name} ({digits:.12}) for {}, from {origin}\n", truncated_list(&platforms, 8))
+}
+
+/// What it opens and keeps on each machine, since an image may ask for that by itself.
+fn describe_container(manifest: &Manifest) -> String {
+    let mut text = String::new();
     let Some((definition, own)) =
         definition_of(manifest).and_then(|one| Some((one.clone(), one.container()?.clone())))
     else {

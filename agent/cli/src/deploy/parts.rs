@@ -154,8 +154,13 @@ impl<'a> Parts<'a> {
         let holds =
             |other: &'a ComponentName| Some((other, ports_of(other).into_iter().find(clashes)?.port()));
         others.into_iter().find_map(holds).map_or(Ok(()), |(other, port)| {
-            let todo = "choose another `address` in [ports]; or add --force, if each machine's agent.toml moves one of them";
-            Err(CliError::new(Code::Refused, UNDEPLOYED, format!("{other} has the port {port} on these machines"), todo))
+            let todo = "give it another port; or add --force, if each machine's agent.toml moves one of them";
+            Err(CliError::new(
+                Code::Refused,
+                UNDEPLOYED,
+                format!("{other} has the port {port} on these machines"),
+                todo,
+            ))
         })
     }
 

@@ -68,7 +68,13 @@ impl Project {
             ));
         }
         let text = read_text(&file)?;
-        let definition = Definition::parse_in(&text, folder).map_err(|mistakes| {
+        // A probe may mean a port that only the image names.
+        let with_port = |mistakes| match Definition::parse_in(&format!("{text}\n[ports]\nhttp = 80"), folder)
+        {
+            Ok(read) if read.container().is_some() => Ok(Definition { ports: Vec::new(), ..read }),
+            _ => Err(mistakes),
+        };
+        let definition = Definition::parse_in(&text, folder).or_else(with_port).map_err(|mistakes| {
             let why = mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
             CliError::new(Code::BadInput, format!("cannot use {}", file.display()), why, "correct it")
         })?;

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::Volume;
+use groundswell_release::definition::{Source, Volume};
 use groundswell_release::image::Defaults;
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
@@ -92,6 +92,14 @@ pub(crate) struct Mark {
     pub(crate) service: String,
     /// The keys of the labels that the file has added to its audience.
     pub(crate) placed_by: Vec<String>,
+}
+
+impl Translated {
+    pub(crate) fn has_named_volume(&self) -> bool {
+        self.volumes.iter().any(|one| {
+            matches!(one.source, Source::Own(_)) && one.source != Volume::unnamed(&one.target).source
+        })
+    }
 }
 
 impl Mark {
@@ -199,6 +207,51 @@ impl Compose {
         // What is wrong with it is found when it is translated.
         let placement = Placement::take(&mut Keys::new(&own["deploy"], &[], &Findings::default()));
         Some(Service { name, component, values, placement })
+    }
+
+    /// A service keeps the component that it has. A new one takes over that of a service that is gone, if it mounts a
+    /// volume of that one: it has been renamed, and the two must never write to the data at once.
+    pub(crate) fn keep_components(
+        &mut self,
+        had: &BTreeMap<String, ComponentName>,
+        owners: &BTreeMap<String, ComponentName>,
+    ) {
+        let is_there =
+            |name: &str| self.written.has_service(name) || self.model["services"].get(name).is_some();
+        let mut left: Vec<&ComponentName> =
+            had.values().filter(|one| had.iter().all(|(name, own)| own != *one || !is_there(name))).collect();
+        let mut taken = Vec::new();
+        for service in &mut self.services {
+            let mounts = self.model["services"][&service.name]["volumes"].as_array().into_iter().flatten();
+            let mut owning = mounts.filter(|one| one["read_only"] != true).filter_map(|one| {
+                let source = one["source"].as_str()?;
+                owners.get(
+                    &Path::new(source)
+                        .strip_prefix(&self.folder)
+                        .map_or(source.to_owned(), |inner| mounts::state_name(mounts::FILES, inner)),
+                )
+            });
+            let about = Keys::new(&Value::Null, &["services", &service.name], &self.findings);
+            let inherited = || {
+                owning.find(|owner| left.contains(owner)).inspect(|owner| about.note("", format!("it has the volume of a service that is gone, so it takes its place, as the component {owner}")))
+            };
+            if let Some(component) = had.get(&service.name).or_else(inherited) {
+                left.retain(|other| *other != component);
+                service.values =
+                    ComponentName::new(&format!("{component}-values")).unwrap_or(service.values.clone());
+                service.component = component.clone();
+            }
+            if taken.contains(&service.component) {
+                about.refuse(
+                    "",
+                    format!(
+                        "another service has the component {} too, since it was renamed; choose a new name",
+                        service.component
+                    ),
+                );
+            }
+            taken.push(service.component.clone());
+        }
     }
 
     fn keys_of<'a>(&self, service: &str, findings: &'a Findings) -> Keys<'a> {

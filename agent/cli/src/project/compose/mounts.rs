@@ -15,13 +15,18 @@ use super::{Compose, Translated};
 use crate::project::{files, git};
 
 /// In a release: the project's files. Those from N folders above it are in `files-N`.
-const FILES: &str = "files";
+pub(super) const FILES: &str = "files";
 
 /// The folder of a release that stands for the lowest one with both the project and `path`, and that one.
 fn root_of<'a>(project: &'a Path, path: &Path) -> (String, &'a Path) {
     let (up, root) =
         project.ancestors().enumerate().find(|(_, root)| path.starts_with(root)).unwrap_or((0, project));
     (if up == 0 { FILES.to_owned() } else { format!("{FILES}-{up}") }, root)
+}
+
+/// The volume that stands for a folder of data in the project.
+pub(super) fn state_name(top: &str, inner: &Path) -> String {
+    Volume::name_for(&Path::new(top).join(inner).to_string_lossy())
 }
 
 impl Compose {
@@ -167,7 +172,7 @@ impl Translation<'_> {
             mount.refuse(
                 "",
                 format!(
-                    "each of {machines} machines would have a {name} of its own, with other data: {todo}"
+                    "each of {machines} machines would have its own volume {name}, with other data: {todo}"
                 ),
             );
         }
@@ -206,9 +211,7 @@ impl Translation<'_> {
             inner.display()
         );
         let is_like_file = path.extension().is_some_and(|ending| ending != "d");
-        let Source::Own(name) = Volume::unnamed(&Path::new(&top).join(inner).to_string_lossy()).source else {
-            return None;
-        };
+        let name = state_name(&top, inner);
         let is_state = self.fleet.owners.borrow().contains_key(&name);
         if !path.exists() && !is_state && (is_read_only || is_like_file) {
             mount.refuse("", format!("{shown} is not there; make it, or take the mount out"));

@@ -79,10 +79,16 @@ impl<'a> Sealing<'a> {
                 words[..index].last().filter(|before| before.starts_with('-') && !before.contains('='));
             let (key, value) = word.split_once('=').unwrap_or((before.map_or("", String::as_str), word));
             let is_password = !value.starts_with(['-', '/']) && is_password(key, value);
+            // A rollback keeps the newest value of each name, so the name must not depend on the word's position.
+            let option = if key.starts_with('-') && self.written.has_text(key) {
+                key.trim_start_matches('-')
+            } else {
+                "word"
+            };
             all.push(
                 match word.is_empty() || !is_password && !word.contains("${") && self.written.has_text(word) {
                     true => word.clone(),
-                    false => self.placeholder((kind, &index.to_string()), word, false),
+                    false => self.placeholder((kind, option), word, false),
                 },
             );
         }

@@ -65,7 +65,7 @@ fn only_what_the_file_spells_out_stands_in_a_definition() {
         .collect();
     assert_eq!(plain, ["EMPTY", "KEY_FILE", "PLAIN"]);
     assert!(own.definition.contains(
-        r#"["serve", "--port", "80", "--requirepass", "${secret:command-4}", "${secret:command-5}"]"#
+        r#"["serve", "--port", "80", "--requirepass", "${secret:command-requirepass}", "${secret:command-word}"]"#
     ));
     assert!(definition.all_secrets().into_iter().eq(own.values.keys()));
     let unmasked: Vec<_> =
@@ -146,6 +146,19 @@ fn one_that_another_depends_on_overlaps_although_it_names_no_port() {
     let modes: Vec<_> =
         translate_on(1, &project, &json!({})).iter().map(|(one, _)| one.switch_mode()).collect();
     assert_eq!(modes, [SwitchMode::Overlap, SwitchMode::InTurn]);
+}
+
+#[test]
+fn a_renamed_service_keeps_its_component_and_so_its_data() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = "services: { store: { volumes: [{ type: volume, source: data, target: /data }, { type: volume, target: /tmp/data }] }, web: {} }";
+    let (mut project, old) = (project(folder.path(), text, &[]), ComponentName::new("shop-db").unwrap());
+    project.keep_components(&[("db".to_owned(), old.clone())].into(), &[("data".to_owned(), old)].into());
+    let names: Vec<_> = project.services.iter().map(|one| one.values.as_str()).collect();
+    assert_eq!(names, ["shop-db-values", "shop-web-values"]);
+    assert!(project.check().unwrap()[0].contains("takes its place"));
+    let (_, own) = translate_on(1, &project, &json!({})).remove(0);
+    assert!(own.definition.contains(r#"["data:/data", "unnamed-tmp-data:/tmp/data"]"#), "{}", own.definition);
 }
 
 #[test]

@@ -146,6 +146,11 @@ impl Written {
         self.texts.contains(text) || self.texts.iter().any(|one| one.contains(text))
     }
 
+    /// Also one whose profile is off.
+    pub(super) fn has_service(&self, name: &str) -> bool {
+        self.keys.iter().any(|key| key.path == ["services", name])
+    }
+
     /// Whether a path beside the project was written as such, and so is no path of the machines.
     pub(super) fn is_relative(&self, path: &Path) -> bool {
         self.outside.contains(path)

@@ -108,7 +108,9 @@ impl Driver for Proxy {
         program.environment.insert(SETTINGS_VARIABLE.to_owned(), settings);
         let proxy = own_copy(Path::new(OWN_BINARY), &self.data).await?;
         program.command.splice(..0, [proxy.display().to_string(), verb.to_owned()]);
-        Ok(Program { is_proxy: true, ..program })
+        // A runner sets this on the sockets themselves, and the proxy that serves would then hang in `accept`.
+        let nonblocking = program.nonblocking || !definition.proxied.is_empty();
+        Ok(Program { is_proxy: true, nonblocking, ..program })
     }
 }
 

@@ -46,9 +46,13 @@ impl Volume {
 
     /// State for a path that nobody has named, as for an image's `VOLUME`.
     pub fn unnamed(target: &str) -> Self {
-        let name = target.trim_matches('/').replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-        let name = name.trim_start_matches('-');
-        Self::new(Source::Own(name[name.len().saturating_sub(100)..].to_owned()), target, false)
+        Self::new(Source::Own(format!("unnamed-{}", Self::name_for(target))), target, false)
+    }
+
+    /// A name that stands for a path.
+    pub fn name_for(path: &str) -> String {
+        let name = path.trim_matches('/').replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+        name[name.len().saturating_sub(100)..].trim_start_matches('-').to_owned()
     }
 
     /// `/var/run` is a link to `/run`.
