@@ -46,7 +46,8 @@ def main() -> int:
         thread.join()
     outcomes = sum(counts, collections.Counter())
     total, good = outcomes.total(), outcomes.pop("ok", 0)
-    print(f"{total - good} of {total} requests failed", *(f"{count} {what}" for what, count in outcomes.items()), sep="; ")
+    failures = (f"{count} {what}" for what, count in outcomes.items())
+    print(f"{total - good} of {total} requests failed", *failures, sep="; ")
     return 0 if 0 < good == total else 1
 
 
