@@ -231,9 +231,11 @@ impl View {
         }
         let Counts { waiting, overdue, blocked, good, bad, silent, deferred, pinned, .. } = self.counts;
         let (first, earlier) = self.earlier;
+        // No second machine can confirm it, and the rollout would stall until it is stopped anyway.
+        let has_only_member_failed = context.roster.count() == 1 && bad > 0;
         let band = |permille: u16, of: u32| {
             let share = (u64::from(of) * u64::from(permille)).div_ceil(1000);
-            if context.roster.quorum.faulty == 0 {
+            if context.roster.quorum.faulty == 0 || has_only_member_failed {
                 1
             } else {
                 u32::try_from(share).unwrap_or(u32::MAX).max(2)

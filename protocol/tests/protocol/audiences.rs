@@ -298,3 +298,12 @@ fn a_release_for_own_labels_needs_its_inventory_and_follows_later_ones() {
     assert!(fleet.run_until(MINUTE.times(3), |fleet| versions(fleet) == expected), "{:?}", versions(&fleet));
     assert_eq!(fleet.seen(rollout).members, 2);
 }
+
+#[test]
+fn a_release_for_one_machine_is_stopped_when_that_one_fails() {
+    let mut fleet = Fleet::labelled(6, |node| ("z", if node == 0 { "db" } else { "web" }));
+    fleet.set_unhealthy(0, "db1", true);
+    let rollout = publish(&mut fleet, "db", 1);
+    // Long before it would be stopped for stalling.
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.seen(rollout).ending == Some(Ending::Stopped)));
+}

@@ -84,6 +84,15 @@ impl<'a> Parts<'a> {
         audiences::present(&self.session.node, component, &self.audience)
     }
 
+    /// Whether it cannot end well, by its own fault or by that of another part of its bundle.
+    fn is_stuck(&self, rollout: &RolloutStatus) -> bool {
+        let is_part = |other: &&RolloutStatus| {
+            rollout.gates.bundle.iter().any(|part| part.rollout == Some(other.rollout))
+        };
+        is_failing(rollout)
+            || rollout.ending.is_none() && self.session.node.rollouts.iter().filter(is_part).any(is_failing)
+    }
+
     /// Whether every machine has, or is getting, a release for which `is_same` holds.
     pub(super) fn is_there(
         &mut self,
@@ -96,7 +105,7 @@ impl<'a> Parts<'a> {
         let is_there = !self.args.force
             && before.in_force.iter().all(|one| is_same(&one.manifest))
             && audiences::members(&self.session.node, &self.audience).all(reaches)
-            && !present.iter().any(|one| is_failing(one));
+            && !present.iter().any(|one| self.is_stuck(one));
         self.unchanged.extend(is_there.then(|| component.clone()));
         self.under_way
             .extend(present.iter().filter(|one| is_there && one.ending.is_none()).map(|one| one.rollout));
@@ -110,7 +119,11 @@ impl<'a> Parts<'a> {
                 one.hold,
                 Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle
             );
-            one.ending.is_none() && one.stopped_why.is_none() && is_usual && !has_only_failed(one)
+            one.ending.is_none()
+                && one.stopped_why.is_none()
+                && is_usual
+                && !has_only_failed(one)
+                && !self.is_stuck(one)
         };
         let Some(other) = self.present(component).into_iter().find(is_at_work).filter(|_| !self.args.force)
         else {
