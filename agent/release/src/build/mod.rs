@@ -177,6 +177,10 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let definition = request.definition.map(|source| &source.definition);
     limits::check_contents(policy, definition, &request.plan, "cannot build the release")?;
     rules::check_controls(&request.plan, count, "cannot build the release")?;
+    for tree in request.other_trees.iter().map(|one| one.path.as_path()).chain([request.tree]) {
+        check_ring_programs(&request.plan, tree)?;
+        reject_release_as_tree(tree)?;
+    }
     let pending = NewDirectory::begin(request.out)?;
     let paths = ReleasePaths(pending.path());
     fs::create_dir(paths.blobs()).map_err(|error| Problem::writing(&paths.blobs(), &error))?;
@@ -244,8 +248,6 @@ fn write_build(
     totals: &mut Totals,
     report: ProgressFn<'_>,
 ) -> Result<Build, Problem> {
-    check_ring_programs(&request.plan, path)?;
-    reject_release_as_tree(path)?;
     let mut files = open_directory(path)?;
     let total = Some(size::measure(&files)?);
     check_privileges(&files)?;
