@@ -36,6 +36,7 @@ mod windows;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BallotValue, Fact, RolloutId, SignedFact, Statement, StopReason};
 use groundswell_protocol::identity::NodeId;
@@ -122,6 +123,8 @@ pub struct Checkers {
     off: BTreeMap<u32, Moment>,
     /// When each machine last started.
     started: BTreeMap<u32, Moment>,
+    /// In a small fleet: from whom each machine has had a frame since then.
+    heard: BTreeMap<u32, BTreeSet<NodeId>>,
     /// When each machine last sent a new beacon.
     beacons: BTreeMap<(u32, AgentVersion), Moment>,
     /// Machines that have lost durable records.
@@ -178,6 +181,7 @@ impl Checkers {
             skewed_clocks: BTreeSet::new(),
             off: BTreeMap::new(),
             started: BTreeMap::new(),
+            heard: BTreeMap::new(),
             beacons: BTreeMap::new(),
             lost_disks: BTreeSet::new(),
             excused: BTreeSet::new(),
@@ -339,6 +343,9 @@ impl Checkers {
 
     /// Called before a frame is delivered.
     pub fn on_receive(&mut self, machine: u32, from: NodeId, frame: &Payload) {
+        if self.electors <= JURY_MAX {
+            self.heard.entry(machine).or_default().insert(from);
+        }
         if !self.listening[machine as usize] {
             return;
         }

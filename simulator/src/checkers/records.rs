@@ -146,6 +146,7 @@ impl Checkers {
     pub fn on_restart(&mut self, now: Moment, machine: u32, records: &[Record]) {
         self.off.remove(&machine);
         self.started.insert(machine, now);
+        self.heard.remove(&machine);
         self.listening[machine as usize] = false;
         self.unsaved_stops.remove(&machine);
         self.rotation.informed.remove(&machine);

@@ -131,10 +131,11 @@ impl Checkers {
             let own = started.get(&machine).copied().unwrap_or_default();
             starts.get(starts.len().saturating_sub(asked)).map_or(own, |at| own.min(*at))
         };
-        // So is a failure, if its machine is off or has lost its disk.
+        // So is a failure, if its machine is off, has lost its disk, or has been cut off since.
         let cannot_tell = |node: &NodeId| {
             let mut machines = self.off.keys().chain(&self.lost_disks);
             machines.any(|other| nodes.get(*other as usize) == Some(node))
+                || self.heard.get(&machine).is_none_or(|heard| !heard.contains(node))
         };
         let model = self.releases.get_mut(&id)?;
         let begun = model.record_activation(now, nodes[machine as usize], lies, last_off, cannot_tell)?;
