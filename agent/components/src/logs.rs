@@ -78,9 +78,11 @@ pub fn read(sources: LogSources, request: LogRequest) -> LogStream {
 
 /// The last lines that can be read at once.
 pub(crate) async fn last_lines(sources: LogSources) -> Vec<String> {
-    let all = read(sources, LogRequest { lines: 20, follow: false }).collect::<Vec<_>>();
+    let all = read(sources, LogRequest { lines: 200, follow: false }).collect::<Vec<_>>();
     let all = tokio::time::timeout(std::time::Duration::from_secs(1), all).await.unwrap_or_default();
-    all.into_iter().flatten().flatten().map(|line| line.text).collect()
+    let mut lines: Vec<String> = all.into_iter().flatten().flatten().map(|line| line.text).collect();
+    // More were asked for, since some entries of a journal are left out.
+    lines.split_off(lines.len().saturating_sub(20))
 }
 
 /// Splits output into lines of bounded length, with secrets masked. It `is_cut` if it begins or ends within a line.

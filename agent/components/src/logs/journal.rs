@@ -20,7 +20,8 @@ const SPLIT_AT: usize = 48 << 10;
 
 pub(super) fn read(matches: &[String], request: LogRequest) -> LogStream {
     let mut command = Command::new("journalctl");
-    command.args(["--no-pager", "--all", "--output=json", "--output-fields=MESSAGE,SYSLOG_IDENTIFIER,_PID"]);
+    command.args(["--no-pager", "--all", "--output=json"]);
+    command.arg("--output-fields=MESSAGE,SYSLOG_IDENTIFIER,_PID,PODMAN_EVENT");
     command.arg(format!("--lines={}", request.lines)).args(request.follow.then_some("--follow"));
     lines_of(command.args(matches))
 }
@@ -70,6 +71,10 @@ impl Reader {
 fn parse(entry: &[u8]) -> Option<Vec<LogLine>> {
     let entry: Value = serde_json::from_slice(entry).ok()?;
     let field = |name: &str| entry[name].as_str().unwrap_or_default();
+    // Podman notes each start and each probe in the unit's journal, which would bury the program's output.
+    if !field("PODMAN_EVENT").is_empty() {
+        return None;
+    }
     let message = match &entry["MESSAGE"] {
         Value::String(text) => text.as_bytes().to_vec(),
         // What is not printable comes as a list of bytes.

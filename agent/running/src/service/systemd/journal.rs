@@ -24,6 +24,9 @@ struct Entry {
     /// Missing if the process was gone before journald looked it up.
     #[serde(rename = "_SYSTEMD_UNIT")]
     unit: Option<String>,
+    /// Set on podman's own notes.
+    #[serde(rename = "PODMAN_EVENT")]
+    event: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -46,7 +49,7 @@ pub(super) fn unix_us(time: SystemTime) -> u64 {
 pub(super) async fn last_lines(names: &Names, unit: &str, since_unix_us: u64, sync: Duration) -> Vec<String> {
     let _ = timeout(sync, journalctl().arg("--sync").status()).await;
     let mut command = journalctl();
-    command.args(["--reverse", "--all", "--output=json", "--output-fields=MESSAGE,_SYSTEMD_UNIT"]);
+    command.args(["--reverse", "--all", "--output=json", "--output-fields=MESSAGE,_SYSTEMD_UNIT,PODMAN_EVENT"]);
     command.arg(format!("--since=@{}.{:06}", since_unix_us / 1_000_000, since_unix_us % 1_000_000));
     command
         .arg(format!("_SYSTEMD_UNIT={unit}"))
@@ -71,6 +74,7 @@ async fn read(mut command: Command, unit: &str, lines: &mut Vec<String>) -> Opti
     while lines.len() < TAIL_LINES {
         if let Ok(entry) = serde_json::from_str::<Entry>(&entries.next_line().await.ok()??)
             && entry.unit.is_none_or(|own| own == unit)
+            && entry.event.is_none()
         {
             lines.push(match entry.message {
                 Text::Printable(text) => text,
