@@ -7,6 +7,8 @@ config=/etc/groundswell/agent.toml
 data=/var/lib/groundswell
 # Room for the journal and for two versions of the agent.
 data_kib_min=262144
+dns_setting='# Services and containers find NAME.swell.internal: the agent is the first name server of this machine.
+dns = "system"'
 
 refuse() {
     printf 'error: %s\n  hint: %s, or set SWELL_SKIP_CHECKS=1 to install anyway\n' "$1" "$2" >&2
@@ -45,7 +47,7 @@ may_restart() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d $unit re
 after_install() {
     # `swell join` edits this file. If the package owned it, upgrades would ask about the changes.
     if [ ! -e $config ] && [ ! -L $config ]; then
-        (umask 022 && swell default-config >$config.new)
+        (umask 022 && { printf '%s\n\n' "$dns_setting" && swell default-config; } >$config.new)
         mv $config.new $config
     fi
     reload_units
@@ -74,6 +76,14 @@ remove_config() {
 }
 
 after_remove() {
+    # What an agent leaves that was killed, or that has told systemd-resolved.
+    if grep -qsx 'nameserver 169.254.53.53' /etc/resolv.conf; then
+        others=$(grep -vx 'nameserver 169.254.53.53' /etc/resolv.conf) || true
+        printf '%s\n' "$others" >/etc/resolv.conf || true
+    fi
+    if rm /run/systemd/resolved.conf.d/groundswell.conf 2>/dev/null; then
+        systemctl try-restart systemd-resolved.service || true
+    fi
     reload_units
     [ ! -d $data ] || echo "groundswell: $data stays, with this machine's key and its services' data"
     for file in /etc/groundswell/* "/etc/systemd/system/$unit.d"; do

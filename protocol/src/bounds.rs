@@ -284,6 +284,57 @@ pub const LEASE_ROUND_KEPT: Span = Span::seconds(60);
 /// The least silence after which a member uses up a place of a budget.
 pub const DOWN_AFTER_MIN: Span = Span::seconds(10);
 
+pub const REPLICAS_MAX: u16 = 10_000;
+/// A directive names all their machines.
+pub const STATEFUL_REPLICAS_MAX: u16 = 64;
+/// Pairs of a component with replicas and an audience.
+pub const GROUPS_MAX: usize = 4 * COMPONENTS_MAX;
+/// Ports of one replica.
+pub const PORTS_MAX: usize = 256;
+pub const DIRECTIVES_MAX: u16 = 4_096;
+/// Each holder sends every heartbeat to all of them.
+pub const GRANTORS_MAX: usize = 7;
+/// Machines that keep a release's files without running it, beyond one for each replica.
+pub const SPARES_MIN: u64 = 8;
+pub const HEARTBEAT_EVERY: Span = Span::seconds(1);
+/// With more members than [`JURY_MAX`].
+pub const HEARTBEAT_EVERY_LARGE: Span = Span::seconds(5);
+/// Between heartbeats that bring news.
+pub const HEARTBEAT_PAUSE_MIN: Span = Span::milliseconds(50);
+/// A shorter silence moves no replica.
+pub const SILENCE_TOLERATED: Span = Span::seconds(10);
+/// How long the seats of an agent that has ended in order are kept.
+pub const RESTART_GRACE: Span = Span::seconds(120);
+/// An exclusive replica begins to stop this long before its lease ends at the grantors.
+pub const EXCLUSIVE_EXTRA: Span = Span::seconds(8);
+/// It is killed this long before. That allows for clocks whose rates differ by 5 %, and a second for the kill.
+pub const EXCLUSIVE_MARGIN: Span = Span::seconds(2);
+/// The grants that make a majority for a new seat must be this recent.
+pub const CLAIM_WITHIN: Span = Span::seconds(2);
+/// How long a replica that was installed at the start waits for the grantors.
+pub const RESUME_WITHIN: Span = Span::seconds(3);
+/// How long the planner waits for offers; five times that in a large fleet.
+pub const OFFERS_WITHIN: Span = Span::milliseconds(300);
+/// The pause before it asks again, doubling up to `PLAN_RETRY_MAX`.
+pub const PLAN_RETRY: Span = Span::milliseconds(500);
+pub const PLAN_RETRY_MAX: Span = Span::seconds(8);
+/// The next grantor steps in when a seat has been free for this long.
+pub const PLANNER_PATIENCE: Span = Span::seconds(20);
+/// A machine that has lost a seat, or ignored an invitation, comes last for this long.
+pub const DOUBTED_FOR: Span = Span::seconds(600);
+/// A replica that fails for longer may be moved, but only `FAILING_MOVES_MAX` of a group in `FAILING_MOVES_WITHIN`.
+pub const FAILING_TOLERATED: Span = Span::seconds(45);
+pub const FAILING_MOVES_MAX: usize = 2;
+pub const FAILING_MOVES_WITHIN: Span = Span::seconds(6 * 3600);
+/// A replica that was asked to make way stays if it is not replaced in this time.
+pub const VACATE_FOR: Span = Span::seconds(300);
+/// How long a reboot waits for the machine's replicas to be replaced.
+pub const REBOOT_DRAIN_MAX: Span = Span::seconds(120);
+/// Between the samples in a group's history.
+pub const USAGE_EVERY: Span = Span::seconds(10);
+/// An older measurement of a replica is not reported.
+pub const USAGE_KEPT: Span = Span::seconds(15);
+
 const _: () = assert!(SUMMARY_ENTRIES_MAX * 24 + 256 <= FRAME_MAX, "a page of a summary fits a frame");
 const _: () = assert!(ROLLOUTS_MAX < ROLLOUTS_KEPT_MAX && ROLLOUTS_KEPT_MAX <= AUDIENCES_MAX);
 const _: () =

@@ -33,6 +33,7 @@
 //! | [`rollout`] | what facts imply: ranks, jury, leader, open ranks, stop; a juror's view and gate |
 //! | [`measure`] | health by numbers: rules, comparisons with waiting machines, the error budget |
 //! | [`lease`] | the leases that keep machines on trial within a budget |
+//! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
 //! | [`transfer`] | which piece to request from which peer |
 //! | [`recording`] | recording and replay of a node's inputs and effects |
@@ -65,6 +66,7 @@ pub mod marks;
 pub mod measure;
 pub mod mutations;
 pub mod node;
+pub mod placement;
 pub mod recording;
 pub mod rollout;
 pub mod search;

@@ -156,6 +156,18 @@ mutations! {
     BundleStopsInPart: ["L1", "S14"];
     /// The parts of a bundle go back all at once.
     PartsRevertUnordered: ["S14"];
+    /// A grantor gives a seat that another machine has.
+    SeatGivenTwice: ["S15"];
+    /// An exclusive replica goes on without its lease.
+    LeaseOutlived: ["S15"];
+    /// A grantor gives seats as soon as it has started.
+    SeatsForgotten: ["S15"];
+    /// Every replica fits every machine.
+    CapacityIgnored: ["S16"];
+    /// The seat of a lost machine never becomes free.
+    SeatsNeverEnd: ["L7"];
+    /// Replicas are moved as if they were failing.
+    HealthyMoved: ["L8"];
 }
 
 #[cfg(feature = "mutations")]

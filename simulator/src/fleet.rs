@@ -3,25 +3,30 @@
 //! Documents use the protocol's types and real signatures, so nodes verify them as in production.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::record::{Ending, Installed, SlotRecord};
 use groundswell_protocol::node::{Config, Record};
+use groundswell_protocol::placement::context::grantors;
+use groundswell_protocol::placement::fit::{Capacity, Choice, Offer};
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::search::index_of;
 use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::command::{Command, Instruction};
+use groundswell_protocol::trust::directive::{Directive, GroupId};
 use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
-use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::left_out::{LeftOut, MemberSet};
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{ComponentKind, DeltaOffer, Manifest, ReleaseOrder, Requirement};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::pin::Pin;
+use groundswell_protocol::trust::placement::{Placement, Resources};
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::policy::{EndedRollout, FleetId, Policy, Role, Roles};
 use groundswell_protocol::trust::schedule::Schedule;
@@ -30,6 +35,7 @@ use groundswell_protocol::version::AgentVersion;
 use crate::generator::Generator;
 use crate::scenario::calendar::{Calendar, EmergencyRole, TEN_YEARS};
 use crate::scenario::releases::{ReleaseSpec, RequiredRelease, Thief, is_usual_component, usual_component};
+use crate::scenario::replicas::MACHINE_MEMORY;
 use crate::scenario::{Group, Scenario};
 
 /// Where waits are skipped, so many seconds of a soak are played.
@@ -282,6 +288,7 @@ impl Fleet {
             rolls_back: false,
             migrates: false,
             labelled: None,
+            placement: self.placement(spec, earlier).map(Arc::new),
             builds: None,
             uses: spec.uses.clone(),
             bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
@@ -302,6 +309,32 @@ impl Fleet {
             fact: fact.signed,
             spec: spec.clone(),
         }
+    }
+
+    /// Manifests are signed before the run. So an update lists the machines that the first release chose, even if
+    /// replicas have moved since.
+    fn placement(&self, spec: &ReleaseSpec, earlier: &[Release]) -> Option<Placement> {
+        let (census, count) = (&self.census_document, u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
+        let (replicas, component) = (spec.replicas?.rules(count), &spec.component);
+        let first = earlier.iter().find(|release| release.spec.component == *component);
+        let chosen = first.map(|first| first.roster.members.clone()).unwrap_or_else(|| {
+            let empty = Offer { capacity: machine_capacity(), ..Offer::default() };
+            let mut offers: BTreeMap<_, _> = self.nodes.iter().map(|node| (*node, empty.clone())).collect();
+            for release in earlier.iter().filter(|release| release.spec.sequence == 1) {
+                let Some(rules) = release.spec.replicas.map(|one| one.rules(count)) else { continue };
+                for node in &release.roster.members {
+                    offers.entry(*node).and_modify(|offer| offer.add(&release.spec.component, &rules));
+                }
+            }
+            let (group, doubted) = (GroupId::of(component, &spec.select), &BTreeSet::new());
+            let choice = Choice { group, component, replicas: &replicas, census, doubted };
+            let (chosen, _) = choice.choose(replicas.min.into(), &[], &self.nodes, &mut offers);
+            // A release needs a member, and that one will say that it has no room.
+            if chosen.is_empty() { vec![census.members[0].node] } else { chosen }
+        });
+        let members: MemberSet = chosen.iter().filter_map(|node| census.index_of(node)).collect();
+        let added = if first.is_none() { members.clone() } else { MemberSet::default() };
+        Some(Placement { replicas, members, added, eligible: count })
     }
 
     fn sign_manifest(&self, statement: &Statement, spec: &ReleaseSpec, lane: Lane) -> Fact {
@@ -347,6 +380,19 @@ impl Fleet {
         Fact::sign(self.id, Statement::Kill(kill.into()), &[&self.operator_key]).signed
     }
 
+    /// Signs a directive with the operator key.
+    pub fn directive(&self, directive: Directive) -> SignedFact {
+        Fact::sign(self.id, Statement::Directive(directive.into()), &[&self.operator_key]).signed
+    }
+
+    pub fn grantors(&self) -> Vec<u32> {
+        grantors(&self.census_document).into_iter().filter_map(|node| self.index_of(node)).collect()
+    }
+
+    pub fn is_enrolled(&self, index: u32) -> bool {
+        self.enrolled.contains(&index)
+    }
+
     /// A machine's records at the start of a run: policy, census and the completed releases that it runs.
     pub fn initial_records(&self, running: &[&Release]) -> Vec<Record> {
         let mut records = vec![Record::Fact(self.policy.clone()), Record::Fact(self.census.clone())];
@@ -372,6 +418,13 @@ impl Fleet {
             });
         }
         records
+    }
+}
+
+pub fn machine_capacity() -> Capacity {
+    Capacity {
+        total: Resources { memory_bytes: MACHINE_MEMORY, ..Resources::default() },
+        ..Capacity::default()
     }
 }
 

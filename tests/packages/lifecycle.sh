@@ -28,7 +28,8 @@ step "installing starts nothing"
 says "swell join" "${install[@]}" "./1.$format"
 [ "$(agent ActiveState) $(agent UnitFileState)" = "inactive disabled" ]
 [ -z "$(ls -A $data)" ]
-swell default-config | cmp - $config
+swell default-config | cmp - <(tail -n +4 $config)
+grep -qx 'dns = "system"' $config
 for program in swell swell-sim; do
     says "$program" zcat "/usr/share/man/man1/$program.1.gz"
     quietly bash -ec "source /usr/share/bash-completion/completions/$program; complete -p $program"

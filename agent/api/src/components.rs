@@ -35,6 +35,8 @@ pub struct ActionOutcome {
     pub what: String,
     /// The snapshot that was made.
     pub snapshot: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_unix_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -11,6 +11,7 @@ pub mod client;
 pub mod command;
 pub mod components;
 pub mod diff;
+pub mod discovery;
 pub mod logs;
 pub mod maintenance;
 pub mod messages;

@@ -15,6 +15,9 @@ pub struct Route {
     pub kind: RouteKind,
     /// This node opened the connection.
     pub outbound: bool,
+    /// Of the other end, unless the link is relayed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip: Option<IpAddr>,
 }
 
 impl fmt::Display for Route {

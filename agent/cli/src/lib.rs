@@ -36,6 +36,7 @@ pub mod prompt;
 mod release;
 mod reload;
 mod remote;
+mod replicas;
 mod rollback;
 mod rollout;
 pub mod runtime;

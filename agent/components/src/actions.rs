@@ -33,7 +33,11 @@ pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<Act
     }
     let processes = component.processes();
     if action == Action::Start && processes.is_running() && !processes.supervisor().has_ended_instance() {
-        return Ok(ActionOutcome { what: format!("{name} runs already"), snapshot: None });
+        return Ok(ActionOutcome {
+            what: format!("{name} runs already"),
+            snapshot: None,
+            snapshot_unix_ms: None,
+        });
     }
     match action {
         Action::Stop => {
@@ -69,7 +73,11 @@ async fn conclude(
     component.start_probes().await;
     let (done, installed) = (done?, component.installed_mut());
     installed.note(ServiceStep::Command, format!("{done} by an operator")).await;
-    Ok(ActionOutcome { what: format!("{} was {done}", installed.name()), snapshot: None })
+    Ok(ActionOutcome {
+        what: format!("{} was {done}", installed.name()),
+        snapshot: None,
+        snapshot_unix_ms: None,
+    })
 }
 
 async fn scale(component: &mut Lifecycle, version: &Version, instances: u16) -> Result<(), ActionError> {
@@ -106,7 +114,11 @@ async fn hand_back_to_scaling(component: &mut Lifecycle, tree: Digest) -> Result
     installed.set_scaled_to(Some(installed.instance_count(version)));
     installed.set_instances(None);
     installed.note(ServiceStep::Command, "left to scale by its load by an operator".to_owned()).await;
-    Ok(ActionOutcome { what: format!("{} scales by its load", installed.name()), snapshot: None })
+    Ok(ActionOutcome {
+        what: format!("{} scales by its load", installed.name()),
+        snapshot: None,
+        snapshot_unix_ms: None,
+    })
 }
 
 /// Makes a snapshot, and then restores `restore`, if given.
@@ -136,7 +148,9 @@ async fn snapshot(
         }
     };
     started.map_err(|error| ActionError::Failed(format!("{what}, but {error}")))?;
-    Ok(ActionOutcome { what, snapshot: Some(id) })
+    let snapshots = component.installed().snapshots();
+    let made = blocking(move || snapshots.get(id)).await?.ok();
+    Ok(ActionOutcome { what, snapshot: Some(id), snapshot_unix_ms: made.map(|made| made.unix_ms) })
 }
 
 async fn restore_before_first_version(
@@ -149,5 +163,5 @@ async fn restore_before_first_version(
     let made = made.map_err(|error| ActionError::Failed(error.to_string()))?;
     component.state().restore(id).await?;
     let what = format!("{} will start with the state of snapshot {id}", component.installed().name());
-    Ok(ActionOutcome { what, snapshot: Some(made.id) })
+    Ok(ActionOutcome { what, snapshot: Some(made.id), snapshot_unix_ms: Some(made.unix_ms) })
 }

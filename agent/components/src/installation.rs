@@ -383,6 +383,8 @@ impl Installation {
             status.reads.clone_from(&definition.config);
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
             status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
+            let reserves = current.is_some() && !definition.has_replicas();
+            status.reservation = if reserves { definition.reservation() } else { Default::default() };
             status.has_schedule = snapshot_interval(&definition, true).is_some();
             status.stopped.clone_from(&self.record.stopped);
             status.warning.clone_from(&self.record.warning);

@@ -10,6 +10,7 @@ use groundswell_protocol::facts::health::HealthReport;
 use groundswell_protocol::measure::Measurement;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::placement::message::Usage;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
@@ -41,6 +42,8 @@ pub enum Job {
         release: Release,
     },
     Revert(Option<Release>),
+    /// This machine no longer has a replica of it.
+    EndReplica,
     Confirm {
         tree: Digest,
         keep: Vec<Digest>,
@@ -119,6 +122,7 @@ pub enum Report {
         tree: Digest,
         measurement: Measurement,
     },
+    Usage(Usage),
     Checked {
         rollout: RolloutId,
         result: CheckResult,

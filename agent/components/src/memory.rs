@@ -12,6 +12,15 @@ pub(crate) fn memory_mib(key: &str) -> Option<u64> {
     field(&read("/proc/meminfo"), key).map(|kib| kib >> 10)
 }
 
+/// Of the machine, or of the container that the agent runs in.
+pub fn total_memory_bytes() -> Option<u64> {
+    memory_mib("MemTotal:")
+        .map(|mib| mib << 20)
+        .into_iter()
+        .chain(container_memory().map(|(limit, _)| limit))
+        .min()
+}
+
 /// What loads its release, such as a model, wants at least as much as that has.
 fn wanted_mib(definition: &Definition, release_bytes: u64, instances: u16) -> Option<u64> {
     let each = definition.resources.memory.or(definition.runs.loads_release().then_some(release_bytes))?;
@@ -22,8 +31,7 @@ pub(crate) fn check_total(definition: &Definition, release_bytes: u64, instances
     if definition.resources.gpu_memory.is_some() && !gpu::may_exist() {
         return Err(NO_GPU.to_owned());
     }
-    let total =
-        memory_mib("MemTotal:").into_iter().chain(container_memory().map(|(limit, _)| limit >> 20)).min();
+    let total = total_memory_bytes().map(|bytes| bytes >> 20);
     match wanted_mib(definition, release_bytes, instances).zip(total).filter(|(wanted, total)| wanted > total)
     {
         None => Ok(()),

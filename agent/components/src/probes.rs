@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::drivers::{Drivers, Judgement, Site};
 use crate::jobs::Report;
+use crate::listing::Listing;
 use crate::measuring::Measuring;
 use crate::outbox::Outbox;
 use crate::own_health::{OwnHealth, update, worsen};
@@ -239,6 +240,11 @@ impl Probes {
         let failing = (report.health == Health::Unhealthy).then(|| report.note.clone());
         self.outbox.show(|status| &mut status.failing, failing);
         self.outbox.show(|status| &mut status.is_healthy, is_healthy);
+        match report.health {
+            Health::Healthy => self.outbox.set_listing(Listing::Ready),
+            Health::Unhealthy => self.outbox.set_listing(Listing::Unlisted),
+            Health::Unknown => {}
+        }
         if let Some(share) = site.supervisor().share().filter(|share| *share < 100 && is_healthy) {
             (report.health, report.note) =
                 (Health::Unknown, format!("healthy with {share} % of the traffic"));

@@ -25,8 +25,10 @@ use crate::error::{WorkError, blocking};
 use crate::exits::Exits;
 use crate::given::GivenSettings;
 use crate::installation::Installation;
+use crate::listing::{Listing, WITHDRAWAL_TIME};
 use crate::needs::wait_until_up;
 use crate::offer::Offer;
+use crate::outbox::Outbox;
 use crate::probes::{ProbeRun, Probes};
 use crate::record::SwitchStep;
 use crate::shares::Shares;
@@ -55,6 +57,7 @@ pub(crate) struct Processes {
     shares: Option<Shares>,
     exits: Exits,
     given: GivenSettings,
+    outbox: Outbox,
     /// Cancelled when the current version is left.
     leaving: CancellationToken,
     shutdown: CancellationToken,
@@ -62,7 +65,7 @@ pub(crate) struct Processes {
 
 /// Looking.
 impl Processes {
-    pub(crate) fn new(supervisor: Supervisor, shutdown: CancellationToken) -> Self {
+    pub(crate) fn new(supervisor: Supervisor, outbox: Outbox, shutdown: CancellationToken) -> Self {
         Self {
             supervisor,
             running: None,
@@ -71,6 +74,7 @@ impl Processes {
             shares: None,
             exits: Exits::default(),
             given: GivenSettings::default(),
+            outbox,
             leaving: CancellationToken::new(),
             shutdown,
         }
@@ -188,7 +192,7 @@ impl Processes {
         }
         let service = if is_wanted { self.service(drivers, version).await? } else { None };
         let Some(service) = service else {
-            self.supervisor.stop().await;
+            self.stop().await;
             return Ok(());
         };
         let (count, sockets) = (installed.instance_count(version), self.sockets_for(installed, version));
@@ -228,7 +232,7 @@ impl Processes {
         version: &Version,
     ) -> Result<bool, WorkError> {
         if self.supervisor.current().is_none_or(|current| current.program.slot != version.base.slot) {
-            self.supervisor.stop().await;
+            self.stop().await;
             self.running = None;
             probes.stop();
             return Ok(false);
@@ -278,13 +282,22 @@ impl Processes {
         std::mem::take(&mut self.leaving).cancel();
     }
 
+    /// An agent that ends has withdrawn all its components at once.
+    async fn withdraw(&self) {
+        if self.outbox.withdraw() {
+            self.shutdown.run_until_cancelled(sleep(WITHDRAWAL_TIME)).await;
+        }
+    }
+
     /// Connections queue for the next version.
     pub(crate) async fn pause(&mut self) {
+        self.withdraw().await;
         self.supervisor.pause().await;
     }
 
     /// Like [`Self::pause`], and warns if the version had to be killed.
     pub(crate) async fn pause_for_switch(&mut self, installed: &mut Installation) {
+        self.withdraw().await;
         let (old, began) = (self.supervisor.current().map(|old| old.program.clone()), Instant::now());
         self.pause().await;
         if let Some(Program { version, grace, .. }) = old.filter(|old| began.elapsed() >= old.grace) {
@@ -296,6 +309,8 @@ impl Processes {
 
     /// Also closes the ports.
     pub(crate) async fn stop(&mut self) {
+        self.withdraw().await;
+        self.outbox.set_listing(Listing::Unlisted);
         self.supervisor.stop().await;
     }
 

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use groundswell_measuring::{Demand, Load};
+use groundswell_protocol::measure::ONE;
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::placement::message::Usage;
 use groundswell_release::definition::{Definition, Instances, LoadKind, Scaling};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::jobs::Report;
 use crate::lifecycle::Lifecycle;
 use crate::memory::{check_total, memory_mib};
 use crate::scaler::Scaler;
@@ -40,7 +43,14 @@ impl Autoscaler {
 
     pub(crate) async fn follow(&mut self, component: &mut Lifecycle, load: Option<Load>) {
         let recommendation = match load.filter(|load| load.generation == component.measuring_generation()) {
-            Some(load) => self.scale_by(component, &load).await,
+            Some(load) => {
+                let usage =
+                    component.processes().running().and_then(|version| usage_of(&version.definition, &load));
+                if let Some(usage) = usage {
+                    component.installed().outbox().report(Report::Usage(usage)).await;
+                }
+                self.scale_by(component, &load).await
+            }
             None => None,
         };
         component.installed().outbox().show(|status| &mut status.recommendation, recommendation);
@@ -123,6 +133,32 @@ impl Autoscaler {
         installed.note(ServiceStep::Scale, format!("scaled from {from} to {to}: {reason}")).await;
         Ok(())
     }
+}
+
+/// What a replica reports to the grantors. `None` while it warms up.
+fn usage_of(definition: &Definition, load: &Load) -> Option<Usage> {
+    let ratio = |kind: LoadKind, unit: i128| {
+        Some(
+            u32::try_from((i128::from(*load.totals.get(&kind)?) * 1000 / unit.max(1)).max(0))
+                .unwrap_or(u32::MAX),
+        )
+    };
+    let targets = definition.replica_targets().map(Scaling::targets).unwrap_or_default();
+    let each: Option<Vec<_>> =
+        targets.iter().map(|(kind, target)| Some((*kind, ratio(*kind, (*target).into())?))).collect();
+    let highest = |is_shared: bool| {
+        each.iter()
+            .flatten()
+            .filter(|(kind, _)| (*kind == LoadKind::Queue) == is_shared)
+            .map(|(_, load)| *load)
+            .max()
+    };
+    definition.has_replicas().then_some(Usage {
+        cpu_milli: ratio(LoadKind::Cpu, ONE.into())?,
+        memory_mib: ratio(LoadKind::Memory, (i128::from(ONE) * 1000) << 20)?,
+        load: each.as_ref().filter(|all| !all.is_empty()).map(|_| highest(false).unwrap_or(0)),
+        shared_load: highest(true).unwrap_or(0),
+    })
 }
 
 /// The most instances up to `next` that have room. A new one is taken to need what the others do.

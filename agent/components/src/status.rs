@@ -9,11 +9,13 @@ use groundswell_api::output::WithOutput;
 use groundswell_measuring::{Demand, Subject};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::placement::Resources;
 use groundswell_release::definition::Need;
 use groundswell_running::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
 use tokio::sync::{mpsc, watch};
 
 use crate::jobs::Job;
+use crate::listing::{Interest, Listing};
 use crate::offer::{KeptOffers, Offer, Reading};
 use crate::record::StoppedBy;
 
@@ -56,6 +58,10 @@ pub struct ComponentStatus {
     /// As its definition names them.
     pub state_folders: Vec<PathBuf>,
     pub has_schedule: bool,
+    /// What its current version takes of the machine, unless it has replicas.
+    pub reservation: Resources,
+    pub listing: Listing,
+    pub interest: Interest,
     pub snapshot_problem: Option<String>,
     pub(crate) measuring: Vec<String>,
     pub(crate) recommendation: Option<String>,

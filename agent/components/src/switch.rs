@@ -145,6 +145,10 @@ impl<'a> Switch<'a> {
             let name = self.installed.record().version_name(tree);
             self.installed.warn(format!("{name} failed here, and there is no version to go back to")).await;
         }
+        self.deactivate().await
+    }
+
+    pub(crate) async fn deactivate(&mut self) -> Result<(), WorkError> {
         self.processes.stop_and_forget().await;
         self.installed.set_switch(None);
         self.installed.on_slots(Component::deactivate).await?;

@@ -86,6 +86,7 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
     match job {
         Job::Activate { release } => outbox.report(failed(Some(release))).await,
         Job::Revert(release) => outbox.report(failed(release)).await,
+        Job::EndReplica => outbox.report(failed(None)).await,
         Job::Check(CheckRequest { rollout, .. }) => {
             let result = ring_check::failure(error.to_driver_error().words());
             outbox.report(Report::Checked { rollout, result }).await;
@@ -140,7 +141,12 @@ impl Task {
             Measuring::start(&installed, &supervisor, host.statuses, machine, demand.clone());
         let probes = Probes::new(measuring, demand.clone(), outbox.clone());
         Self {
-            component: Lifecycle::new(installed, drivers, Processes::new(supervisor, shutdown), probes),
+            component: Lifecycle::new(
+                installed,
+                drivers,
+                Processes::new(supervisor, outbox.clone(), shutdown),
+                probes,
+            ),
             healer: Healer::default(),
             autoscaler: Autoscaler::new(loads, demand.clone()),
             schedule: Schedule::new(has_recovery_key),
@@ -201,7 +207,12 @@ impl Task {
     async fn work(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
         let is_switching = matches!(
             job,
-            Job::Activate { .. } | Job::Revert(_) | Job::Act(..) | Job::BackUp(..) | Job::Settings(..)
+            Job::Activate { .. }
+                | Job::Revert(_)
+                | Job::EndReplica
+                | Job::Act(..)
+                | Job::BackUp(..)
+                | Job::Settings(..)
         );
         self.outbox.show(|status| &mut status.is_switching, is_switching);
         if is_switching || matches!(job, Job::Configure(_)) {
@@ -234,6 +245,10 @@ impl Task {
                     .into_iter()
                     .for_each(|lines| self.outbox.show(|status| &mut status.last_lines, lines));
                 self.report_activation(release.map(|release| release.tree), outcome).await;
+            }
+            Job::EndReplica => {
+                let outcome = component.end_replica().await;
+                self.report_activation(None, outcome).await;
             }
             Job::Act(action, answer) => {
                 let outcome = actions::act(component, action).await;

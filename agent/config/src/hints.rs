@@ -1,7 +1,7 @@
 //! Suggestions for keys of `agent.toml` that are misplaced, or come from another tool.
 
 /// Settings that belong above the first heading.
-const TOP_LEVEL_KEYS: [&str; 14] = [
+const TOP_LEVEL_KEYS: [&str; 15] = [
     "data",
     "fleet",
     "fleet_id",
@@ -11,6 +11,7 @@ const TOP_LEVEL_KEYS: [&str; 14] = [
     "socket",
     "metrics",
     "flags",
+    "dns",
     "web",
     "traces",
     "prometheus",

@@ -5,6 +5,7 @@
 
 pub mod addresses;
 mod component;
+mod dns;
 mod hints;
 mod keys;
 pub mod logging;
@@ -32,6 +33,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 pub use component::{Allow, ComponentConfig, ReadyConfig, own_user};
+pub use dns::Dns;
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
 pub use keys::LogReader;
@@ -84,6 +86,8 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// Where feature flags are answered.
     pub flags: Option<SocketAddr>,
+    /// Where names under `swell.internal` are answered.
+    pub dns: Option<Dns>,
     /// The page that shows the fleet.
     pub web: Option<web::WebConfig>,
     /// The OpenTelemetry collector.
@@ -148,6 +152,7 @@ struct ConfigFile {
     socket: Option<Spanned<PathBuf>>,
     metrics: Option<Spanned<SocketAddr>>,
     flags: Option<SocketAddr>,
+    dns: Option<Dns>,
     web: Option<Spanned<web::Short<web::WebFile>>>,
     traces: Option<Spanned<web::Short<web::TracesFile>>>,
     #[serde(default)]
@@ -265,6 +270,7 @@ impl Config {
             peers.map(|address| ("`listen` for peers".to_owned(), address)).collect();
         listens.extend(file.metrics.iter().map(|address| ("`metrics`".to_owned(), *address.get_ref())));
         listens.extend(file.flags.map(|address| ("`flags`".to_owned(), address)));
+        listens.extend(file.dns.map(|dns| ("`dns`".to_owned(), dns.address())));
         listens.extend(web.iter().map(|web| ("`web`".to_owned(), web.listen)));
         for component in file.component.iter().map(Spanned::get_ref) {
             let setting = format!("`listen` of the component {}", component.name);
@@ -324,6 +330,7 @@ impl Config {
             copies_bytes_max: file.copies_bytes_max.map_or_else(default_store_bytes_max, |size| size.0),
             metrics: file.metrics.map(Spanned::into_inner),
             flags: file.flags,
+            dns: file.dns,
             web,
             traces,
             notifications: receivers::check(file.notifications, &file.receiver, base, diagnostics),

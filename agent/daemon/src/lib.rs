@@ -8,6 +8,7 @@
 #![cfg(target_os = "linux")]
 
 pub mod control;
+mod discovery;
 pub mod event_loop;
 pub mod maintenance;
 mod migrations;

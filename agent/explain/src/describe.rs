@@ -172,6 +172,7 @@ pub fn step_name(step: ServiceStep) -> &'static str {
         ServiceStep::HealPrevious => "heal_previous",
         ServiceStep::HealStop => "heal_stop",
         ServiceStep::Scale => "scale",
+        ServiceStep::Placement => "placement",
         ServiceStep::Maintenance => "maintenance",
         ServiceStep::Reload => "reload",
         ServiceStep::Secret => "secret",
@@ -308,6 +309,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Alert { .. }
         | Event::Pinned { .. }
         | Event::Killed { .. }
+        | Event::Directed { .. }
         | Event::Clock { .. }
         | Event::Maintenance { .. }
         | Event::FreezeSuspected { .. }
@@ -372,6 +374,7 @@ pub fn describe_event(event: &Event) -> String {
         ),
         Event::Killed { kill } if kill.is_lifted => format!("The kill of the flag {} was lifted.", kill.flag),
         Event::Killed { kill } => format!("The flag {} was killed{}.", kill.flag, note_suffix(&kill.reason)),
+        Event::Directed { directive } => crate::replicas::describe_directive(directive),
         Event::Clock { ahead_s: 0 } => "This machine's clock agrees with the fleet's again.".to_owned(),
         Event::Clock { ahead_s } => {
             format!(

@@ -14,6 +14,7 @@ pub mod gates;
 mod measured;
 pub mod member_health;
 pub mod past;
+pub mod replicas;
 pub mod rings;
 pub mod rules;
 mod wording;

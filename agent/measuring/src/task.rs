@@ -68,7 +68,7 @@ struct Needs {
 
 impl Needs {
     fn of(subject: &Subject, demand: &Demand) -> Self {
-        let (wanted, scaling) = (demand.wanted.as_ref(), subject.definition.scaling.as_ref());
+        let (wanted, scaling) = (demand.wanted.as_ref(), subject.definition.load_targets());
         let mut required: BTreeSet<Metric> = demand.required.iter().cloned().collect();
         let targets = scaling.map(Scaling::targets).unwrap_or_default();
         required.extend(targets.iter().filter_map(|(kind, _)| metric_of(*kind, scaling)));
@@ -287,7 +287,7 @@ async fn read_endpoint(
 
 /// Exporters say -1 when they do not know the length. A rule still gets the number as it is.
 fn without_negative_queue(subject: &Subject, mut findings: Findings) -> Findings {
-    let queue = subject.definition.scaling.as_ref().and_then(Scaling::queue);
+    let queue = subject.definition.load_targets().and_then(Scaling::queue);
     for (metric, outcome) in &mut findings.samples {
         if queue == Some(&*metric) && matches!(outcome, Ok(Sample::Level(length)) if *length < 0) {
             *outcome = Err(failure(Missing::NotANumber, "it is below 0, which is no length of a queue"));
@@ -362,10 +362,13 @@ impl Channels {
     }
 
     fn publish_load(&mut self, subject: &Subject, findings: &Findings) {
-        let Some(scaling) = &subject.definition.scaling else { return };
+        let scaling = subject.definition.load_targets();
+        if scaling.is_none() && !subject.definition.has_replicas() {
+            return;
+        }
         let mut totals: BTreeMap<LoadKind, Value> = findings.totals.iter().copied().collect();
         for kind in [LoadKind::Requests, LoadKind::Queue] {
-            let wanted = metric_of(kind, Some(scaling));
+            let wanted = metric_of(kind, scaling);
             if let Some((_, Ok(Sample::Level(value)))) =
                 findings.samples.iter().find(|(metric, _)| Some(metric) == wanted.as_ref())
             {

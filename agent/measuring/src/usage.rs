@@ -120,7 +120,7 @@ impl Usage {
             Sample::Level(share(count_connections(scan, &addresses, owned.as_ref()) as u64, 1)),
         ];
         let mut totals = vec![(LoadKind::Memory, share(total, 1))];
-        let warm_up = subject.definition.scaling.as_ref().map_or(Duration::ZERO, Scaling::warm_up);
+        let warm_up = subject.definition.load_targets().map_or(Duration::ZERO, Scaling::warm_up);
         let is_warm = instances.iter().all(|instance| age_of(instance, scan) >= warm_up);
         totals.extend(cores.filter(|_| is_warm).map(|cores| (LoadKind::Cpu, cores)));
         Findings { samples: METRICS.into_iter().zip(samples.map(Ok)).collect(), totals }

@@ -7,6 +7,7 @@ use groundswell_protocol::trust::census::{Census, Enrolment, Member};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::version::AgentVersion;
 
 /// The first agent that understands the audience.
@@ -20,9 +21,17 @@ pub fn members_of_release(census: &Census, manifest: &Manifest) -> u32 {
 }
 
 /// How many members a release would target.
-pub fn members_of(census: &Census, select: &Select, left_out: &LeftOut) -> u32 {
-    let takes_part =
-        |(index, member): &(usize, &Member)| select.includes(census, member) && !left_out.contains(*index);
+pub fn members_of(
+    census: &Census,
+    select: &Select,
+    left_out: &LeftOut,
+    placement: Option<&Placement>,
+) -> u32 {
+    let takes_part = |(index, member): &(usize, &Member)| {
+        select.includes(census, member)
+            && !left_out.contains(*index)
+            && placement.is_none_or(|placement| placement.members.contains(*index))
+    };
     census.members.iter().enumerate().filter(takes_part).count().try_into().unwrap_or(u32::MAX)
 }
 

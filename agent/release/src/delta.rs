@@ -49,16 +49,16 @@ pub(super) struct DeltaOutcome {
 
 /// Limits shared by all deltas of a build.
 pub(super) struct DeltaBudget {
-    /// Per attempt.
-    time: Duration,
+    /// For the smallest delta, and for the quick one.
+    times: [Duration; 2],
     memory: u64,
     /// Abandoned threads, each with the estimated memory that it holds until it exits.
     threads: Vec<(JoinHandle<()>, u64)>,
 }
 
 impl DeltaBudget {
-    pub(super) fn new(time: Duration, memory: u64) -> Self {
-        Self { time, memory, threads: Vec::new() }
+    pub(super) fn new(times: [Duration; 2], memory: u64) -> Self {
+        Self { times, memory, threads: Vec::new() }
     }
 
     fn abandoned_bytes(&self) -> u64 {
@@ -81,7 +81,7 @@ pub(super) fn make(
     let (pair, part) = (Arc::new(pair), paths.0.join("delta.part"));
     let write_error = |error: io::Error| Problem::writing(&part, &error);
     let mut why_not = Vec::new();
-    for options in [best, quick] {
+    for (options, time) in [best, quick].into_iter().zip(budget.times) {
         let (need, free) =
             (load.estimated_peak_bytes(&options), budget.memory.saturating_sub(budget.abandoned_bytes()));
         if need > free {
@@ -93,23 +93,20 @@ pub(super) fn make(
         let out = (File::create_new(&part).map_err(write_error)?, part.clone());
         let report = |done, left| report(options == quick, done, left);
         if let Some((blob, bytes)) =
-            diff_with_timeout(budget, need, Arc::clone(&pair), options, out, &report)?
+            diff_with_timeout(budget, (time, need), Arc::clone(&pair), options, out, &report)?
         {
             std::fs::rename(&part, paths.blob(&blob)).map_err(write_error)?;
             return Ok(DeltaOutcome { blob: Some((blob, bytes)), why_not });
         }
         std::fs::remove_file(&part).map_err(write_error)?;
-        why_not.push(format!(
-            "it takes longer than the {} s that --delta-seconds allows",
-            budget.time.as_secs()
-        ));
+        why_not.push(format!("it takes longer than the {} s that --delta-seconds allows", time.as_secs()));
     }
     Ok(DeltaOutcome { blob: None, why_not })
 }
 
 fn diff_with_timeout(
     budget: &mut DeltaBudget,
-    need: u64,
+    (time, need): (Duration, u64),
     pair: Arc<VersionPair>,
     options: Options,
     out: (File, PathBuf),
@@ -118,7 +115,7 @@ fn diff_with_timeout(
     let (began, done) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let ((ended, outcome), progress) = (channel(), Arc::downgrade(&done));
     let thread = std::thread::spawn(move || drop(ended.send(pair.write(&options, out, &progress))));
-    while let Some(left) = budget.time.checked_sub(began.elapsed()) {
+    while let Some(left) = time.checked_sub(began.elapsed()) {
         match outcome.recv_timeout(left.min(PROGRESS_INTERVAL)) {
             Ok(outcome) => return outcome.map(Some),
             Err(RecvTimeoutError::Timeout) => report(done.load(Ordering::Relaxed), left),
@@ -225,7 +222,7 @@ mod tests {
                 new_definition: None,
             };
             let (_running, ended) = channel::<()>();
-            let mut budget = DeltaBudget::new(Duration::MAX, memory);
+            let mut budget = DeltaBudget::new([Duration::MAX; 2], memory);
             budget.threads.push((std::thread::spawn(move || ended.recv().unwrap_or_default()), held));
             let delta = make(pair, &paths, &mut budget, &|_, _, _| {}).unwrap();
             assert_eq!((delta.why_not.len(), delta.blob.is_some()), (refused, refused < 2));

@@ -158,6 +158,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         needs_agent: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),
+        placement: Default::default(),
         behind: Vec::new(),
         clock: Default::default(),
     }

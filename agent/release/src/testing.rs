@@ -124,6 +124,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         rolls_back: false,
         migrates: false,
         labelled: None,
+        placement: None,
         builds: None,
         uses: Vec::new(),
         bundle: None,

@@ -8,4 +8,5 @@ mod migrations;
 mod platforms;
 mod project;
 mod registries;
+mod replicas;
 mod switches;

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use groundswell_lab::demo::machine::Machine;
+
 use crate::fixture::Story;
 
 pub(crate) const SERVER: &str = "name = 'web'\nrun = ['python3', 'server.py']\nlive.http = '/'\n\
@@ -14,9 +16,14 @@ const QUICK: &str = "ladder = [{ permille = 1000 }]\nwhole_waves = true\ntrial_s
 
 /// Only `web` is listed, since the machines share their ports.
 pub(crate) async fn begin(machines: usize) -> Story {
-    let lines = |machine: &groundswell_lab::demo::machine::Machine| {
+    begin_with(machines, |_| String::new()).await
+}
+
+/// `more` gives further lines for the top of each agent.toml.
+pub(crate) async fn begin_with(machines: usize, more: impl Fn(&Machine) -> String) -> Story {
+    let lines = |machine: &Machine| {
         (
-            "log_readers = ['operator']\nallow.root = true".to_owned(),
+            format!("log_readers = ['operator']\nallow.root = true\n{}", more(machine)),
             format!("ports.http = '{}'", machine.service()),
         )
     };

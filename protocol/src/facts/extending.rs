@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::extension::{
     BEHIND, BUILDS, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LEAST_AGENT,
-    LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC,
+    LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC,
     UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
@@ -42,6 +42,7 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (MIGRATES, manifest.migrates.then(Vec::new)),
         (OWN_LABELS, manifest.labelled.as_ref().map(own_labels)),
         (BUILDS, manifest.builds.as_ref().map(codec::encode)),
+        (PLACEMENT, manifest.placement.as_deref().map(codec::encode)),
     ]
 }
 
@@ -64,6 +65,7 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         WHOLE_WAVES if value.is_empty() => plan.whole_waves = true,
         MIGRATES if value.is_empty() => manifest.migrates = true,
         BUILDS => manifest.builds = Some(codec::decode(value)?),
+        PLACEMENT => manifest.placement = Some(Arc::new(codec::decode(value)?)),
         OWN_LABELS => {
             let (labels, labelled): (Vec<(String, Vec<String>)>, _) = codec::decode(value)?;
             (manifest.select.labels, manifest.labelled) = (labels.into_iter().collect(), Some(labelled));
@@ -94,7 +96,7 @@ impl Statement {
                 (AgentVersion::FIRST, vec![readings, (CHECK, x.check.as_deref().map(codec::encode))])
             }
             Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
-            Self::Inventory(_) => (AgentVersion::DEPLOY, Vec::new()),
+            Self::Inventory(_) | Self::Directive(_) => (AgentVersion::DEPLOY, Vec::new()),
             Self::Command(x) if x.kind() == CommandKind::Waive => (AgentVersion::WAIVERS, Vec::new()),
             Self::Ballot(_) | Self::Propose(_) | Self::Command(_) => (AgentVersion::FIRST, Vec::new()),
         };
@@ -164,7 +166,8 @@ impl Statement {
             | Self::Command(_)
             | Self::Pin(_)
             | Self::Kill(_)
-            | Self::Inventory(_) => {}
+            | Self::Inventory(_)
+            | Self::Directive(_) => {}
         }
     }
 }

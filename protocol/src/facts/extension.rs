@@ -29,6 +29,7 @@
 //! | 20 | manifest | [`MIGRATES`]: a migration precedes every switch | 0.3.0 |
 //! | 21 | manifest | [`OWN_LABELS`]: those of its audience, and who had them | 0.3.0 |
 //! | 22 | manifest | [`BUILDS`]: its files for each platform | 0.3.0 |
+//! | 23 | manifest | [`PLACEMENT`]: its replicas, and the machines that had them | 0.3.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
@@ -63,6 +64,7 @@ pub const WHOLE_WAVES: u16 = 19;
 pub const MIGRATES: u16 = 20;
 pub const OWN_LABELS: u16 = 21;
 pub const BUILDS: u16 = 22;
+pub const PLACEMENT: u16 = 23;
 pub const BEHIND: u16 = 40;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]

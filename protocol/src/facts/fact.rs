@@ -23,6 +23,7 @@ use crate::identity::{KeyPair, NodeId, PublicKey, Signature};
 use crate::mutations::swappable;
 use crate::trust::census::Census;
 use crate::trust::command::Command;
+use crate::trust::directive::Directive;
 use crate::trust::inventory::Inventory;
 use crate::trust::kill::Kill;
 use crate::trust::manifest::Manifest;
@@ -75,6 +76,7 @@ pub enum Statement {
     Pin(Arc<Pin>),
     Kill(Arc<Kill>),
     Inventory(Arc<Inventory>),
+    Directive(Arc<Directive>),
 }
 
 /// A decoded fact. It has not necessarily been accepted.
@@ -129,6 +131,7 @@ impl Statement {
             Self::Pin(_) => 9,
             Self::Kill(_) => 10,
             Self::Inventory(_) => 11,
+            Self::Directive(_) => 12,
         }
     }
 
@@ -145,6 +148,7 @@ impl Statement {
             Self::Pin(x) => codec::encode(x.as_ref()),
             Self::Kill(x) => codec::encode(x.as_ref()),
             Self::Inventory(x) => codec::encode(x.as_ref()),
+            Self::Directive(x) => codec::encode(x.as_ref()),
         }
     }
 
@@ -175,6 +179,7 @@ impl Statement {
             9 => Self::Pin(Arc::new(codec::decode(payload).map_err(bad)?)),
             10 => Self::Kill(Arc::new(codec::decode(payload).map_err(bad)?)),
             11 => Self::Inventory(Arc::new(codec::decode(payload).map_err(bad)?)),
+            12 => Self::Directive(Arc::new(codec::decode(payload).map_err(bad)?)),
             _ => return Err(BadFact::UnknownFormat),
         })
     }
@@ -190,6 +195,7 @@ impl Statement {
             Self::Pin(x) => x.is_valid(),
             Self::Kill(x) => x.is_valid(),
             Self::Inventory(x) => x.is_valid(),
+            Self::Directive(x) => x.is_valid(),
             Self::Ballot(_) | Self::Propose(_) => true,
         }
     }
@@ -207,7 +213,8 @@ impl Statement {
             | Self::Command(_)
             | Self::Pin(_)
             | Self::Kill(_)
-            | Self::Inventory(_) => None,
+            | Self::Inventory(_)
+            | Self::Directive(_) => None,
         }
     }
 
@@ -231,6 +238,7 @@ impl Statement {
             Self::Pin(x) => Key::Pin(x.register),
             Self::Kill(x) => Key::Kill(x.register),
             Self::Inventory(_) => Key::Inventory,
+            Self::Directive(x) => Key::Directive(x.register),
         }
     }
 
@@ -245,6 +253,7 @@ impl Statement {
             Self::Pin(x) => x.rank(),
             Self::Kill(x) => x.rank(),
             Self::Inventory(x) => x.rank(),
+            Self::Directive(x) => x.rank(),
         }
     }
 }
@@ -339,7 +348,7 @@ impl Fact {
             (Some(tag), Some(version)) => (tag, version),
             _ => return Err(BadFact::Malformed),
         };
-        if !matches!(version, PLAIN | EXTENDED) || !(1..=11).contains(&tag) {
+        if !matches!(version, PLAIN | EXTENDED) || !(1..=12).contains(&tag) {
             return Err(BadFact::UnknownFormat);
         }
         if body.len() > body_max(tag) {
@@ -359,7 +368,9 @@ impl Fact {
         let hides_its_needs = match &statement {
             Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
             Statement::Pin(_) | Statement::Kill(_) => needs.is_first(),
-            Statement::Command(_) | Statement::Inventory(_) => needs < statement.needs(),
+            Statement::Command(_) | Statement::Inventory(_) | Statement::Directive(_) => {
+                needs < statement.needs()
+            }
             Statement::Beacon(x) => x.clock.is_some() && x.needs_agent.is_first(),
             _ => false,
         };

@@ -24,6 +24,7 @@ pub enum Key {
     LaterBeacon(NodeId, AgentVersion),
     Pin(u16),
     Kill(u16),
+    Directive(u16),
 }
 
 impl Key {
@@ -53,6 +54,10 @@ impl Key {
                 numbers = register.to_be_bytes().to_vec();
                 (3, vec![b"f", &numbers])
             }
+            Self::Directive(register) => {
+                numbers = register.to_be_bytes().to_vec();
+                (3, vec![b"d", &numbers])
+            }
         };
         let digest = Digest::of_parts("groundswell 2026 key", &parts);
         class << 62 | prefix_u64(&digest.0) >> 2
@@ -71,11 +76,12 @@ impl Key {
             | Self::Beacon(_)
             | Self::LaterBeacon(..)
             | Self::Pin(_)
-            | Self::Kill(_) => None,
+            | Self::Kill(_)
+            | Self::Directive(_) => None,
         }
     }
 
-    /// The policy, census or manifest that the register is about; `None` for the inventory, beacons, pins and kills.
+    /// The policy, census or manifest that the register is about; `None` for the inventory, beacons and operators' orders.
     pub fn document(&self) -> Option<Digest> {
         match self {
             Self::Policy(_, id) | Self::Census(_, id) => Some(*id),

@@ -40,6 +40,7 @@ fn sort_key(key: &Key, unsynced: &[RolloutId]) -> u64 {
         Key::LaterBeacon(node, _) => (prefix_u64(&node.0), 1, BEACONS),
         Key::Pin(register) => (u64::from(*register).reverse_bits(), 0, 3),
         Key::Kill(register) => (u64::from(*register).reverse_bits(), 1, 3),
+        Key::Directive(register) => (u64::from(*register).reverse_bits(), 2, 3),
     };
     names & !0x3f | which << CATEGORY_BITS | category
 }
@@ -199,6 +200,7 @@ impl Registers {
             Statement::Command(command) => self.policy_versions.get(&command.policy).copied(),
             Statement::Pin(pin) => self.policy_versions.get(&pin.policy).copied(),
             Statement::Kill(kill) => self.policy_versions.get(&kill.policy).copied(),
+            Statement::Directive(one) => self.policy_versions.get(&one.policy).copied(),
             Statement::Inventory(inventory) => self.policy_versions.get(&inventory.policy).copied(),
             _ => None,
         };

@@ -11,7 +11,7 @@ use crate::node::{Node, Outbox};
 use crate::rollout::quorum::Quorum;
 use crate::rollout::roster::Roster;
 use crate::rollout::view::MemberClass;
-use crate::time::Span;
+use crate::time::{Span, Time};
 use crate::trust::policy::Role;
 
 /// Defines a function for each rule. It returns `None` where the honest rule is to run.
@@ -92,6 +92,14 @@ twins! {
     awaits<T>() -> Option<T> { PartsUnordered => None }
     is_other_part_stopped() -> bool { BundleStopsInPart => false }
     later_parts_time() -> Option<Span> { PartsRevertUnordered => Some(Span(0)) }
+
+    // Replicas
+    is_seat_free() -> bool { SeatGivenTwice => true }
+    lease_ends() -> Option<(Time, Time)> { LeaseOutlived => Some((Time(u64::MAX / 4), Time(u64::MAX / 4))) }
+    informed_at() -> Time { SeatsForgotten => Time(0) }
+    check_capacity<T>() -> Result<(), T> { CapacityIgnored => Ok(()) }
+    expire_seats() -> Option<Time> { SeatsNeverEnd => None }
+    must_move() -> bool { HealthyMoved => true }
 
     // Durability
     must_persist(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }

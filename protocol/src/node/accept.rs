@@ -69,6 +69,7 @@ impl Node {
             Statement::Command(command) => self.check_command(fact, command),
             Statement::Pin(pin) => self.check_operators(fact, pin.policy),
             Statement::Kill(kill) => self.check_operators(fact, kill.policy),
+            Statement::Directive(directive) => self.check_operators(fact, directive.policy),
             Statement::Vote(vote) => {
                 let roster = self.roster_of(fact)?;
                 roster.rank(&vote.node).ok_or(Refusal::NoSeat)?;

@@ -36,7 +36,7 @@ impl Node {
                 && rollout.is_done()
                 && self.is_for_me(rollout)
         });
-        lacking.max_by_key(|rollout| rollout.manifest.order)
+        lacking.max_by_key(|rollout| rollout.manifest.order).filter(|rollout| !self.is_elsewhere(rollout))
     }
 
     pub(super) fn lacking(&self) -> impl Iterator<Item = &Rollout> {
@@ -128,7 +128,10 @@ impl Node {
             }
             Some(_) => true,
         };
-        if said.is_none() && !wants_it {
+        // Only a machine itself knows whether it has a replica.
+        if said.is_none() && !wants_it
+            || target.manifest.placement.is_some() && (said.is_none() || heard.is_silent)
+        {
             return None;
         }
         let note = vote.map(|vote| vote.note.clone()).unwrap_or_default();

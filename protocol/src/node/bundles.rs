@@ -148,7 +148,7 @@ impl Node {
     pub(super) fn missing_part<'a>(&self, rollout: &'a Rollout, now: Time) -> Option<(&'a Part, bool)> {
         rollout.other_parts().0.iter().find_map(|part| {
             let active = self.components.get(&part.component)?.installed.active.as_ref();
-            if active.is_some_and(|slot| slot.order >= part.order) {
+            if active.is_some_and(|slot| slot.order >= part.order) || self.runs_elsewhere(&part.component) {
                 return None;
             }
             // A later release that is done stands in for the part, which may be retired.

@@ -6,6 +6,7 @@ use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::identity::{NodeId, Signature};
 use crate::node::{Event, InputVerdict, Outbox, Record, Work, WriteId};
+use crate::time::Time;
 use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
 use crate::trust::rings::Check;
@@ -34,6 +35,8 @@ pub enum Effect<Bytes = Vec<u8>> {
     BroadcastTo { agents: AgentVersion, frame: Bytes },
     RunCheck { rollout: RolloutId, component: ComponentName, tree: Digest, check: Check },
     Migrate { rollout: RolloutId, component: ComponentName, tree: Digest },
+    EndReplica(ComponentName),
+    RunUntil { component: ComponentName, until: Time },
 }
 
 /// The effects of one `handle` call.
@@ -106,6 +109,12 @@ impl Outbox for Effects {
     }
     fn migrate(&mut self, rollout: RolloutId, component: &ComponentName, tree: Digest) {
         self.list.push(Effect::Migrate { rollout, component: component.clone(), tree });
+    }
+    fn end_replica(&mut self, component: &ComponentName) {
+        self.list.push(Effect::EndReplica(component.clone()));
+    }
+    fn run_until(&mut self, component: &ComponentName, until: Time) {
+        self.list.push(Effect::RunUntil { component: component.clone(), until });
     }
     fn admit(&mut self, members: &[NodeId]) {
         self.list.push(Effect::Admit(members.to_vec()));

@@ -12,6 +12,7 @@ use crate::measure::{Rule, Value};
 use crate::node::versions::DocumentName;
 pub use crate::rollout::gate::Hold;
 use crate::trust::command::Instruction;
+use crate::trust::directive::Directive;
 use crate::trust::kill::Kill;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
@@ -287,7 +288,7 @@ pub enum Event {
     StopTakenBack {
         rollout: RolloutId,
     },
-    /// Something was done to a service on this machine. The driver reports these, not the core.
+    /// Something was done to a service on this machine. The core reports only those about replicas.
     Service {
         component: ComponentName,
         step: ServiceStep,
@@ -337,6 +338,10 @@ pub enum Event {
     Inventory {
         version: u32,
     },
+    /// An operator's order about replicas was given or lifted.
+    Directed {
+        directive: Box<Directive>,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -363,4 +368,6 @@ pub enum ServiceStep {
     Reload,
     /// It was given secrets.
     Secret,
+    /// This machine got a replica of it, or gave one up.
+    Placement,
 }

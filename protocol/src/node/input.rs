@@ -7,6 +7,8 @@ use crate::facts::health::HealthReport;
 use crate::facts::{RolloutId, SignedFact};
 use crate::identity::NodeId;
 use crate::measure::Measurement;
+use crate::placement::fit::Capacity;
+use crate::placement::message::Usage;
 use crate::time::UnixSeconds;
 use crate::trust::census::Labels;
 use crate::trust::names::ComponentName;
@@ -125,4 +127,10 @@ pub enum Input<'a> {
     TakesAll,
     /// Which of a release's builds this machine takes. Only `TakesAll` may come before it.
     Platform(String),
+    /// What this machine has for replicas. Without it, it takes none.
+    Capacity(Capacity),
+    /// What the component's replica uses, every few seconds.
+    Usage { component: ComponentName, usage: Usage },
+    /// An operator wants the component's replica to move to another machine.
+    Vacate(ComponentName),
 }

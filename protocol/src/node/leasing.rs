@@ -17,6 +17,7 @@ use crate::lease::{Answer, Claim, Place};
 use crate::mutations::swappable;
 use crate::small_map::SmallSet;
 use crate::time::{Span, Time};
+use crate::trust::census::Member;
 use crate::trust::lane::Lane;
 use crate::trust::plan::{Plan, Rung};
 use crate::trust::unavailable::{Unavailable, machines};
@@ -122,9 +123,12 @@ impl Node {
         let (budget, lasts_s) = (plan.unavailable, lease_seconds(plan));
         let Some((_, census)) = self.trust.newest_census() else { return };
         let Some(zone) = census.member(&self.me).map(|me| me.zone) else { return };
-        let of_zone =
-            |size: Rung| machines(size, census.members.iter().filter(|one| one.zone == zone).count());
-        let sizes = (budget.zone.map(of_zone), budget.fleet.map(|size| machines(size, census.members.len())));
+        // A share is of the machines with replicas, if the release has them.
+        let placed = self.rollouts.get(id).filter(|rollout| rollout.manifest.placement.is_some());
+        let counts = |one: &&Member| placed.is_none_or(|rollout| rollout.roster.rank(&one.node).is_some());
+        let counted = || census.members.iter().filter(counts);
+        let of_zone = |size: Rung| machines(size, counted().filter(|one| one.zone == zone).count());
+        let sizes = (budget.zone.map(of_zone), budget.fleet.map(|size| machines(size, counted().count())));
         let spread = if self.is_large() { self.draw(1 << 20) } else { 0 };
         let first = u32::try_from(spread).unwrap_or(0);
         let numbers = self.leasing.hint.take().unwrap_or((first, first));

@@ -40,6 +40,7 @@ impl Node {
         if self.may_sign() && !jurors.is_empty() {
             self.send_last_beacon(&jurors, now, out);
         }
+        self.send_last_heartbeat(now, out);
         self.signer.end();
     }
 

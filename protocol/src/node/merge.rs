@@ -135,6 +135,10 @@ impl Node {
                 self.kills.insert(kill.register, Arc::clone(fact));
                 out.report(Event::Killed { kill: Box::new(kill.as_ref().clone()) });
             }
+            Statement::Directive(directive) => {
+                self.placing.directives.insert(directive.register, Arc::clone(fact));
+                out.report(Event::Directed { directive: Box::new(directive.as_ref().clone()) });
+            }
             Statement::Beacon(beacon) => self.handle_beacon(now, beacon, out),
         }
     }
@@ -344,7 +348,8 @@ fn must_persist(statement: &Statement) -> bool {
         | Statement::Manifest(_)
         | Statement::Command(_)
         | Statement::Pin(_)
-        | Statement::Kill(_) => true,
+        | Statement::Kill(_)
+        | Statement::Directive(_) => true,
         Statement::Ballot(_) | Statement::Vote(_) | Statement::Propose(_) | Statement::Beacon(_) => false,
     }
 }

@@ -13,6 +13,7 @@
 //! | `rings`, `bundles` | what stands before the next ring; the parts of a bundle |
 //! | `deferring`, `clocks` | windows and pins; the time that they go by |
 //! | `leasing`, `granting` | leases: asking for them, and giving them |
+//! | `placing`, `replicas` | seats and their messages; this machine's replicas |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
 //! | `measured` | measurements on this machine, and the state of its rules |
 //! | `beacons`, `installed` | heartbeats, and the component lists in them |
@@ -46,9 +47,11 @@ mod leaving;
 mod measured;
 mod merge;
 pub mod outbox;
+mod placing;
 pub mod reader;
 pub mod record;
 mod relays;
+mod replicas;
 mod report;
 mod restore;
 mod retention;
@@ -80,6 +83,7 @@ use self::entropy::Generator;
 use self::install::Component;
 use self::installed::InstalledElsewhere;
 use self::leasing::Leasing;
+use self::placing::Placing;
 use self::reader::{DecodedFrame, Reader, Strict};
 use self::relays::Relays;
 use self::rollouts::Rollouts;
@@ -155,6 +159,7 @@ pub struct Node {
     pin_signers: BTreeMap<u16, OnceCell<Vec<SignedBy>>>,
     leasing: Leasing,
     book: Book,
+    placing: Placing,
     /// When a register other than a beacon last rose.
     last_change: Time,
     freeze: FreezeWatch,
@@ -232,6 +237,7 @@ impl Node {
                 | Input::Probed { .. }
                 | Input::Measured { .. }
                 | Input::Receiving(_)
+                | Input::Usage { .. }
         ) {
             self.schedule.mark_changed();
         }
@@ -285,6 +291,9 @@ impl Node {
             Input::Migrated { rollout, outcome } => {
                 self.with_installer(rollout, now, out, |installer| installer.handle_migrated(&outcome));
             }
+            Input::Capacity(capacity) => self.placing.capacity = Some(Box::new(capacity)),
+            Input::Usage { component, usage } => self.handle_usage(now, &component, usage),
+            Input::Vacate(component) => self.handle_vacate(now, &component),
             Input::Retry(component) => self.retry_now(&component, now),
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
             Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
@@ -314,6 +323,7 @@ impl Node {
     fn start(&mut self, now: Time, out: &mut impl Outbox) {
         self.last_change = now;
         self.census_since = now;
+        self.placing.started_at = now;
         for rollout in self.rollouts.iter_mut() {
             (rollout.timers.since, rollout.timers.term_since) = (now, now);
             rollout.panel.iter_mut().for_each(|panel| panel.start(now));

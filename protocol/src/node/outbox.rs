@@ -5,6 +5,7 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::identity::{NodeId, Signature};
+use crate::time::Time;
 use crate::trust::names::ComponentName;
 use crate::trust::probe::Probe;
 use crate::trust::rings::Check;
@@ -114,6 +115,12 @@ pub trait Outbox {
     /// Has the migration of the staged `tree` run once in this machine's ring, then answers `Migrated`. It is repeated
     /// until then.
     fn migrate(&mut self, _rollout: RolloutId, _component: &ComponentName, _tree: Digest) {}
+    /// Stops the component, whose replica this machine no longer has, then answers `Activated` without a tree.
+    fn end_replica(&mut self, component: &ComponentName) {
+        self.revert(component, None);
+    }
+    /// No process of this exclusive component may run after `until`, whether or not the agent does.
+    fn run_until(&mut self, _component: &ComponentName, _until: Time) {}
     /// Sets the membership: links to other nodes are closed and refused.
     fn admit(&mut self, members: &[NodeId]);
     /// Passes on the addresses that a member advertises.

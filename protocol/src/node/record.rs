@@ -7,6 +7,8 @@ use crate::digest::Digest;
 use crate::facts::{Fact, Key, RolloutId, SignedFact};
 use crate::identity::NodeId;
 use crate::lease::Claim;
+use crate::placement::usage::History;
+use crate::trust::directive::GroupId;
 use crate::trust::manifest::ReleaseOrder;
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
@@ -87,6 +89,11 @@ pub enum Record {
         round: u64,
         claim: Claim,
     },
+    /// What this grantor has seen a group of replicas use.
+    Usage {
+        group: GroupId,
+        history: Box<History>,
+    },
 }
 
 impl Record {
@@ -112,6 +119,7 @@ impl Record {
             Self::Installed { component, .. } => [b"installed/", component.as_str().as_bytes()].concat(),
             Self::Tombstone { rollout, .. } => Self::tombstone_key(*rollout),
             Self::Lease { node, .. } => Self::lease_key(node),
+            Self::Usage { group, .. } => Self::usage_key(*group),
         }
     }
 
@@ -125,6 +133,10 @@ impl Record {
 
     pub fn lease_key(node: &NodeId) -> Vec<u8> {
         [b"lease/", &node.0[..]].concat()
+    }
+
+    pub fn usage_key(group: GroupId) -> Vec<u8> {
+        format!("usage/{:016x}", group.0).into_bytes()
     }
 
     pub fn encode(&self) -> Vec<u8> {

@@ -75,6 +75,7 @@ impl Node {
             kills: self.kill_statuses(),
             clock: self.clock_status(now),
             behind: self.behind(now),
+            placement: self.placement(now),
         }
     }
 

@@ -10,6 +10,7 @@ use super::entropy::{Entropy, Generator};
 use super::install::Component;
 use super::installed::InstalledElsewhere;
 use super::leasing::Leasing;
+use super::placing::Placing;
 use super::reader::Reader;
 use super::record::Record;
 use super::relays::Relays;
@@ -69,6 +70,7 @@ pub(super) fn node(
         pin_signers: BTreeMap::new(),
         leasing: Leasing::default(),
         book: Book::default(),
+        placing: Placing::default(),
         last_change: Time(0),
         census_since: Time(0),
         generator: Generator::new(entropy, "jitter and partners"),
@@ -104,6 +106,7 @@ impl Node {
                     }
                 }
                 Record::Lease { node, round, claim } => self.restore_lease(node, round, claim),
+                Record::Usage { group, history } => drop(self.placing.histories.insert(group, *history)),
                 Record::Tombstone { component, order, rollout, ending } => {
                     self.tombstones.add(Tombstone { rollout, component, order, ending, manifest: None });
                 }
@@ -150,6 +153,7 @@ impl Node {
             Statement::Inventory(inventory) => self.trust.set_inventory(Arc::clone(inventory)),
             Statement::Pin(pin) => self.add_pin(pin),
             Statement::Kill(kill) => drop(self.kills.insert(kill.register, Arc::clone(fact))),
+            Statement::Directive(one) => drop(self.placing.directives.insert(one.register, Arc::clone(fact))),
             statement => {
                 if let Some(rollout) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
                     rollout.record(statement);

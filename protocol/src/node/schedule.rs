@@ -83,6 +83,10 @@ impl Schedule {
         due
     }
 
+    pub(super) fn has_passes_left(&self) -> bool {
+        self.passes_left == PASSES_PER_CHANGE
+    }
+
     pub(super) fn is_stale(&self) -> bool {
         self.stale
     }

@@ -53,6 +53,7 @@ impl Node {
                     | Key::Command(..)
                     | Key::Pin(_)
                     | Key::Kill(_)
+                    | Key::Directive(_)
             )
         };
         let mut facts: Vec<_> = self.registers.iter().filter(|(key, _)| by_people(key)).collect();
@@ -105,6 +106,10 @@ impl Node {
                 let fact = self.kills.get(&kill.register)?;
                 matches!(&fact.statement, Statement::Kill(held) if **held == **kill).then_some(fact)
             }
+            Event::Directed { directive } => {
+                let fact = self.placing.directives.get(&directive.register)?;
+                matches!(&fact.statement, Statement::Directive(held) if **held == **directive).then_some(fact)
+            }
             _ => None,
         }
     }
@@ -119,6 +124,7 @@ impl Node {
             Statement::Command(command) => (RoleName::Operator, [command.policy, newest]),
             Statement::Pin(pin) => (RoleName::Operator, [pin.policy, newest]),
             Statement::Kill(kill) => (RoleName::Operator, [kill.policy, newest]),
+            Statement::Directive(directive) => (RoleName::Operator, [directive.policy, newest]),
             _ => return Vec::new(),
         };
         let role_of = |key: &PublicKey| {

@@ -299,7 +299,7 @@ impl Node {
         match self.registers.needs(fact) {
             needs if needs.is_first() => out.broadcast(frame),
             // Gossip also reaches agents of 0.2, which do not know its tag, and would blame the sender.
-            needs if matches!(fact.statement, Statement::Inventory(_)) => {
+            needs if matches!(fact.statement, Statement::Inventory(_) | Statement::Directive(_)) => {
                 let able = self.links.iter().copied().filter(|peer| self.versions.shared_with(peer) >= needs);
                 out.send_all(
                     able,

@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Node;
 use super::rollout::Rollout;
 use crate::bounds::{
-    AUDIENCES_MAX, CENSUSES_MAX, COMPONENTS_MAX, JURY_MAX, KILLS_MAX, MEMBERS_MAX, PENDING_MAX, PINS_MAX,
-    POLICIES_MAX, ROLLOUTS_HELD_MAX, ROLLOUTS_OF_COMPONENT_MAX, SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
+    AUDIENCES_MAX, CENSUSES_MAX, COMPONENTS_MAX, DIRECTIVES_MAX, JURY_MAX, KILLS_MAX, MEMBERS_MAX,
+    PENDING_MAX, PINS_MAX, POLICIES_MAX, ROLLOUTS_HELD_MAX, ROLLOUTS_OF_COMPONENT_MAX, SEQUENCE_LEAD_MAX,
+    SYNCS_MAX, TOMBSTONES_MAX,
 };
+use crate::placement::grantor::Grantor;
 use crate::trust::names::ComponentName;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,7 @@ impl Node {
         let lead = usize::try_from(SEQUENCE_LEAD_MAX).unwrap_or(usize::MAX);
         let members = self.trust.newest_census().map_or(0, |(_, census)| census.members.len());
         let registers = self.registers_max();
+        let grantor = self.placing.active.as_ref().and_then(|active| active.grantor.as_ref());
         let seen =
             self.rollouts.iter().map(|r| r.view.member_count().saturating_sub(r.roster.members.len())).max();
         vec![
@@ -60,6 +63,8 @@ impl Node {
             size("members heard from", self.freshness.len(), members),
             size("pins", self.pins.len(), PINS_MAX.into()),
             size("kills", self.kills.len(), KILLS_MAX.into()),
+            size("directives", self.placing.directives.len(), DIRECTIVES_MAX.into()),
+            size("holders of seats", grantor.map_or(0, Grantor::machines), MEMBERS_MAX),
             size("leases", self.book.entries.len(), members),
             size("links", self.links.len(), MEMBERS_MAX),
             size("nodes seen beyond a rollout's members", seen.unwrap_or(0), 0),
@@ -87,6 +92,7 @@ impl Node {
             + members
             + self.pins.len()
             + self.kills.len()
+            + self.placing.directives.len()
             + usize::from(self.trust.inventory_rank() > 0)
             + self.trust.policy_count()
             + self.censuses_max()

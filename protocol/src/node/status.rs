@@ -16,6 +16,7 @@ use crate::identity::PublicKey;
 use crate::measure::Readings;
 use crate::measure::condition::Condition;
 use crate::measure::panel::Summary;
+use crate::placement::status::PlacementStatus;
 pub use crate::rollout::quorum::Quorum;
 pub use crate::rollout::view::Tally;
 use crate::trust::census::Enrolment;
@@ -69,6 +70,8 @@ pub struct Status {
     /// By machine and component. With more electors than a jury has seats, only this machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<BehindStatus>,
+    #[serde(default, skip_serializing_if = "PlacementStatus::is_empty")]
+    pub placement: PlacementStatus,
 }
 
 /// A machine that lacks the newest done release that is for it.

@@ -304,6 +304,7 @@ impl Node {
                     self.schedule.mark_changed();
                 }
             }
+            Frame::Placement(message) => self.handle_placement_message(now, from, message.clone(), out),
             // Valid ones are handled earlier.
             Frame::Gossip(_) | Frame::ForAgents { .. } => {
                 out.report(Event::Refused { from: Some(from), why: Refusal::BadFrame });

@@ -10,6 +10,7 @@
 //! | relay | the rate limit's window | A change that was held back is gossiped. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
+//! | placement | `HEARTBEAT_*` and others | Seats are renewed, expire and are filled; an exclusive replica stops. |
 //! | rest | up to `PASS_PAUSE_MAX` | With many rollouts, a pass that was put off runs. |
 //! | **Per rollout** | | |
 //! | review | beacon period, or sooner | Votes are recounted, and a juror checks the next four timers. |
@@ -50,6 +51,7 @@ impl Node {
         at(self.syncs.deadline());
         at(self.relays.deadline());
         at(self.leasing.deadline);
+        at(self.placing.active.as_ref().and_then(|active| active.deadline));
         for component in self.components.values() {
             at(component.restart_at);
         }
@@ -76,10 +78,12 @@ impl Node {
         for position in self.rollouts.positions() {
             self.review_if_due(position, now, out);
         }
+        self.place_if_due(now, out);
         for position in self.rollouts.positions() {
             self.installer(position, now, out).advance();
         }
         self.lease_if_due(now, out);
+        self.heartbeat_if_due(now, out);
         self.vote_to_stop_parts(out);
         self.beacon_if_due(now, out);
         self.watch_for_freeze(now, out);

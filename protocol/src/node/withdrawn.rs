@@ -99,12 +99,11 @@ impl Node {
                 out.forget(Record::fact_key(&key));
             }
         }
-        for fact in self.kills.values().cloned().collect::<Vec<_>>() {
-            if let Key::Kill(register) = fact.key
-                && self.is_withdrawn(&fact, None, RoleName::Operator)
-            {
+        for fact in self.kills.values().chain(self.placing.directives.values()).cloned().collect::<Vec<_>>() {
+            if self.is_withdrawn(&fact, None, RoleName::Operator) {
                 self.registers.remove(&fact.key);
-                self.kills.remove(&register);
+                self.kills.retain(|_, held| held.key != fact.key);
+                self.placing.directives.retain(|_, held| held.key != fact.key);
                 out.forget(Record::fact_key(&fact.key));
             }
         }

@@ -50,6 +50,9 @@ pub fn describe_input(input: &Input<'_>) -> String {
         Input::Migrated { rollout, outcome } => {
             format!("has waited for the migration of {}: {}", rollout.0.short(), describe_outcome(outcome))
         }
+        Input::Capacity(capacity) => format!("has {capacity:?}"),
+        Input::Usage { component, usage } => format!("{component} uses {usage:?}"),
+        Input::Vacate(component) => format!("an operator has the replica of {component} moved"),
         Input::TakesAll => "takes any component".to_owned(),
         Input::Platform(name) => format!("is an {name} machine"),
         Input::Leaving => "ends in order".to_owned(),
@@ -69,6 +72,8 @@ pub fn describe_effect(effect: &Effect) -> String {
         Effect::Broadcast(frame) => format!("gossips {}", describe_frame(frame)),
         Effect::RunCheck { component, check, .. } => format!("checks {component} with {:?}", check.command),
         Effect::Migrate { component, tree, .. } => format!("has {component} migrated for {}", tree.short()),
+        Effect::EndReplica(component) => format!("ends the replica of {component}"),
+        Effect::RunUntil { component, until } => format!("lets {component} run until {until:?}"),
         Effect::BroadcastTo { agents, frame } => format!("gossips to {agents}: {}", describe_frame(frame)),
         Effect::Persist { id, record } => {
             let bytes = record.encode();
@@ -127,6 +132,7 @@ fn describe_frame(bytes: &[u8]) -> String {
         }
         Ok(Frame::LeaseAnswer { round, answer }) => format!("the answer on lease {round}: {answer:?}"),
         Ok(Frame::CheckRequest { rollout }) => format!("a request to check {}", rollout.0.short()),
+        Ok(Frame::Placement(_)) => "a message about replicas".to_owned(),
         Ok(Frame::Seen { entries }) => format!("an acknowledgement of {}", entries.len()),
         Ok(Frame::ForAgents { version, frame }) => format!("for {version}: {}", describe_frame(&frame)),
         Err(error) => error.to_string(),
@@ -161,6 +167,7 @@ fn describe_fact(signed: &SignedFact) -> String {
         }
         Statement::Pin(pin) => format!("pin {}", pin.register),
         Statement::Inventory(inventory) => format!("inventory {}", inventory.version),
+        Statement::Directive(directive) => format!("directive {}", directive.register),
         Statement::Kill(kill) => format!("kill {}", kill.register),
         Statement::Beacon(beacon) => format!("the beacon of {}", beacon.node.short()),
     }

@@ -80,7 +80,10 @@ impl Roster {
         let ring = |member: &Member| positions.get(usize::from(member.ring)).copied().unwrap_or(0);
         ranked.sort_by_cached_key(|member| {
             let judges_last = !everybody_judges && seats.find(&jury, &member.node).is_some();
-            (ring(member), judges_last, order(seed, b"wave", member.node))
+            let added = manifest.placement.as_ref().map(|placement| &placement.added);
+            let is_added =
+                added.is_some_and(|all| census.index_of(&member.node).is_some_and(|at| all.contains(at)));
+            (ring(member), !is_added, judges_last, order(seed, b"wave", member.node))
         });
         let members: Vec<NodeId> = ranked.iter().map(|member| member.node).collect();
         let end =

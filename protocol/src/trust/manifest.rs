@@ -1,5 +1,7 @@
 //! The signed document that announces a release.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -10,6 +12,7 @@ use super::bundle::Bundle;
 use super::census::{Census, Member};
 use super::left_out::LeftOut;
 use super::names::{ComponentName, is_label, is_note};
+use super::placement::Placement;
 use super::plan::{BadPlan, Plan};
 use crate::bounds::MANIFEST_LIST_MAX;
 use crate::digest::Digest;
@@ -165,6 +168,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub builds: Option<Builds>,
+    /// `None` if it runs on every machine of its audience.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Arc<Placement>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -182,6 +189,8 @@ pub enum BadManifest {
     Bundle,
     #[error("a release has at most 8 builds, each for another platform")]
     Builds,
+    #[error("a release has 1 to 10,000 replicas, and at most 32 labels or components in each rule for them")]
+    Placement,
 }
 
 impl Manifest {
@@ -195,6 +204,7 @@ impl Manifest {
         let is_member = move |(index, one): &(usize, &Member)| {
             !self.left_out.contains(*index)
                 && self.labelled.as_ref().is_none_or(|labelled| labelled.members.contains(*index))
+                && self.placement.as_ref().is_none_or(|placement| placement.members.contains(*index))
                 && self.select.contains(names_in(census, [one.zone, one.ring, one.class]))
         };
         census.members.iter().enumerate().filter(is_member).map(|(_, member)| member)
@@ -224,6 +234,9 @@ impl Manifest {
         }
         if self.builds.as_ref().is_some_and(|builds| !builds.is_valid()) {
             return Err(BadManifest::Builds);
+        }
+        if self.placement.as_ref().is_some_and(|placement| !placement.is_valid()) {
+            return Err(BadManifest::Placement);
         }
         self.plan.check()?;
         Ok(())

@@ -12,6 +12,7 @@ use crate::bounds::{FACTS_PER_FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, SUMMARY
 use crate::digest::Digest;
 use crate::facts::{RolloutId, SignedFact};
 use crate::lease::{Answer, Claim};
+use crate::placement::message::Message;
 use crate::version::AgentVersion;
 
 /// The version byte of every frame.
@@ -101,6 +102,7 @@ pub enum Frame {
     CheckRequest {
         rollout: RolloutId,
     },
+    Placement(Message),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -153,6 +155,7 @@ impl Frame {
         match self {
             Self::Gossip(_) | Self::Digest { .. } => true,
             Self::LeaseRequest { .. } | Self::LeaseAnswer { .. } | Self::CheckRequest { .. } => true,
+            Self::Placement(message) => message.is_bounded(),
             Self::ForAgents { version, .. } => !version.is_first(),
             Self::Summary { first, last, entries, .. } => {
                 first <= last

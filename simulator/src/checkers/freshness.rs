@@ -77,6 +77,7 @@ impl JurorContact {
             Frame::Facts { facts, .. } => facts.iter().for_each(take),
             Frame::Want { .. }
             | Frame::Missed { .. }
+            | Frame::Placement(_)
             | Frame::ForAgents { .. }
             | Frame::LeaseRequest { .. }
             | Frame::LeaseAnswer { .. }

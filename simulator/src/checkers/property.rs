@@ -19,16 +19,20 @@ pub enum Property {
     S12,
     S13,
     S14,
+    S15,
+    S16,
     L1,
     L2,
     L3,
     L4,
     L5,
     L6,
+    L7,
+    L8,
 }
 
 impl Property {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 24] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -43,16 +47,20 @@ impl Property {
         Self::S12,
         Self::S13,
         Self::S14,
+        Self::S15,
+        Self::S16,
         Self::L1,
         Self::L2,
         Self::L3,
         Self::L4,
         Self::L5,
         Self::L6,
+        Self::L7,
+        Self::L8,
     ];
 
     pub fn is_safety(self) -> bool {
-        !matches!(self, Self::L1 | Self::L2 | Self::L3 | Self::L4 | Self::L5 | Self::L6)
+        self < Self::L1
     }
 }
 

@@ -33,7 +33,11 @@ impl Checkers {
                 }
             }
             Record::Installed { component, installed } => self.update_trial(machine, component, installed),
-            Record::Boot(_) | Record::Binding { .. } | Record::Tombstone { .. } | Record::Lease { .. } => {}
+            Record::Usage { .. }
+            | Record::Boot(_)
+            | Record::Binding { .. }
+            | Record::Tombstone { .. }
+            | Record::Lease { .. } => {}
         }
     }
 

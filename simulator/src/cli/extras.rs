@@ -14,10 +14,13 @@ pub(crate) struct ExtrasArgs {
     /// Adds releases for single zones, rings and classes, and a machine that is off meanwhile.
     #[arg(long)]
     audiences: bool,
+    /// Adds components with replicas, their updates, drains and changes of their number.
+    #[arg(long)]
+    replicas: bool,
 }
 
 impl From<ExtrasArgs> for Extras {
-    fn from(ExtrasArgs { rules, gates, audiences }: ExtrasArgs) -> Self {
-        Self { rules, gates, audiences }
+    fn from(ExtrasArgs { rules, gates, audiences, replicas }: ExtrasArgs) -> Self {
+        Self { rules, gates, audiences, replicas }
     }
 }

@@ -5,6 +5,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::input::WriteId;
 use groundswell_protocol::node::{Event, InputVerdict, Outbox, Record, Work};
+use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::Check;
@@ -108,6 +109,14 @@ impl Outbox for EffectBuffer {
 
     fn revert(&mut self, component: &ComponentName, tree: Option<Digest>) {
         self.all.push(Effect::Revert { component: component.clone(), tree });
+    }
+
+    fn end_replica(&mut self, component: &ComponentName) {
+        self.all.push(Effect::EndReplica(component.clone()));
+    }
+
+    fn run_until(&mut self, component: &ComponentName, until: Time) {
+        self.all.push(Effect::RunUntil { component: component.clone(), until });
     }
 
     fn confirm(&mut self, component: &ComponentName, tree: Digest, keep: &[Digest]) {

@@ -207,6 +207,10 @@ impl Machine {
         self.node.as_ref()?.standing(rollout)
     }
 
+    pub fn seat(&self, component: &ComponentName) -> Option<u16> {
+        self.node.as_ref()?.seat(component)
+    }
+
     /// What the core wants measured; `None` while the machine is off.
     pub fn wanted(&self, component: &ComponentName) -> Option<Wanted> {
         self.node.as_ref()?.wanted(component)

@@ -6,7 +6,7 @@ use groundswell_protocol::wire::frame::{BadFrame, Frame};
 use serde::{Serialize, Serializer};
 
 /// In the order of the variants of [`EventKind`].
-const NAMES: [&str; 24] = [
+const NAMES: [&str; 25] = [
     "power on",
     "wake",
     "wake too early",
@@ -31,6 +31,7 @@ const NAMES: [&str; 24] = [
     "facts with a beacon",
     "facts",
     "seen",
+    "placement",
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +82,8 @@ pub enum EventKind {
     Facts,
     /// An acknowledgement of facts.
     Seen,
+    /// Heartbeats of replicas, their answers, offers and invitations.
+    Placement,
 }
 
 /// The tag of a beacon's body: see the table of `facts::fact`.
@@ -97,13 +100,14 @@ impl EventKind {
                 Key::Vote(..) => Self::Vote,
                 Key::Ballot(..) => Self::Ballot,
                 Key::Propose(..) => Self::Propose,
-                Key::Command(..) | Key::Pin(_) | Key::Kill(_) => Self::Command,
+                Key::Command(..) | Key::Pin(_) | Key::Kill(_) | Key::Directive(_) => Self::Command,
                 Key::Beacon(_) | Key::LaterBeacon(..) => Self::Beacon,
             },
             Some(Ok(DecodedFrame::Direct(frame))) => match &**frame {
                 Frame::Facts { facts, .. } if facts.first().is_some_and(is_beacon) => Self::JuryBeacon,
                 Frame::Facts { .. } => Self::Facts,
                 Frame::Seen { .. } => Self::Seen,
+                Frame::Placement(_) => Self::Placement,
                 _ => Self::Sync,
             },
             Some(Ok(DecodedFrame::Gossip(Err(_))) | Err(_)) => Self::Damaged,

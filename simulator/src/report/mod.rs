@@ -96,6 +96,14 @@ pub struct KillSpread {
     pub last_after_ms: u64,
 }
 
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct ReplicaFigures {
+    /// Updates do not count.
+    pub started: u32,
+    /// The longest time for which a component had fewer than wanted, to the second.
+    pub longest_short_ms: u64,
+}
+
 /// What became of a published release.
 #[derive(Clone, Debug, Serialize)]
 pub struct ReleaseOutcome {
@@ -124,6 +132,8 @@ pub struct Outcome {
     pub times: ReleaseTimes,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kill: Option<KillSpread>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<ReplicaFigures>,
     pub releases: Vec<ReleaseOutcome>,
     /// Waits that wall clocks jumped over. No virtual time includes them.
     pub skipped_ms: u64,
@@ -199,6 +209,13 @@ impl Outcome {
             text,
             "  release    {ending}; {exposed} of {of} machines ran it{behind}{unnoticed}; settled {settled}"
         );
+        if let Some(ReplicaFigures { started, longest_short_ms }) = self.replicas {
+            let _ = writeln!(
+                text,
+                "  replicas   {started} started; too few for {} s at most",
+                longest_short_ms / 1000
+            );
+        }
         if let Some(KillSpread { machines, last_after_ms, .. }) = self.kill {
             let _ = writeln!(text, "  kill       on {machines} of {of} machines after {last_after_ms} ms");
         }

@@ -73,6 +73,9 @@ shipped![
     "bad-bundle",
     "hundred-components",
     "kill-switch",
+    "replicas",
+    "replicas-lose-a-zone",
+    "exclusive",
 ];
 
 pub fn names() -> Vec<&'static str> {
@@ -118,6 +121,7 @@ pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
         uses: Vec::new(),
         bundle: None,
         checks: std::collections::BTreeMap::new(),
+        replicas: None,
         expect: None,
     }
 }

@@ -87,6 +87,9 @@ impl Scenario {
             own.check().or_else(|bad| refuse("plan", &format!("the plan is not valid: {bad}")))?;
             self.check_labels(part, own)?;
         }
+        if let Some(what) = self.replicas_problem(index) {
+            return refuse("replicas", what);
+        }
         let is_checked =
             |name: &String| plan.rings.iter().any(|ring| ring.name == *name && ring.check.is_some());
         if let Some(ring) = release.checks.keys().find(|ring| !is_checked(ring)) {
@@ -288,7 +291,7 @@ impl Scenario {
                 self.check_release(part, release)?;
                 self.check_selector(part, on)
             }
-            Act::Command { release, .. } => self.check_release(part, release),
+            Act::Command { release, .. } | Act::Scale { release, .. } => self.check_release(part, release),
             Act::Approve { release, ref ring } => {
                 self.check_release(part, release)?;
                 let rings = self.plan_of(&self.releases[release]).rings.iter().map(|ring| ring.name.clone());
@@ -302,6 +305,7 @@ impl Scenario {
                 self.check_selector(part, pin.who)
             }
             Act::Crash { who, .. }
+            | Act::Drain { who, .. }
             | Act::Disk { who, .. }
             | Act::Snapshot { who }
             | Act::Restore { who }

@@ -23,6 +23,7 @@ pub mod notation;
 pub(crate) mod pace;
 pub mod random;
 pub mod releases;
+pub mod replicas;
 pub mod rules;
 #[cfg(test)]
 mod tests;
@@ -182,6 +183,14 @@ pub enum Act {
     Pin(PinSpec),
     /// An operator kills a feature flag, through the agent of this machine.
     KillFlag { on: u32 },
+    /// An operator drains machines, or lifts that.
+    Drain {
+        who: Selector,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        lift: bool,
+    },
+    /// An operator sets the number of replicas of this release's component.
+    Scale { release: usize, replicas: Count },
     /// A temporary fault. Files use the fault's own name as the key.
     Fault(Fault),
 }

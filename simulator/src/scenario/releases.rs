@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::links::ClassName;
 use super::load::Regression;
 use super::notation::{Bytes, Maybe, Milliseconds, Permille, Seconds, Written};
+use super::replicas::ReplicaSpec;
 use crate::generator::mix;
 
 /// A release as specified in a scenario.
@@ -67,6 +68,9 @@ pub struct ReleaseSpec {
     /// By ring; other checks pass.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, CheckModel>,
+    /// Without it, it runs on every machine of its audience.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<ReplicaSpec>,
     /// How it must end, as the goal's release must.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<Expect>,

@@ -150,7 +150,10 @@ fn releases_of(step: &mut Step) -> Vec<&mut usize> {
         When::At(_) | When::After(_) => {}
     }
     match &mut step.act {
-        Act::Publish { release, .. } | Act::Command { release, .. } | Act::Approve { release, .. } => {
+        Act::Publish { release, .. }
+        | Act::Command { release, .. }
+        | Act::Approve { release, .. }
+        | Act::Scale { release, .. } => {
             releases.push(release);
         }
         Act::Pin(pin) => releases.extend(&mut pin.release),
@@ -158,6 +161,7 @@ fn releases_of(step: &mut Step) -> Vec<&mut usize> {
         | Act::Core
         | Act::Rotate
         | Act::KillFlag { .. }
+        | Act::Drain { .. }
         | Act::Enrol { .. }
         | Act::Crash { .. }
         | Act::Split { .. }

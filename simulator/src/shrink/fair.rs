@@ -62,6 +62,8 @@ fn lasting_obstacles(scenario: &Scenario) -> BTreeSet<String> {
             | Act::Enrol { .. }
             | Act::Rotate
             | Act::KillFlag { .. }
+            | Act::Drain { .. }
+            | Act::Scale { .. }
             | Act::Crash { .. }
             | Act::Fault(_)
             | Act::Snapshot { .. }

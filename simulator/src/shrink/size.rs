@@ -93,6 +93,7 @@ fn selectors_mut(step: &mut Step) -> Vec<&mut Selector> {
         Act::Publish { on: who, .. }
         | Act::Crash { who, .. }
         | Act::Disk { who, .. }
+        | Act::Drain { who, .. }
         | Act::Snapshot { who }
         | Act::Restore { who }
         | Act::Enrol { who } => vec![who],
@@ -103,6 +104,7 @@ fn selectors_mut(step: &mut Step) -> Vec<&mut Selector> {
         | Act::Core
         | Act::Rotate
         | Act::KillFlag { .. }
+        | Act::Scale { .. }
         | Act::Command { .. }
         | Act::Approve { .. } => Vec::new(),
     }

@@ -30,6 +30,8 @@ pub struct Extras {
     pub gates: bool,
     /// Releases for parts of the fleet.
     pub audiences: bool,
+    /// Components with replicas, drains and changes of their number.
+    pub replicas: bool,
 }
 
 /// A range of seeds to run.
@@ -75,6 +77,9 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> Scena
     if extras.gates {
         scenario::gates::add(&mut scenario, seed);
     }
+    if extras.replicas {
+        scenario::replicas::add(&mut scenario, seed);
+    }
     scenario
 }
 
@@ -83,11 +88,12 @@ pub fn command(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> String
     let rules = if extras.rules { " --rules" } else { "" };
     let gates = if extras.gates { " --gates" } else { "" };
     let audiences = if extras.audiences { " --audiences" } else { "" };
+    let replicas = if extras.replicas { " --replicas" } else { "" };
     let range = format!("{}..{}", sizes.start(), sizes.end());
     if range == SIZES {
-        format!("swell-sim replay {seed}{rules}{gates}{audiences}")
+        format!("swell-sim replay {seed}{rules}{gates}{audiences}{replicas}")
     } else {
-        format!("swell-sim replay {seed} --nodes {range}{rules}{gates}{audiences}")
+        format!("swell-sim replay {seed} --nodes {range}{rules}{gates}{audiences}{replicas}")
     }
 }
 
@@ -189,7 +195,7 @@ mod tests {
     fn replay_command_omits_default_sizes() {
         assert_eq!(command(7, &(4..=12), Extras::default()), "swell-sim replay 7");
         assert_eq!(
-            command(7, &(4..=50), Extras { rules: true, gates: true, audiences: false }),
+            command(7, &(4..=50), Extras { rules: true, gates: true, ..Extras::default() }),
             "swell-sim replay 7 --nodes 4..50 --rules --gates"
         );
     }

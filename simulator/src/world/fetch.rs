@@ -121,9 +121,14 @@ enum SourceChoice {
 }
 
 impl World {
-    pub(super) fn fetch(&mut self, node: u32, work: Box<Work>, holders: Vec<NodeId>) {
-        let machine = &mut self.machines[node as usize];
+    pub(super) fn fetch(&mut self, node: u32, work: Box<Work>, mut holders: Vec<NodeId>) {
         let rollout = work.rollout;
+        if self.replicas.has(&work.component) && self.ended_at.contains_key(&rollout) {
+            // As the agent does: the members that voted may all be gone.
+            let linked = self.overlay.linked(node).iter().map(|peer| self.fleet.nodes[*peer as usize]);
+            holders.extend(linked.filter(|peer| !holders.contains(peer)).collect::<Vec<_>>());
+        }
+        let machine = &mut self.machines[node as usize];
         if let Some(fetch) = machine.fetching.get_mut(&rollout) {
             fetch.holders = holders;
             return;

@@ -70,7 +70,8 @@ impl World {
         self.switch_later(node, component, tree);
     }
 
-    fn switch_later(&mut self, node: u32, component: ComponentName, tree: Option<Digest>) {
+    pub(super) fn switch_later(&mut self, node: u32, component: ComponentName, tree: Option<Digest>) {
+        tree.into_iter().for_each(|tree| self.start_replica(node, &component, tree));
         let machine = &mut self.machines[node as usize];
         let milliseconds = machine.rng().between(SWITCH_MILLISECONDS.0, SWITCH_MILLISECONDS.1);
         let boot = machine.boot;
@@ -101,8 +102,11 @@ impl World {
         } else {
             Err(DriverError::Local("the tree is in no slot".to_owned()))
         };
-        if changed && outcome.is_ok() {
-            if before == Some(self.releases[self.scenario.goal.release()].tree) {
+        if slots.active.is_none() {
+            self.end_replica(node, &component);
+        }
+        if (changed || self.replicas.has(&component)) && outcome.is_ok() {
+            if changed && before == Some(self.releases[self.scenario.goal.release()].tree) {
                 self.times.last_back_ms = Some(self.now.as_milliseconds());
             }
             self.start_service(node, &component);

@@ -194,7 +194,7 @@ impl World {
     }
 
     /// Reports a release, or a piece of it, that none of these machines has.
-    fn missing_data(&self, release: &Release, nodes: &[u32]) -> Option<Impossible> {
+    pub(super) fn missing_data(&self, release: &Release, nodes: &[u32]) -> Option<Impossible> {
         let (rollout, version) = (release.rollout, release.spec.version.clone());
         let slots = |node: &u32| self.machines[*node as usize].slots.get(&release.spec.component);
         if nodes.iter().filter_map(slots).any(|slots| slots.serves(rollout, release.tree)) {

@@ -8,6 +8,7 @@
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
 //! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
 //! - `gates` plays approvals, pins and ring checks; `skip` jumps over long waits; `settled` judges the final state.
+//! - `replicas` follows their processes, and plays drains.
 //! - `closed_gates` tells when the plan or the operator keeps a fleet from settling.
 
 mod audiences;
@@ -29,6 +30,7 @@ pub mod overlay;
 mod perform;
 mod power;
 pub mod queue;
+mod replicas;
 mod script;
 mod select;
 mod settled;
@@ -116,6 +118,7 @@ pub struct World {
     /// When each release was first known to be done or stopped.
     ended_at: BTreeMap<RolloutId, Moment>,
     skips: skip::Skips,
+    replicas: replicas::Replicas,
     identified: IdentifiedPeers,
     /// Operator submissions that are not yet acknowledged.
     submissions: Vec<Submission>,
@@ -151,6 +154,7 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
         plan.is_measured()
             || has_gates
             || is_tied
+            || release.replicas.is_some()
             || plan.whole_waves
             || plan.enough.is_some()
             || !plan.lane.is_normal()
@@ -158,10 +162,12 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
             || !release.needs_agent.is_first()
     };
     scenario.emergency.is_some()
-        || scenario
-            .steps
-            .iter()
-            .any(|step| matches!(step.act, Act::Rotate | Act::Pin(_) | Act::KillFlag { .. }))
+        || scenario.steps.iter().any(|step| {
+            matches!(
+                step.act,
+                Act::Rotate | Act::Pin(_) | Act::KillFlag { .. } | Act::Drain { .. } | Act::Scale { .. }
+            )
+        })
         || scenario.releases.iter().any(is_later)
 }
 
@@ -282,6 +288,7 @@ impl World {
             wall_start: scenario.calendar.begins,
             ended_at: BTreeMap::new(),
             skips: skip::Skips::default(),
+            replicas: replicas::Replicas::of(&releases),
             identified: IdentifiedPeers::new(needs_later_agents(&scenario)),
             submissions: Vec::new(),
             serial: 0,

@@ -66,6 +66,7 @@ impl World {
             .collect();
         self.checkers.on_rotation(ended.iter().filter(|(_, done)| **done).map(|(rollout, _)| *rollout));
         self.narrator.log(self.now, "the release keys are rotated");
+        self.replicas.on_rotation();
         let policy = self.fleet.rotate(&ended);
         self.submit(0, policy, None);
     }

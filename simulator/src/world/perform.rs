@@ -63,6 +63,8 @@ impl World {
             }
             Effect::Activate { component, tree } => self.activate(node, component, tree),
             Effect::Revert { component, tree } => self.revert(node, component, tree),
+            Effect::EndReplica(component) => self.switch_later(node, component, None),
+            Effect::RunUntil { component, until } => self.limit_replica(node, &component, until),
             Effect::Confirm { component, tree, keep } => self.confirm(node, &component, tree, &keep),
             Effect::Probe { component, tree, probes } => self.restart_probing(node, component, tree, probes),
             Effect::Report(event) => self.report(node, &event),
@@ -292,6 +294,7 @@ impl World {
             _ => {}
         }
         if let Event::Done { rollout } | Event::Stopped { rollout, .. } = event {
+            self.replicas.disturbed_at = self.now;
             self.ended_at.entry(*rollout).or_insert(self.now);
             if *rollout == self.goal().rollout {
                 self.times.ended_ms.get_or_insert(self.now.as_milliseconds());

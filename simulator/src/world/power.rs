@@ -3,6 +3,7 @@
 use groundswell_protocol::node::Input;
 
 use super::{SimEvent, WALL_CLOCK_MILLISECONDS, World};
+use crate::fleet::machine_capacity;
 
 impl World {
     pub(super) fn power_on(&mut self, node: u32) {
@@ -11,7 +12,9 @@ impl World {
             return;
         }
         self.checkers.on_restart(self.now, node, &machine.disk.records());
-        if let Some(slots) = machine.slots.get(&self.fleet.component) {
+        if let Some(slots) =
+            machine.slots.get(&self.fleet.component).filter(|_| !self.replicas.has(&self.fleet.component))
+        {
             self.checkers.check_boot(self.now, node, slots.active, &slots.trees);
         }
         machine.start();
@@ -24,12 +27,18 @@ impl World {
             let count = u16::try_from(self.scenario.trials_at_once).unwrap_or(u16::MAX);
             self.deliver(node, Input::TrialsAtOnce(count));
         }
+        if self.replicas.are_used() {
+            self.deliver(node, Input::Capacity(machine_capacity()));
+        }
         self.read_wall_clock(node);
         self.deliver(node, Input::Addresses(vec![format!("/sim/{node}")]));
         let at = self.now.after_milliseconds(WALL_CLOCK_MILLISECONDS);
         self.push(at, node, SimEvent::WallClock { node, boot });
         for component in self.fleet.components.clone() {
-            self.start_service(node, &component);
+            // The core decides whether a replica starts again.
+            if !self.replicas.has(&component) {
+                self.start_service(node, &component);
+            }
         }
         self.start_measuring(node);
         self.overlay.mark_dirty(node);
@@ -47,6 +56,7 @@ impl World {
         for record in &durable {
             self.checkers.on_durable(self.now, node, record);
         }
+        self.replicas.on_crash(node);
         self.overlay.forget(node);
         self.drop_backlog(node);
         self.abort_flows_of(node);

@@ -21,6 +21,8 @@ const QUIET_MILLISECONDS: u64 = 75_000;
 const STILL_MILLISECONDS: u64 = 45_000;
 /// Send budget of an idle machine in a fleet of 12. It scales with the fleet, as every beacon reaches every node.
 const IDLE_BYTES_PER_SECOND_OF_12: u64 = 2_048;
+/// What heartbeats and their answers may add to that.
+const IDLE_BYTES_OF_REPLICAS: u64 = 2_048;
 
 impl World {
     pub(super) fn arm_timed_steps(&mut self) {
@@ -120,7 +122,10 @@ impl World {
             Act::Approve { release, ring } => self.approve(release, &ring),
             Act::KillFlag { on } => self.kill_flag(on),
             Act::Pin(pin) => self.pin(step, &pin),
+            Act::Drain { who, lift } => self.drain(step, who, lift),
+            Act::Scale { release, replicas } => self.scale(release, replicas),
         }
+        self.replicas.disturbed_at = self.now;
         if let Some(Step { when: When::After(milliseconds), .. }) = self.scenario.steps.get(step + 1) {
             let at = self.now.after_milliseconds(*milliseconds);
             self.push(at, WORLD, SimEvent::Step { step: step + 1 });
@@ -159,9 +164,13 @@ impl World {
 
     pub(super) fn tick(&mut self) {
         self.run_periodic_checks();
+        self.count_replicas();
         self.retry_submissions();
         self.skip_wait();
-        let settled = self.steps_over() && self.faults.are_over() && self.outstanding().next().is_none();
+        let settled = self.steps_over()
+            && self.faults.are_over()
+            && self.outstanding().next().is_none()
+            && self.unsettled_replicas().is_none();
         match self.settled_at {
             None if settled => self.settled_at = Some(self.now),
             Some(_) if !settled => self.settled_at = None,
@@ -276,7 +285,8 @@ impl World {
         let nodes = u64::from(self.scenario.nodes);
         let idle = (self.counters.frame_bytes - bytes) / seconds / nodes;
         self.counters.idle_bytes_per_second = idle;
-        let budget = IDLE_BYTES_PER_SECOND_OF_12 * nodes.max(12) / 12;
+        let budget = IDLE_BYTES_PER_SECOND_OF_12 * nodes.max(12) / 12
+            + if self.replicas.are_used() { IDLE_BYTES_OF_REPLICAS } else { 0 };
         if idle > budget && must_be_idle {
             let what = format!("an idle machine sends {idle} bytes a second; the budget is {budget}");
             self.checkers.record_violation(self.now, Property::L5, None, what);
@@ -284,6 +294,9 @@ impl World {
     }
 
     fn report_unsettled(&mut self) {
+        if self.outstanding().next().is_none() && self.report_unsettled_replicas() {
+            return;
+        }
         let release = self.outstanding().next().unwrap_or_else(|| self.goal());
         let (unsettled, rollout) = (self.unsettled(release), release.rollout);
         let why: Vec<String> = unsettled
@@ -353,6 +366,7 @@ impl World {
             settled_ms: self.settled_at.map(Moment::as_milliseconds),
             times: self.times,
             kill: self.kill,
+            replicas: self.replicas.figures(),
             stop_reason: self.narrator.stop_reason(goal.rollout),
             unnoticed: self.unnoticed(),
             left_behind: u32::try_from(self.left_behind()).unwrap_or(u32::MAX),

@@ -138,7 +138,8 @@ impl World {
                 let knows = self.endings.get(&(machine.index, release.rollout)) == Some(&ending);
                 !machine.is_on()
                     || !knows
-                    || (active(machine, release) != wanted.map(|wanted| wanted.tree)
+                    || (release.spec.replicas.is_none()
+                        && active(machine, release) != wanted.map(|wanted| wanted.tree)
                         && !self.failed_locally(machine, release, ending)
                         && !self.has_nothing_older(machine, release, ending)
                         && !wanted.is_some_and(|wanted| self.stays_behind(machine, wanted)))

@@ -53,6 +53,10 @@ impl World {
         if !self.links.passes(from, to) || !self.machines[to as usize].is_on() {
             return;
         }
+        // These are not signed. They rely on the link, whose encryption drops what is damaged.
+        if self.replicas.are_used() && matches!(Frame::decode(frame.bytes()), Ok(Frame::Placement(_))) {
+            return;
+        }
         self.fingerprint.mix(frame.id() ^ u64::from(from));
         let peer = self.fleet.nodes[from as usize];
         let via = if gossip { Via::Gossip } else { Via::Direct };

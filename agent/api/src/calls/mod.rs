@@ -86,6 +86,14 @@ pub enum Call {
         /// Those that it has a build for. Empty: it is for all.
         platforms: Vec<String>,
     },
+    /// Answered with what the node has free for replicas, once it knows.
+    Offer,
+    /// Answered with the node's own view of where replicas are.
+    Placement,
+    /// Answered with a [`crate::discovery::Served`] now, at each change, and regularly in between.
+    Served {
+        components: Vec<ComponentName>,
+    },
     /// Only on the node's own socket.
     Direct {
         order: permit::Order,
@@ -118,6 +126,9 @@ pub struct CopyView {
     pub unix_ms: Option<u64>,
     pub holders: Vec<NodeId>,
     pub problem: Option<String>,
+    /// `problem` keeps copies from being made, rather than from being made often.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_failing: bool,
 }
 
 /// What a build must know of a machine.
@@ -180,6 +191,7 @@ impl Call {
             // State may be as large as a disk. A lost link ends the call sooner.
             Self::Permitted { .. } | Self::Direct { .. } => 7 * 86_400,
             Self::Blobs { .. } | Self::Copy { .. } | Self::Outcome { .. } | Self::AddHistory { .. } => 600,
+            Self::Offer => 3,
             _ => 20,
         })
     }

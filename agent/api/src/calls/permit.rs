@@ -35,7 +35,8 @@ impl Message for Permit {
 pub enum Order {
     /// Answered with batches of lines, and at the end with `null`.
     Logs { component: ComponentName, lines: u32, follow: bool },
-    /// Makes a snapshot from a copy, and is answered with its id. A machine that waits for state also restores it.
+    /// Makes a snapshot from a copy, and is answered with its id. A machine that waits for state, or is to get a
+    /// replica with it, also restores it.
     FetchCopy {
         head: Signed,
         holders: Vec<NodeId>,
@@ -50,6 +51,8 @@ pub enum Order {
     Act { component: ComponentName, action: Action },
     /// Runs one of the definition's `[tasks]`. Answered with each line of its output, and with `null` if it succeeds.
     Task { component: ComponentName, name: String },
+    /// The replica ends once another machine has replaced it.
+    Vacate { component: ComponentName },
 }
 
 /// The challenges that this node has given out, and to whom.

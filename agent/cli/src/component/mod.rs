@@ -19,7 +19,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::orders;
+use crate::own_bundle::LocalBundleArgs;
 use crate::progress::spinner;
+use crate::replicas::{GroupArgs, moving, recommend, scale};
 use crate::screen::CommandOutput;
 
 /// Defines components, and steers them on this machine or another
@@ -45,19 +47,9 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
         after_help = "EXAMPLES:\n  swell component restart web\n  swell component restart web --machine web-7"
     )]
     Restart(Target),
-    /// Sets how many instances of a component run
-    #[command(after_help = "EXAMPLES:
-  swell component scale web 4
-  swell component scale web auto
-
-A number holds against [scaling], across restarts and releases, until `auto`.")]
-    Scale {
-        #[command(flatten)]
-        target: Target,
-        /// How many, within `instances` of its definition; or `auto`, to follow the load
-        #[arg(value_parser = scale_action)]
-        instances: Action,
-    },
+    Scale(ScaleArgs),
+    Move(moving::MoveArgs),
+    Recommend(recommend::RecommendArgs),
     Task(task::TaskArgs),
     Remove(crate::deploy::removal::RemoveArgs),
     /// Another spelling of `swell logs`.
@@ -78,6 +70,44 @@ pub struct Target {
     machine: Option<String>,
 }
 
+/// Sets how many replicas the fleet runs of a component, or how many instances one machine does
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell component scale web --replicas 5
+  swell component scale web --replicas auto --environment staging
+  swell component scale web 4 --machine web-7
+
+A number holds against the load, across restarts and releases, until `auto`. --replicas needs the operator's key.")]
+pub struct ScaleArgs {
+    #[command(flatten)]
+    group: GroupArgs,
+    /// How many on one machine, within `instances` of its definition; or `auto`, to follow the load
+    #[arg(value_parser = scale_action, required_unless_present = "replicas")]
+    #[arg(conflicts_with_all = ["zone", "ring", "class", "label", "detach"])]
+    instances: Option<Action>,
+    /// Another member, by name or id. That needs the operator's key
+    #[arg(long, alias = "on", value_name = "MACHINE")]
+    machine: Option<String>,
+    /// How many machines run it, within `replicas` of its definition; or `auto`
+    #[arg(long, value_name = "N", value_parser = scale::parse_number, conflicts_with_all = ["instances", "machine"])]
+    replicas: Option<scale::Number>,
+    /// Do not wait until the replicas are ready
+    #[arg(long)]
+    detach: bool,
+    #[command(flatten)]
+    own: LocalBundleArgs,
+}
+
+fn scale(args: ScaleArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    match args.replicas {
+        Some(number) => scale::run((&args.group, number), (&args.own, args.detach), context),
+        None => {
+            let target = Target { component: args.group.component, machine: args.machine };
+            act(&target, &args.instances.unwrap_or(Action::ScaleAuto), "scaling", context)
+        }
+    }
+}
+
 pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, CliError> {
     let screen = context.screen;
     let output = match verb {
@@ -87,7 +117,9 @@ pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, Cl
         ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", context),
         ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", context),
         ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", context),
-        ComponentVerb::Scale { target, instances } => act(&target, &instances, "scaling", context),
+        ComponentVerb::Scale(args) => scale(args, context),
+        ComponentVerb::Move(args) => moving::run(&args, context),
+        ComponentVerb::Recommend(args) => recommend::run(&args, context),
         ComponentVerb::Task(args) => task::run(&args, context),
         ComponentVerb::Remove(args) => return crate::deploy::removal::run(&args, context),
         ComponentVerb::Logs(args) => return logs::run(&args, context),

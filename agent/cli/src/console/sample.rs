@@ -91,6 +91,7 @@ impl SampleFleet {
             needs_agent: Vec::new(),
             pins: Vec::new(),
             kills: Vec::new(),
+            placement: Default::default(),
             behind: Vec::new(),
             clock: Default::default(),
         };

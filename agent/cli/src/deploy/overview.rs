@@ -5,9 +5,10 @@ use std::path::PathBuf;
 
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::builds::Builds;
+use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences::{self, members_of};
+use groundswell_release::audiences::{self, members_of_release};
 use groundswell_release::definition::{Source, SwitchMode};
 use groundswell_release::exposure;
 use groundswell_release::release_set::ReleaseSet;
@@ -167,7 +168,7 @@ fn describe_container(manifest: &Manifest) -> String {
 
 fn describe_machines(last: &Manifest, session: &Session) -> String {
     let (Some(census), mut text) = (session.fleet.census(), String::new()) else { return String::new() };
-    let machines = count(members_of(census, &last.select, &last.left_out), "machine");
+    let machines = count(members_of_release(census, last), "machine");
     let _ = write!(
         text,
         "for     {machines}{}",
@@ -189,5 +190,32 @@ fn describe_machines(last: &Manifest, session: &Session) -> String {
             .map(|end| roughly(end.saturating_sub(estimate.begins)));
         let _ = write!(text, ", in steps of {}; {least} to {likely}", truncated_list(&steps, 8));
     }
-    text + "\n"
+    text + "\n" + &describe_replicas(last, session)
+}
+
+/// Where they are and will be.
+fn describe_replicas(manifest: &Manifest, session: &Session) -> String {
+    let (Some(placement), Some(census)) = (&manifest.placement, session.fleet.census()) else {
+        return String::new();
+    };
+    let wording = session.context.wording(&session.node);
+    let machines = |is_added: bool| {
+        let indexes =
+            placement.members.indexes().filter(|index| placement.added.contains(*index) == is_added);
+        let nodes: Vec<_> = indexes.filter_map(|index| Some(census.members.get(index)?.node)).collect();
+        (!nodes.is_empty()).then(|| wording.machines(&nodes))
+    };
+    let id = GroupId::of(&manifest.component, &manifest.select);
+    let wanted =
+        session.node.placement.groups.iter().find(|group| group.id == id).map_or(0, |group| group.wanted);
+    let wanted = wanted.clamp(placement.replicas.min, placement.replicas.max);
+    let is_extra = placement.members.indexes().count() > usize::from(wanted);
+    let kept = machines(false).map(|machines| format!("stays   on {machines}\n"));
+    let added = machines(true).map(|machines| {
+        format!(
+            "starts  on {machines}{}\n",
+            if is_extra { ", as an extra replica until it is done" } else { "" }
+        )
+    });
+    kept.into_iter().chain(added).collect()
 }

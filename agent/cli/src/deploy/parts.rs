@@ -34,8 +34,8 @@ use crate::settings::publish::{Published, check_base};
 /// Begins the version of settings that were deployed. The digest of their folder follows, so that any checkout can tell
 /// whether they have changed: sealed secrets differ with each build.
 pub(super) const SETTINGS_MARK: &str = "s-";
-/// A deployment should not wait long for a smaller delta.
-const DELTA_SECONDS: u32 = 20;
+/// A deployment should not wait long for a smaller delta. The quick one saves most of the bytes, and is waited for.
+const SMALLEST_DELTA_SECONDS: u32 = 20;
 
 #[derive(Serialize)]
 pub(super) struct Part {
@@ -202,7 +202,7 @@ impl<'a> Parts<'a> {
             note: self.args.note.clone().unwrap_or_default(),
             audience: AudienceArgs::of(self.audience.clone()),
             out: Some(self.session.path(&format!("{component}.release"))),
-            delta_seconds: DELTA_SECONDS,
+            smallest_delta_seconds: Some(SMALLEST_DELTA_SECONDS),
             force: self.args.force,
             encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
             default_plan: DefaultPlan::OfDeploy { is_first },

@@ -25,6 +25,7 @@ use clap::Subcommand;
 use self::recovery::{backup, replace, restore};
 use crate::context::Context;
 use crate::failure::CliError;
+use crate::replicas::{drain, rebalance};
 use crate::screen::CommandOutput;
 
 /// Founds a fleet, admits machines, changes keys, backs up, restores
@@ -36,6 +37,8 @@ pub enum FleetVerb {
     Agent(agent::AgentArgs),
     Enrol(enrol::EnrolArgs),
     Retire(retire::RetireArgs),
+    Drain(drain::DrainArgs),
+    Rebalance(rebalance::RebalanceArgs),
     Replace(replace::ReplaceArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
@@ -61,6 +64,8 @@ pub fn run(verb: FleetVerb, context: &Context) -> Result<CommandOutput, CliError
         FleetVerb::Agent(args) => agent::run(&args, context),
         FleetVerb::Enrol(args) => enrol::run(&args, context),
         FleetVerb::Retire(args) => retire::run(&args, context),
+        FleetVerb::Drain(args) => drain::run(&args, context),
+        FleetVerb::Rebalance(args) => rebalance::run(&args, context),
         FleetVerb::Rotate(args) => rotate::run(&args, context),
         FleetVerb::Show(_) => show::run(context),
         FleetVerb::Sync(args) => sync::run(&args, context),

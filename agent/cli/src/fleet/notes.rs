@@ -3,10 +3,13 @@
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::census::{Census, Enrolment};
+use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_units::formatting::{count, truncated_join, truncated_list};
+
+use crate::failure::{CliError, Code};
 
 /// Members named in one note.
 const NAMED_MAX: usize = 32;
@@ -90,6 +93,39 @@ pub(super) fn of_kills(status: &Status, policy: &Policy) -> Option<String> {
             truncated_list(&flags, NAMED_MAX)
         )
     })
+}
+
+/// Drains and numbers of replicas end with the operator keys that signed them. So would a move, and the machine that a
+/// replica has left would start it with its old state.
+pub(super) fn of_directives(
+    status: &Status,
+    before: &Role,
+    after: &Role,
+) -> Result<Option<String>, CliError> {
+    if after.threshold <= before.threshold && before.keys.iter().all(|key| after.keys.contains(key)) {
+        return Ok(None);
+    }
+    let mut others = 0_u64;
+    for directive in status.placement.directives.iter().filter(|directive| !directive.is_lifted) {
+        let Demand::Move { group, order, component, .. } = &directive.demand else {
+            others += 1;
+            continue;
+        };
+        if status.placement.groups.iter().any(|one| one.id == *group && one.order == *order) {
+            return Err(CliError::new(
+                Code::Refused,
+                "the keys were not changed",
+                format!("only an operator's signature says where {component} was moved with its state"),
+                format!(
+                    "deploy {component} once more, with --force if it has not changed: that release names its machines"
+                ),
+            ));
+        }
+    }
+    Ok((others > 0).then(|| {
+        let orders = count(others, "order");
+        format!("{orders} by `swell fleet drain` or `swell component scale` may have ended: see `swell status`, and repeat them")
+    }))
 }
 
 /// Lists running rollouts that the new policy stops or holds.

@@ -118,6 +118,7 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     let mut with_new_keys = args.new.iter().chain(args.add.iter().map(|(role, _)| role));
     let has_limits = limits.is_some() || with_new_keys.any(|role| *role == KeyRole::Emergency);
     let needs_of_limits = has_limits.then_some(AgentVersion::EXTENSIBLE);
+    let operators = before.roles.operator.clone();
     let had_emergency = before.emergency().is_some();
     let needs_agent = args.least_agent.at_least(needs_of_limits).resolve(
         before.needs_agent,
@@ -162,6 +163,9 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
         );
         false
     });
+    if let Some(status) = &status {
+        advice.extend(notes::of_directives(status, &operators, &bundle.newest_policy().roles.operator)?);
+    }
     advice.extend(notes::of_census(&own, &bundle));
     advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
     advice.extend(status.iter().filter_map(|status| notes::of_kills(status, bundle.newest_policy())));

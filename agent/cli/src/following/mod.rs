@@ -91,7 +91,12 @@ pub(crate) struct Followed {
 }
 
 pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<Estimate> {
-    let machines = Fleet::of(fleet.census()?, &manifest.select, &manifest.left_out, None);
+    let machines = Fleet::with_replicas(
+        fleet.census()?,
+        (&manifest.select, manifest.placement.as_deref()),
+        &manifest.left_out,
+        None,
+    );
     estimate(&manifest.plan, &machines, unix_seconds())
 }
 

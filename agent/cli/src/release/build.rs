@@ -46,7 +46,9 @@ use crate::release::component_checks::{
 use crate::release::predecessors::Predecessors;
 use crate::release::surroundings::Surroundings;
 use crate::release::{check_agent_knows_all_releases, known_releases, precautions, render_warnings, sealed};
+use crate::replicas::{self, members::Wanted};
 use crate::screen::CommandOutput;
+use groundswell_protocol::trust::placement::Placement;
 
 /// Describes the minimum agent version and the members that it excludes.
 pub(super) fn describe_min_agent(
@@ -163,8 +165,11 @@ pub(crate) fn build_release(
     }
     let mut left_out = leave_out;
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
-    let (plan, expires) =
-        choose_plan(args, written, defined, &surroundings, (&fleet, &select, &left_out), &mut warnings)?;
+    let (component, census) = (&args.component, fleet.census().map(|census| &**census));
+    let wanted = Wanted { component, audience: &select, definition: defined, census, left_out: &left_out };
+    let placement = replicas::members::choose(&wanted, daemon, &mut warnings, context)?;
+    let audience = (&fleet, &select, &left_out[..], placement.as_ref());
+    let (plan, expires) = choose_plan(args, written, defined, &surroundings, audience, &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
     if !defined.is_some_and(Definition::is_settings) {
         warnings.extend(plan_file::rules::unmeasurable(&plan, args.tree(), defined));
@@ -201,11 +206,13 @@ pub(crate) fn build_release(
         requires,
         select,
         plan,
+        placement,
         needs_agent,
         left_out: &left_out,
         expires,
         note: args.note.clone(),
-        delta_time: std::time::Duration::from_secs(args.delta_seconds.into()),
+        delta_times: [args.smallest_delta_seconds.unwrap_or(args.delta_seconds), args.delta_seconds]
+            .map(|seconds| std::time::Duration::from_secs(seconds.into())),
         out: &out,
     };
     let progress = ProgressDisplay::new(context.screen);
@@ -252,7 +259,7 @@ fn choose_plan(
     written: Option<PlanFile>,
     definition: Option<&Definition>,
     surroundings: &Surroundings<'_>,
-    (fleet, select, left_out): (&FleetBundle, &Select, &[NodeId]),
+    (fleet, select, left_out, placement): (&FleetBundle, &Select, &[NodeId], Option<&Placement>),
     warnings: &mut Vec<String>,
 ) -> Result<(Plan, u64), CliError> {
     let (policy, now) = (fleet.newest_policy(), unix_seconds());
@@ -260,11 +267,12 @@ fn choose_plan(
     let for_nobody = Ok((Plan::default(), now));
     let Some(census) = fleet.census() else { return for_nobody };
     let left_out: LeftOut = left_out.iter().filter_map(|node| census.index_of(node)).collect();
-    let count = members_of(census, select, &left_out);
+    let count = members_of(census, select, &left_out, placement);
     if count == 0 {
         return for_nobody;
     }
-    let members = plan_file::Fleet::of(census, select, &left_out, policy.limits.as_ref());
+    let members =
+        plan_file::Fleet::with_replicas(census, (select, placement), &left_out, policy.limits.as_ref());
     // The usual rules alone are no reason to leave out old agents.
     let is_measured = definition.is_some() || args.lane.is_some_and(|lane| !lane.is_normal());
     let default = || match (definition, args.default_plan) {

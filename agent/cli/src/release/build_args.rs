@@ -92,6 +92,9 @@ pub struct BuildArgs {
     /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped
     #[arg(long, value_name = "SECONDS", default_value_t = DELTA_SECONDS)]
     pub(crate) delta_seconds: u32,
+    /// A shorter timeout for the first attempt alone.
+    #[arg(skip)]
+    pub(crate) smallest_delta_seconds: Option<u32>,
     /// With --needs-agent: exclude this member too
     #[arg(long, value_name = "MACHINE", requires = "needs_agent")]
     pub(crate) leave_out: Vec<String>,
@@ -141,6 +144,7 @@ impl BuildArgs {
             out: None,
             needs_agent: None,
             delta_seconds: DELTA_SECONDS,
+            smallest_delta_seconds: None,
             leave_out: Vec::new(),
             force: false,
             encrypt: false,

@@ -26,6 +26,7 @@ use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
 use crate::release::build::check_jury;
 use crate::release::{known_releases, obstacles};
+use crate::replicas::{self, members::Wanted};
 
 const EXPIRES_DAYS: u32 = 30;
 
@@ -230,7 +231,8 @@ impl<'a> Component<'a> {
     ) -> Result<ReleaseDirectory, CliError> {
         let known = known_releases(self.node, &self.name).map(|(order, _)| order);
         let old = OutdatedAgents::of(self.node, AgentVersion::EXTENSIBLE);
-        let rollback = Rollback {
+        let mut rollback = Rollback {
+            placement: None,
             has_old_agents: !old.older.is_empty() || !old.unknown.is_empty(),
             bundle: &self.fleet.bundle,
             past: &self.past,
@@ -249,6 +251,17 @@ impl<'a> Component<'a> {
             check_jury(&self.fleet.bundle, &agents, &[], needs, &self.fleet.context.names())
                 .map_err(|error| Problem::refused(UNSIGNED, error.why, todo))?;
         }
+        let definition = target.manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
+        let wanted = Wanted {
+            component: &self.name,
+            audience,
+            definition: definition.as_ref(),
+            census: self.fleet.bundle.census().map(|census| &**census),
+            left_out: &agents.older,
+        };
+        let context = &self.fleet.context;
+        rollback.placement =
+            replicas::members::choose(&wanted, Some(&context.daemon()?), &mut Vec::new(), context)?;
         Ok(rollback.write(&agents.older, out)?)
     }
 

@@ -5,6 +5,7 @@ mod links;
 mod members;
 pub mod membership;
 mod pins;
+mod replicas;
 pub mod rollouts;
 
 use std::fmt::Write;
@@ -119,11 +120,18 @@ fn render(
     let most = if shows_all { usize::MAX } else { ITEMS_SHOWN };
     let mut text = header(agent, screen, wording, most);
     text.extend(wrong_clocks(status, wording).map(|clocks| format!("clocks  {}\n", screen.warn(&clocks))));
-    if !status.components.is_empty() {
-        let shown = notable_components(&status.components, &agent.components, most);
+    // It only keeps the files of some, in case it gets a replica.
+    let is_here = |one: &&ComponentStatus| {
+        one.installed.active.is_some()
+            || one.installed.trial.is_some()
+            || status.placement.groups.iter().all(|group| group.component != one.component)
+    };
+    let here: Vec<ComponentStatus> = status.components.iter().filter(is_here).cloned().collect();
+    if !here.is_empty() {
+        let shown = notable_components(&here, &agent.components, most);
         text.push('\n');
         text.push_str(&components(&shown, &agent.components, screen));
-        let hidden = status.components.len() - shown.len();
+        let hidden = here.len() - shown.len();
         if hidden > 0 {
             let _ = writeln!(
                 text,
@@ -135,6 +143,7 @@ fn render(
         text.push_str(&service_warnings(agent, screen));
         text.push_str(&conditions::render(&shown, &agent.components, screen));
     }
+    text.push_str(&replicas::render(&status.placement, wording, most, screen));
     text.push_str(&rollouts::render(status, wording, most, screen));
     text.push_str(&members::behind(status, wording, most, screen));
     text.push_str(&pins::render(status, wording, most, screen));

@@ -6,6 +6,7 @@
 mod agent;
 mod boot;
 mod container;
+mod exclusive;
 mod exports;
 mod files;
 mod folder;
@@ -75,6 +76,7 @@ impl Drivers {
             Box::new(model::ModelServer::new(from.shutdown.clone())),
             // What stands before that.
             Box::new(proxy::Proxy::new(from.data.to_owned(), from.demand.clone())),
+            Box::new(exclusive::Exclusive { name: from.name.clone(), data: from.data.to_owned() }),
         ])
     }
 

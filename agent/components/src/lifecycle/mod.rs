@@ -177,6 +177,19 @@ impl Lifecycle {
         self.switch().go_back(tree).await
     }
 
+    /// Stops it and leaves no version active. Its files and its state stay, and nothing of it holds a later replica back.
+    pub(crate) async fn end_replica(&mut self) -> Result<(), WorkError> {
+        self.probes.stop();
+        self.processes.begin_leaving();
+        self.drivers.all().for_each(|driver| driver.end_steps());
+        let outcome = self.switch().deactivate().await;
+        self.installed.set_stopped(None);
+        self.installed.set_healed(None);
+        self.installed.set_warning(None);
+        self.installed.outbox().set_blocked(None);
+        outcome
+    }
+
     /// The fleet has completed the rollout of `tree`, so what is older may go.
     pub(crate) async fn confirm(
         &mut self,

@@ -174,7 +174,7 @@ impl Bench {
             (Arc::new(Machine::new(String::new(), None)), watch::Sender::default().subscribe());
         let (measuring, _) =
             Measuring::start(&installed, &supervisor, installed.statuses().clone(), machine, demand.clone());
-        let processes = Processes::new(supervisor, CancellationToken::new());
+        let processes = Processes::new(supervisor, installed.outbox().clone(), CancellationToken::new());
         let drivers = Drivers::only(Box::new(self.driver.clone()));
         Lifecycle::new(installed, drivers, processes, Probes::new(measuring, demand, outbox))
     }

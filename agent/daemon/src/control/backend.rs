@@ -2,8 +2,10 @@
 
 use async_trait::async_trait;
 use axum::body::Bytes;
+use futures::stream::BoxStream;
 use groundswell_api::calls::Answers;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
+use groundswell_api::discovery::Instances;
 use groundswell_api::maintenance::{RunAnswer, RunRequest};
 use groundswell_api::messages::{AgentStatus, EgressRequest, ReloadOutcome};
 use groundswell_api::rollouts::RolloutRecord;
@@ -74,6 +76,11 @@ pub trait Backend: Send + Sync {
     /// A rollout's steps, without the first so many.
     fn timeline(&self, _: RolloutId, _: usize) -> Vec<groundswell_api::timeline::Step> {
         Vec::new()
+    }
+
+    /// A component's ready instances now, and then after each change. Empty if there is no such component.
+    fn instances(&self, _: ComponentName, _ring: Option<String>) -> BoxStream<'static, Instances> {
+        Box::pin(futures::stream::empty())
     }
 
     fn flags(&self) -> groundswell_api::settings::FlagList {

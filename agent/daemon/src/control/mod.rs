@@ -1,7 +1,7 @@
 //! Serves the control API, whose types and client are in [`groundswell_api`].
 //!
 //! [`server::Server`] serves a [`Backend`] on a Unix socket, and [`events::EventLog`] buffers the live stream. The
-//! optional TCP listener serves only `GET /metrics`.
+//! optional TCP listener serves only metrics and targets for Prometheus.
 
 pub mod backend;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod components;
 mod history;
+mod instances;
 mod maintenance;
 mod settings;
 mod stored;
@@ -72,6 +73,7 @@ pub(super) fn control(backend: Arc<dyn Backend>, stop: CancellationToken) -> Rou
         .merge(components::routes())
         .merge(settings::routes())
         .merge(history::routes())
+        .merge(instances::routes())
         .merge(maintenance::routes())
         .route("/metrics", get(metrics_text))
         .fallback(unknown_path)
@@ -79,9 +81,9 @@ pub(super) fn control(backend: Arc<dyn Backend>, stop: CancellationToken) -> Rou
         .with_state(RouterState { backend, stop })
 }
 
-/// `GET /metrics` and nothing else, for a TCP address.
+/// Only what Prometheus needs, for a TCP address.
 pub(super) fn metrics(backend: Arc<dyn Backend>) -> Router {
-    Router::new()
+    instances::for_prometheus()
         .route("/metrics", get(metrics_text))
         .fallback(unknown_path)
         .method_not_allowed_fallback(wrong_method)

@@ -32,7 +32,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Binds `socket`, and `metrics` for `GET /metrics` only. Replaces a stale socket file; the new one has mode 0600
+    /// Binds `socket`, and `metrics` for Prometheus only. Replaces a stale socket file; the new one has mode 0600
     /// before it is reachable. Changes nothing on error.
     pub async fn bind(socket: impl Into<PathBuf>, metrics: Option<SocketAddr>) -> Result<Self, BindError> {
         let socket = socket.into();

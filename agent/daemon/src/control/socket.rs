@@ -30,6 +30,8 @@ pub enum BindError {
     Metrics(std::net::SocketAddr, io::Error),
     #[error("cannot listen on {0} for flags: {1}: choose another `flags` address")]
     Flags(std::net::SocketAddr, io::Error),
+    #[error("cannot listen on {0} for DNS: {1}: choose another `dns` address")]
+    Dns(std::net::SocketAddr, io::Error),
     /// A filesystem error.
     #[error("cannot make the socket {}: {error}: check that its directory exists and may be written to", path.display())]
     Local { path: PathBuf, error: io::Error },

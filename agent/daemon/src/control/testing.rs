@@ -95,6 +95,7 @@ pub fn status() -> Status {
         needs_agent: Vec::new(),
         pins: Vec::new(),
         kills: Vec::new(),
+        placement: Default::default(),
         behind: Vec::new(),
         clock: Default::default(),
     }

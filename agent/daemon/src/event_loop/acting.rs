@@ -29,7 +29,7 @@ impl Agent {
                 Ok(Err(_)) | Err(_) => retry,
             };
             // The client may have gone.
-            let _ = answer.send(Ok(ActionOutcome { what, snapshot: None }));
+            let _ = answer.send(Ok(ActionOutcome { what, snapshot: None, snapshot_unix_ms: None }));
         });
     }
 }

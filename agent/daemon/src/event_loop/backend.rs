@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use axum::body::Bytes;
+use futures::stream::BoxStream;
 use groundswell_api::calls::{Answers, Caller};
 use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView};
+use groundswell_api::discovery::Instances;
 use groundswell_api::maintenance::RunRequest;
 use groundswell_api::messages::{AgentStatus, EgressRequest, ReloadOutcome};
 use groundswell_api::rollouts::RolloutRecord;
@@ -26,6 +28,8 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, InputVerdict, Refusal};
+use groundswell_protocol::placement::fit::Offer;
+use groundswell_protocol::placement::status::PlacementStatus;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_reporting::notifications::Notifier;
 use groundswell_reporting::telemetry::metrics::Metrics;
@@ -41,6 +45,8 @@ use super::membership::Membership;
 use super::retention::{Arrivals, to_make_room};
 use crate::control::stored::Storage;
 use crate::control::{Backend, EventLog, EventStream, ImportError};
+use crate::discovery::directory::Directory;
+use crate::discovery::telling::Teller;
 use crate::maintenance::RunResult;
 
 /// Capacity of the request queue.
@@ -53,6 +59,11 @@ pub(super) enum Request {
     Trust(oneshot::Sender<Vec<SignedFact>>),
     Release(RolloutId, oneshot::Sender<Vec<SignedFact>>),
     Outcome(RolloutId, oneshot::Sender<Vec<SignedFact>>),
+    Offer(oneshot::Sender<Option<Offer>>),
+    Placement(oneshot::Sender<PlacementStatus>),
+    RingsFor(ComponentName, oneshot::Sender<Option<Vec<String>>>),
+    /// Answered with whether it has a replica.
+    Vacate(ComponentName, oneshot::Sender<bool>),
     Config(oneshot::Sender<Box<Config>>),
     /// From a backup.
     AddHistory(Vec<RolloutRecord>, oneshot::Sender<()>),
@@ -94,6 +105,8 @@ pub(super) struct AgentBackend {
     pub(super) timelines: Timelines,
     pub(super) flags: Arc<Flags>,
     pub(super) statuses: Statuses,
+    pub(super) directory: Directory,
+    pub(super) teller: Teller,
     pub(super) is_drill: bool,
     pub(super) config_path: PathBuf,
     pub(super) history_path: PathBuf,
@@ -155,6 +168,7 @@ impl Backend for AgentBackend {
         match self.ask(Request::Status).await {
             Some(mut status) => {
                 status.swarm.choices.retain(|choice| was_built(choice, &status.node));
+                self.complete_placement(&mut status.node.placement).await;
                 status
             }
             None => self.fallback_status.as_ref().clone(),
@@ -291,6 +305,10 @@ impl Backend for AgentBackend {
 
     fn timeline(&self, rollout: RolloutId, skipped: usize) -> Vec<Step> {
         self.timelines.steps(rollout, skipped)
+    }
+
+    fn instances(&self, component: ComponentName, ring: Option<String>) -> BoxStream<'static, Instances> {
+        self.follow_instances(component, ring)
     }
 
     fn flags(&self) -> FlagList {

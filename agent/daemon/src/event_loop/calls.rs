@@ -28,6 +28,7 @@ use groundswell_release::signed::{Signed, Signers};
 use groundswell_secrets::mask::SECRET_BYTES_MAX;
 use groundswell_secrets::redact::Redactor;
 use groundswell_storage::copies::{Cipher, StateCopy, blocking, fetching, transfer};
+use groundswell_storage::snapshots::Snapshots;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -96,10 +97,13 @@ impl AgentBackend {
     fn serve_call(self, caller: NodeId, mut stream: PieceStream, budget: Budget) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut for_answer = budget.share();
+            let mut for_call = budget.share();
+            let read = timeout(MESSAGE_TIMEOUT, message::read(&mut stream, &mut for_call)).await;
+            if let Ok(Ok((Call::Served { components }, _))) = read {
+                return drop(tokio::spawn(self.tell_served(components, stream)));
+            }
             let answered = async {
-                let mut for_call = budget.share();
-                let (call, bytes) =
-                    timeout(MESSAGE_TIMEOUT, message::read(&mut stream, &mut for_call)).await??;
+                let (call, bytes) = read??;
                 let _turn = match call {
                     Call::Blobs { .. }
                     | Call::Copies
@@ -148,6 +152,9 @@ impl AgentBackend {
             }
             Call::Routes => answer(self.link.routes(), &[]),
             Call::State => answer(membership.view().copies, &[]),
+            Call::Offer => answer(self.ask(Request::Offer).await.flatten(), &[]),
+            Call::Placement => answer(self.ask(Request::Placement).await.ok_or_else(shutting_down)?, &[]),
+            Call::Served { .. } => Err(io::Error::other("BUG: a watch has a task of its own")),
             Call::Platform => answer(platform::find().await, &[]),
             Call::Accepts { component, definition, platforms } => {
                 let config = self.ask(Request::Config).await.ok_or_else(shutting_down)?;
@@ -266,8 +273,12 @@ impl AgentBackend {
             Order::Act { action: Action::Restore { .. }, .. } => {
                 Err(refusal("state is restored only on its own machine"))
             }
-            Order::Act { .. } | Order::Task { .. } if signers.satisfy(role(RoleName::Operator)) => Ok(()),
-            Order::Act { .. } | Order::Task { .. } => {
+            Order::Act { .. } | Order::Task { .. } | Order::Vacate { .. }
+                if signers.satisfy(role(RoleName::Operator)) =>
+            {
+                Ok(())
+            }
+            Order::Act { .. } | Order::Task { .. } | Order::Vacate { .. } => {
                 Err(refusal("it needs the signatures of the operator role"))
             }
             Order::Logs { .. } | Order::RedactedLogs { .. } | Order::LastLines { .. }
@@ -283,8 +294,14 @@ impl AgentBackend {
             {
                 Ok(())
             }
+            Order::FetchCopy { head, .. }
+                if signers.satisfy(role(RoleName::Operator))
+                    && self.may_get_replica(&open_copy(head.clone())?).await =>
+            {
+                Ok(())
+            }
             Order::FetchCopy { .. } => {
-                Err(refusal("only enrol keys may send state, and only to a machine that replaces another"))
+                Err(refusal("state goes only to a machine that replaces another, or is to get that replica"))
             }
         }
     }
@@ -305,6 +322,12 @@ impl AgentBackend {
             }
             Order::Act { component, action } => self.obey_action(component, action).await,
             Order::Task { component, name } => self.obey_task(component, name, stream).await,
+            Order::Vacate { component } => {
+                match self.ask(|answer| Request::Vacate(component.clone(), answer)).await {
+                    Some(true) => answer((), &[]),
+                    _ => Err(not_configured(&component)),
+                }
+            }
             Order::FetchCopy { head, holders, secret } => {
                 answer(self.fetch_copy(&open_copy(head)?, &holders, &secret).await?, &[])
             }
@@ -350,30 +373,35 @@ impl AgentBackend {
         .await
     }
 
+    /// Whether the copy is of a replica with state, and nothing of that component runs here.
+    async fn may_get_replica(&self, copy: &StateCopy) -> bool {
+        let (name, groups) =
+            (&copy.head.component, self.ask(Request::Placement).await.unwrap_or_default().groups);
+        groups.iter().any(|one| {
+            one.component == *name && one.fixed.iter().flatten().any(|node| *node == copy.head.owner)
+        }) && self.ask(Request::Offer).await.flatten().is_some_and(|offer| !offer.runs.contains(name))
+    }
+
     async fn fetch_copy(&self, copy: &StateCopy, holders: &[NodeId], secret: &[u8]) -> io::Result<u64> {
         let _alone = self.membership.fetching.lock().await;
-        let name = &copy.head.component;
+        let (name, config) = (&copy.head.component, self.config().await?);
         let secret = unseal(secret, &self.membership.identity)
             .ok_or_else(|| refusal("the secret is for another machine"))?;
-        let (component, _) = self
-            .ask(|answer| Request::Component(name.clone(), answer))
-            .await
-            .flatten()
-            .ok_or_else(|| not_configured(name))?;
-        let snapshot = fetching::fetch(
-            self,
-            &self.config().await?.data,
-            copy,
-            holders,
-            Cipher::new(&secret),
-            component.allowed_paths().to_vec(),
-        )
-        .await?;
-        if self.membership.awaits_state() && !self.is_drill {
-            self.act(name.clone(), Action::Restore { snapshot })
-                .await
-                .ok_or_else(shutting_down)?
-                .map_err(io::Error::other)?;
+        let (has_task, moves_here) = (self.statuses.get(name).is_some(), self.may_get_replica(copy).await);
+        let component =
+            config.component(name).filter(|_| has_task || moves_here).ok_or_else(|| not_configured(name))?;
+        let allowed = component.allowed_paths().to_vec();
+        let snapshot =
+            fetching::fetch(self, &config.data, copy, holders, Cipher::new(&secret), allowed).await?;
+        if self.is_drill || !(moves_here || self.membership.awaits_state()) {
+            return Ok(snapshot);
+        }
+        if has_task {
+            let restored = self.act(name.clone(), Action::Restore { snapshot }).await;
+            restored.ok_or_else(shutting_down)?.map_err(io::Error::other)?;
+        } else {
+            let snapshots = Snapshots::new(&config.data, name.as_str());
+            blocking(move || snapshots.restore(snapshot).map_err(io::Error::other)).await?;
         }
         Ok(snapshot)
     }

@@ -200,6 +200,10 @@ impl Components {
         self.enqueue(component, Job::Revert(tree.map(|tree| release(node, component, tree, false))));
     }
 
+    pub(super) fn end_replica(&self, component: &ComponentName) {
+        self.enqueue(component, Job::EndReplica);
+    }
+
     pub(super) fn act(
         &self,
         component: &ComponentName,

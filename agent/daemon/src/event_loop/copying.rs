@@ -47,8 +47,13 @@ async fn keep_copied(
     mut status: watch::Receiver<ComponentStatus>,
 ) {
     let (membership, snapshots) = (&backend.membership, Snapshots::new(&data, component.as_str()));
-    let mut view =
-        CopyView { component: component.clone(), unix_ms: None, holders: Vec::new(), problem: None };
+    let mut view = CopyView {
+        component: component.clone(),
+        unix_ms: None,
+        holders: Vec::new(),
+        problem: None,
+        is_failing: false,
+    };
     let (mut sent, mut due, mut pause) = (None, Instant::now(), RETRY_FIRST);
     loop {
         let shown = status.borrow_and_update().clone();
@@ -63,10 +68,11 @@ async fn keep_copied(
             } else {
                 (!shown.has_schedule).then_some(NO_SCHEDULE)
             };
+            let is_failing = view.problem.is_some() || membership.recovery_key.is_none();
             let problem = shown.snapshot_problem.or(view.problem.clone()).or(standing.map(str::to_owned));
-            membership
-                .copies
-                .send_modify(|all| drop(all.insert(component.clone(), CopyView { problem, ..view.clone() })));
+            membership.copies.send_modify(|all| {
+                drop(all.insert(component.clone(), CopyView { problem, is_failing, ..view.clone() }));
+            });
             let is_due = |snapshot: &Snapshot| {
                 sent != Some(snapshot.id)
                     || Instant::now() >= due

@@ -42,7 +42,11 @@ impl Agent {
 
     pub(super) fn handle_report(&mut self, component: ComponentName, report: Report) {
         match report {
-            Report::Activated { tree, outcome } => self.feed(Input::Activated { component, tree, outcome }),
+            Report::Activated { tree, outcome } => {
+                self.feed(Input::Activated { component, tree, outcome });
+                self.update_capacity(false);
+            }
+            Report::Usage(usage) => self.feed(Input::Usage { component, usage }),
             Report::Probed { tree, report } => {
                 let machine = &self.components.shared.machine;
                 if !machine.was_linked() && self.is_connected() {

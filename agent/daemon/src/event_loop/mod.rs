@@ -23,6 +23,8 @@
 //! | `calls`, `copying` | answers other members; sends them copies of state |
 //! | `orders`, `platform` | operators' signed commands; what a build must know of this machine |
 //! | `migrating` | a release's migration, under its lease |
+//! | `replicas` | this machine's capacity, leases of exclusive replicas, asking grantors |
+//! | `discovering` | connects lookups of instances to the agent |
 //! | `backend` | serves the control API's requests |
 //! | `clock` | monotonic time and wall clock |
 
@@ -33,6 +35,7 @@ mod choice;
 mod clock;
 mod components;
 mod copying;
+mod discovering;
 mod feedback;
 mod fetch;
 mod ledger;
@@ -44,6 +47,7 @@ mod perform;
 mod platform;
 mod recorder;
 mod reload;
+mod replicas;
 mod reporting;
 mod retention;
 mod snapshot;
@@ -54,6 +58,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use groundswell_api::messages::{AgentStatus, BackgroundLimitView, Counters, SiteView, SwarmView};
 use groundswell_api::network::{Caps, Offence};
 use groundswell_components::jobs::Report;
@@ -65,6 +70,7 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::node::{Event, Input, InputVerdict, Node, Refusal, Via, WriteId};
+use groundswell_protocol::placement::fit::Capacity;
 use groundswell_protocol::recording::{Effect, Effects};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -91,6 +97,7 @@ use self::reporting::Reporting;
 use self::retention::Arrivals;
 use self::snapshot::History;
 use crate::control::EventLog;
+use crate::discovery::telling::Teller;
 use crate::maintenance::{self, Maintenance};
 
 pub use start::{AgentError, AgentOptions, run};
@@ -136,6 +143,7 @@ struct Agent {
     transfer: Transfer,
     components: Components,
     maintenance: Maintenance,
+    teller: Teller,
     ledger: Ledger,
     history: History,
     reporting: Reporting,
@@ -151,6 +159,8 @@ struct Agent {
     feedback: mpsc::Sender<Staged>,
     /// The migrations that the core waits for.
     migrations: mpsc::Sender<(RolloutId, ComponentName)>,
+    /// As last reported to the core.
+    capacity: Capacity,
     /// Own addresses, as last reported to the core.
     addresses: Vec<String>,
     /// Submissions that wait for the disk; no more than the control API has connections.
@@ -185,12 +195,21 @@ impl Agent {
         }
         self.feed(Input::WallClock(unix_seconds()));
         self.feed(Input::TrialsAtOnce(self.config.trials_at_once.get()));
+        self.update_capacity(true);
+        let mut withdrawal = None;
         loop {
             let wake = self.node.next_deadline().map(|at| self.clock.instant(at));
             let wake = wake.unwrap_or_else(|| Instant::now() + IDLE_SLEEP);
             let snapshot_at = self.history.deferred_until().map(Instant::from_std);
             tokio::select! {
-                Some(keep_running) = stop.recv() => return keep_running,
+                Some(keep_running) = stop.recv() => {
+                    if keep_running {
+                        return true;
+                    }
+                    // Leases are renewed and lookups answered meanwhile.
+                    withdrawal.get_or_insert_with(|| Box::pin(self.teller.clone().withdraw_all()));
+                }
+                Some(()) = OptionFuture::from(withdrawal.as_mut()) => return false,
                 outcome = inboxes.journal.next() => self.handle_journal_outcome(outcome),
                 Some(staged) = inboxes.feedback.recv() => self.handle_staged(staged),
                 Some((component, report)) = inboxes.reports.recv() => self.handle_report(component, report),
@@ -327,6 +346,13 @@ impl Agent {
                 let _ = answer.send(self.node.release_facts(rollout));
             }
             Request::Outcome(rollout, answer) => drop(answer.send(self.node.outcome_facts(rollout))),
+            Request::Offer(answer) => drop(answer.send(self.node.offer(self.clock.now()))),
+            Request::Placement(answer) => drop(answer.send(self.node.placement(self.clock.now()))),
+            Request::RingsFor(component, answer) => drop(answer.send(self.rings_for(&component))),
+            Request::Vacate(component, answer) => {
+                let _ = answer.send(self.node.has_replica(&component));
+                self.feed(Input::Vacate(component));
+            }
             Request::Config(answer) => drop(answer.send(Box::new(self.config.clone()))),
             Request::AddHistory(records, done) => {
                 self.history.add(records);
@@ -406,6 +432,7 @@ impl Agent {
         self.review_maintenance();
         self.ledger.save_if_changed();
         self.update_caps();
+        self.update_capacity(false);
         self.update_site();
         let stalled = self.fetcher.fail_stalled(std::time::Instant::now());
         self.report_fetches(stalled);

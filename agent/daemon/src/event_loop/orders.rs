@@ -23,6 +23,7 @@ const LINES_QUEUED: usize = 256;
 fn describe(order: &Order) -> Option<(&ComponentName, String)> {
     match order {
         Order::Task { component, name } => Some((component, format!("the task {}", to_note(name)))),
+        Order::Vacate { component } => Some((component, "its replica to move".to_owned())),
         Order::Act { component, action } => Some((
             component,
             match action {

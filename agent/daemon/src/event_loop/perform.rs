@@ -84,7 +84,9 @@ impl Agent {
                     self.fetcher.cancel(rollout);
                     self.fetcher.clean_up.schedule();
                 }
-                Effect::Activate { .. } | Effect::Revert { .. } if self.is_drill => {}
+                Effect::Activate { .. } | Effect::Revert { .. } | Effect::EndReplica(_) if self.is_drill => {}
+                Effect::EndReplica(component) => self.components.end_replica(&component),
+                Effect::RunUntil { component, until } => self.extend_lease(&component, until),
                 Effect::Activate { component, tree } => {
                     self.components.activate(&self.node, &component, tree, self.clock.now());
                 }

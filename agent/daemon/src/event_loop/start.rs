@@ -52,9 +52,11 @@ use super::recorder::Recorder;
 use super::reporting::Reporting;
 use super::retention::Arrivals;
 use super::snapshot::{History, history_path};
-use super::{Agent, Inboxes, ProcessInfo, migrating};
+use super::{Agent, Inboxes, ProcessInfo, migrating, replicas};
 use crate::control::EventLog;
 use crate::control::server::{BindError, Server};
+use crate::discovery::directory::Directory;
+use crate::discovery::telling::Teller;
 use crate::maintenance::{Maintenance, Surroundings};
 
 /// Why an agent cannot start, or had to end.
@@ -185,6 +187,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     let for_flags =
         config.flags.map(|at| flags::server::bind(at).map_err(|error| BindError::Flags(at, error)));
     let for_flags = for_flags.transpose()?;
+    let for_dns = super::discovering::bind_dns(config.dns.filter(|_| !options.drill)).await?;
     let journal = Journal::open(&config.data.join("journal"))?;
     let (node, head) = restore(config, fleet, documents, &key, &journal)?;
     let membership = Arc::new(Membership::new(config, key.clone(), join, &node));
@@ -277,12 +280,14 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         reporting,
         background_limit,
         transfer,
+        teller: Teller::new(components.statuses().clone()),
         components,
         maintenance,
         events: EventLog::new(),
         metrics: Metrics::new(),
         feedback,
         migrations,
+        capacity: replicas::find_capacity().await,
         addresses: Vec::new(),
         choices: super::Choices::default(),
         unanswered: VecDeque::new(),
@@ -291,6 +296,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     let stop = CancellationToken::new();
     let backend = backend(&agent, file.to_owned(), requests);
     let mut tasks = agent.start_member_tasks(&backend);
+    backend.start_discovery(for_dns, &mut tasks);
     tasks.spawn(migrating::run(backend.clone(), wanted_migrations));
     let (served, ready) = (Arc::clone(&agent.components.shared.flags), agent.components.settings_delivered());
     match for_flags {
@@ -331,6 +337,8 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
         notifier: agent.reporting.notifier.clone(),
         flags: Arc::clone(&agent.components.shared.flags),
         statuses: agent.components.statuses().clone(),
+        directory: Directory::default(),
+        teller: agent.teller.clone(),
         timelines: agent.reporting.timelines.clone(),
         is_drill: agent.is_drill,
         config_path: config,

@@ -200,6 +200,10 @@ impl Entry {
                 Kind::Flag,
                 describe_event(&Event::Killed { kill: Box::new(kill.as_ref().clone()) }),
             ),
+            Statement::Directive(directive) => Self::new(
+                Kind::Command,
+                describe_event(&Event::Directed { directive: Box::new(directive.as_ref().clone()) }),
+            ),
             _ => return None,
         };
         let document =
@@ -231,7 +235,7 @@ impl Entry {
                 (component, version, key) = (Some(name.clone()), Some(released.clone()), Some(rollout.0));
                 Kind::Release
             }
-            Event::Commanded { .. } => Kind::Command,
+            Event::Commanded { .. } | Event::Directed { .. } => Kind::Command,
             Event::Pinned { .. } => Kind::Pin,
             Event::Killed { .. } => Kind::Flag,
             Event::Opened { rollout, to, .. } => {

@@ -153,6 +153,7 @@ impl Verifier {
             Statement::Manifest(manifest) => (manifest.policy, RoleName::Release),
             Statement::Command(command) => (command.policy, RoleName::Operator),
             Statement::Pin(pin) => (pin.policy, RoleName::Operator),
+            Statement::Directive(directive) => (directive.policy, RoleName::Operator),
             Statement::Kill(kill) => (kill.policy, RoleName::Operator),
             _ => return Err("it is not one that people sign".to_owned()),
         };

@@ -80,10 +80,11 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
         plan: draft.plan.clone(),
         needs_agent: draft.needs_agent,
         left_out: &[],
+        placement: None,
         definition: None,
         expires: valid_until(),
         note: String::new(),
-        delta_time: Duration::MAX,
+        delta_times: [Duration::MAX; 2],
         out: &draft.out,
     };
     Ok(build(&request, &|_| {})?.release)

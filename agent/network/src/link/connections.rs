@@ -28,8 +28,8 @@ pub(super) struct Connection {
     pub(super) since: Instant,
     /// Time of the last ping reply; initially `since`.
     pub(super) last_pong: Instant,
-    /// The peer's IP address, for inbound connections.
-    pub(super) inbound_ip: Option<IpAddr>,
+    /// The peer's IP address, unless it is relayed.
+    pub(super) ip: Option<IpAddr>,
 }
 
 /// What a new connection means.
@@ -117,7 +117,11 @@ impl Connections {
 
     /// The peer's IP address, if the connection is inbound.
     pub(super) fn inbound_ip(&self, node: &NodeId, id: ConnectionId) -> Option<IpAddr> {
-        self.by_node.get(node)?.iter().find(|connection| connection.id == id)?.inbound_ip
+        self.by_node
+            .get(node)?
+            .iter()
+            .find(|connection| connection.id == id && connection.direction == Direction::Inbound)?
+            .ip
     }
 
     pub(super) fn record_pong(&mut self, node: &NodeId, id: ConnectionId, now: Instant) {
@@ -164,7 +168,7 @@ mod tests {
             direction,
             since,
             last_pong: since,
-            inbound_ip: None,
+            ip: None,
             kind: RouteKind::Tcp,
         }
     }

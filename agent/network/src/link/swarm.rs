@@ -435,20 +435,18 @@ impl SwarmTask {
         let Some(node) = node_of(peer) else { return };
         let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
         let now = Instant::now();
-        let mut inbound_ip = None;
         let kind = kind_of(endpoint);
+        let ip = ip_of(endpoint.get_remote_address()).filter(|_| !kind.is_relayed());
         if kind.is_relayed() {
             self.relaying.end_dial(id);
         } else if direction == Direction::Outbound {
             self.dialling.remove(&node);
             self.book.record_success(&node, endpoint.get_remote_address().clone());
-        } else {
-            inbound_ip = ip_of(endpoint.get_remote_address());
         }
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
         match self
             .connections
-            .opened(node, Connection { id, kind, direction, since: now, last_pong: now, inbound_ip })
+            .opened(node, Connection { id, kind, direction, since: now, last_pong: now, ip })
         {
             // The core only answers a guest: it neither syncs with one nor fetches from it.
             OpenOutcome::NewLink if self.is_guest(&node) => self.publish_linked(),
@@ -536,7 +534,12 @@ impl SwarmTask {
             let best = connections.iter().min_by_key(|connection| connection.kind.is_relayed())?;
             Some((
                 *node,
-                Route { node: *node, kind: best.kind, outbound: best.direction == Direction::Outbound },
+                Route {
+                    node: *node,
+                    kind: best.kind,
+                    outbound: best.direction == Direction::Outbound,
+                    ip: best.ip,
+                },
             ))
         };
         let linked: BTreeMap<NodeId, Route> = self.connections.iter().filter_map(route).collect();

@@ -97,12 +97,12 @@ pub(super) fn write_deltas(
     earlier: &[EarlierVersion],
     new: &Tree,
     new_files: &Directory,
-    time: Duration,
+    times: [Duration; 2],
     report: ProgressFn<'_>,
 ) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
     let mut offers: Vec<DeltaOffer> = Vec::new();
     let mut deltas = Vec::new();
-    let mut budget = DeltaBudget::new(time, crate::memory::available());
+    let mut budget = DeltaBudget::new(times, crate::memory::available());
     for (version, number) in earlier.iter().zip(1..) {
         let from = Digest(*version.tree.digest().as_bytes());
         let none = |why: &str| BuiltDelta {

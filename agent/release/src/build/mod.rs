@@ -25,6 +25,7 @@ use groundswell_protocol::trust::builds::{Build, Builds};
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
@@ -70,6 +71,8 @@ pub struct BuildRequest<'a> {
     /// Selects the target nodes.
     pub select: Select,
     pub plan: Plan,
+    /// Exactly if its definition has replicas.
+    pub placement: Option<Placement>,
     /// Minimum agent version.
     pub needs_agent: AgentVersion,
     /// Members excluded because their agents are too old.
@@ -78,8 +81,8 @@ pub struct BuildRequest<'a> {
     pub expires: UnixSeconds,
     /// Free text.
     pub note: String,
-    /// Timeout per delta attempt. The first timeout falls back to a quick delta, the second to no delta.
-    pub delta_time: Duration,
+    /// Timeouts of each delta. The first falls back to a quick delta, the second to no delta.
+    pub delta_times: [Duration; 2],
     /// The release directory to create.
     pub out: &'a Path,
 }
@@ -171,7 +174,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let members = request.fleet.census().expect("BUG: checked above");
     let left_out: LeftOut = request.left_out.iter().filter_map(|node| members.index_of(node)).collect();
     check_selection_not_empty(request, &left_out)?;
-    let count = members_of(members, &request.select, &left_out);
+    let count = members_of(members, &request.select, &left_out, request.placement.as_ref());
     let policy = request.fleet.newest_policy();
     limits::check_plan(policy, request.kind, &request.plan, count, "cannot build the release")?;
     let definition = request.definition.map(|source| &source.definition);
@@ -225,6 +228,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         bundle: None,
         labelled: Labelled::of(&request.select, members),
         builds,
+        placement: request.placement.clone().map(Into::into),
     };
     write_documents(&paths, request, manifest, census, &earlier)?;
     pending.finish()?;
@@ -269,7 +273,7 @@ fn write_build(
     let tree = Digest::of(&index);
     write_file(&paths.blob(&tree), &index)?;
     totals.chunks += write_chunks(paths, &new, path, &files, report)?;
-    let (deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_time, report)?;
+    let (deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_times, report)?;
     totals.deltas.extend(built);
     totals.private += new.entries().iter().filter(|entry| entry.private.is_some()).count();
     let (platform, index_bytes) = (platform.to_owned(), index.len() as u64);

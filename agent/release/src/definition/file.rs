@@ -20,6 +20,7 @@ use super::mistakes::Mistake;
 use super::needs::{HOW_TO_WRITE, least_version};
 use super::ports::PortsFile;
 use super::reload::Reload;
+use super::replicas::{PlacementRules, ReplicaCount};
 use super::types::*;
 use super::values::{Capability, Count, ResourcesFile, Time, command_line, name_or_number, unit_name};
 use crate::fields::check_fields;
@@ -68,6 +69,9 @@ pub(super) struct DefinitionFile {
     heal: HealFile,
     metrics: Option<MetricsEndpoint>,
     scaling: Option<Scaling>,
+    replicas: Option<ReplicaCount>,
+    placement: Option<PlacementRules>,
+    exclusive: bool,
     model: Option<Model>,
     boot: Option<Boot>,
 }
@@ -287,6 +291,9 @@ impl DefinitionFile {
                 .metrics
                 .and_then(|metrics| name_port(metrics, &ports).map_err(|why| note("metrics", why)).ok()),
             scaling: self.scaling,
+            replicas: self.replicas.or_else(|| self.exclusive.then(ReplicaCount::default)),
+            placement: self.placement,
+            is_exclusive: self.exclusive,
             ports,
             proxied,
             watchdog: self.watchdog.map(|time| time.0),
@@ -437,7 +444,11 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "execreload" | "reloadsignal" | "onchange" | "sighup" => "write reload = { signal = \"HUP\" }",
         "env" => "use [environment]",
         "port" | "listen" | "expose" | "listenstream" => "use [ports], as in http = 8080",
-        "replicas" | "count" | "scale" => "use `instances`",
+        "count" | "scale" | "replica" => "use `replicas` for machines, or `instances` for processes on each",
+        "constraints" | "affinity" | "nodeselector" | "tolerations" | "spread" | "require" | "prefer" => {
+            "use [placement], with require, prefer, beside, apart, tolerate and spread"
+        }
+        "singleton" => "write exclusive = true",
         "memory" | "memorymax" | "memlimit" | "cpu" | "cpus" | "cpumax" | "cpuquota" | "limits" => {
             "use [resources], with cpu, cpu_max, memory and memory_max"
         }
@@ -451,7 +462,9 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "restart" | "restartpolicy" => "use [heal]",
         "execstartpre" => "use `before_switch` in [hooks]",
         "migrate" | "migrations" | "release" | "releasecommand" => "use `migrate` in [hooks]",
-        "autoscale" | "autoscaling" | "hpa" => "use [scaling], as in cpu = 0.5",
+        "autoscale" | "autoscaling" | "hpa" => {
+            "use [replicas] for machines or [scaling] for instances, as in cpu = 0.5"
+        }
         "prometheus" | "scrape" => "use [metrics], with port and path",
         "traffic" | "rules" | "objective" | "without" | "judge" => "it belongs in the plan",
         "shadow" | "ab" | "drift" | "validation" => "it belongs under [model]",
@@ -464,7 +477,9 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
 
 /// Whether the first definitions had it. The later keys are words that variables and other tools' files have too.
 pub(super) fn is_first_key(key: &str) -> bool {
-    is_top_level_key(key) && !["name", "build", "serve", "removed", "tasks", "container"].contains(&key)
+    is_top_level_key(key)
+        && !["name", "build", "serve", "removed", "tasks", "container", "replicas", "placement", "exclusive"]
+            .contains(&key)
 }
 
 /// An empty string is no valid value for most keys, so only the error's kind counts.

@@ -15,6 +15,7 @@ mod needs;
 mod ports;
 mod proxy;
 mod reload;
+mod replicas;
 mod rules;
 pub mod template;
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use mistakes::Mistake;
 pub use needs::{find_cycle, needs_of};
 pub use proxy::{PORT_VARIABLE, Passing, Protocol};
 pub use reload::{Reload, ReloadBy};
+pub use replicas::{PlacementRules, ReplicaCount};
 pub use rules::{is_secret_name, variable_name};
 pub use types::*;
 

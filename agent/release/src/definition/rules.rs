@@ -94,6 +94,7 @@ impl Definition {
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
         ]);
         found.extend(self.proxy_contradictions());
+        found.extend(self.replica_contradictions());
         found.extend(self.runs.contradictions(self));
         found.extend(self.installs.contradictions(self));
         found

@@ -11,7 +11,9 @@ use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
-use super::{Build, Container, Installs, MetricsEndpoint, Passing, Reload, Runs, Scaling};
+use super::{
+    Build, Container, Installs, MetricsEndpoint, Passing, PlacementRules, Reload, ReplicaCount, Runs, Scaling,
+};
 use crate::placeholders::secret_names;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,6 +63,11 @@ pub struct Definition {
     /// `None`: the agent looks for one on the ports that speak HTTP.
     pub metrics: Option<MetricsEndpoint>,
     pub scaling: Option<Scaling>,
+    /// `None`: it runs on every machine that it is released to.
+    pub replicas: Option<ReplicaCount>,
+    pub placement: Option<PlacementRules>,
+    /// A replica stops rather than risk that one too many runs.
+    pub is_exclusive: bool,
 }
 
 /// A user whose name begins so is made by the machine.
@@ -92,6 +99,7 @@ impl Definition {
             || !self.proxied.is_empty()
             || !self.tasks.is_empty()
             || self.migrates()
+            || self.has_replicas()
             || self.container().is_some()
             || self.is_removal();
         if is_newer { AgentVersion::DEPLOY } else { AgentVersion::EXTENSIBLE }
@@ -138,6 +146,7 @@ impl Definition {
             && self.ports.iter().all(|port| port.opened_by == OpenedBy::Agent)
             && (self.state.is_none() || self.hooks.commands.contains_key(&Hook::Backup))
             && !self.restores_state()
+            && !self.is_exclusive
             && !self.container().is_some_and(Container::shares_with_itself)
             && !self.installs.is_machine_wide();
         self.switch.unwrap_or(if can_overlap { SwitchMode::Overlap } else { SwitchMode::InTurn })

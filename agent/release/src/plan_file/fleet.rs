@@ -10,6 +10,7 @@ use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::plan::{Enough, Plan, Rung};
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::is_any_time;
@@ -45,13 +46,24 @@ pub struct Fleet {
 impl Fleet {
     /// `left_out` are the members whose agents are too old.
     pub fn of(census: &Census, select: &Select, left_out: &LeftOut, limits: Option<&ReleaseLimits>) -> Self {
+        Self::with_replicas(census, (select, None), left_out, limits)
+    }
+
+    /// With a placement, only its members are chosen.
+    pub fn with_replicas(
+        census: &Census,
+        (select, placement): (&Select, Option<&Placement>),
+        left_out: &LeftOut,
+        limits: Option<&ReleaseLimits>,
+    ) -> Self {
         let mut counts: BTreeMap<(u16, u16, bool), u32> = BTreeMap::new();
         let (mut electors, mut old_electors) = (0, 0);
         for (index, member) in census.members.iter().enumerate() {
             let is_old = left_out.contains(index);
+            let has_replica = placement.is_none_or(|placement| placement.members.contains(index));
             *if is_old { &mut old_electors } else { &mut electors } += u32::from(member.elector);
             *counts
-                .entry((member.ring, member.zone, !is_old && select.includes(census, member)))
+                .entry((member.ring, member.zone, !is_old && has_replica && select.includes(census, member)))
                 .or_default() += 1;
         }
         let (mut chosen, mut zones) = (BTreeMap::new(), BTreeMap::new());

@@ -20,6 +20,7 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
+use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::rings::Ring;
 use groundswell_protocol::trust::schedule::Schedule;
@@ -62,6 +63,8 @@ pub struct Rollback<'a> {
     /// It will be a part of a bundle, whose parts must agree on rings and lane.
     pub for_bundle: bool,
     pub expires: UnixSeconds,
+    /// Where its replicas are now, if the target has any.
+    pub placement: Option<Placement>,
 }
 
 impl Rollback<'_> {
@@ -104,7 +107,7 @@ impl Rollback<'_> {
         let (census, pinned) = self.bundle.census().zip(self.bundle.census_fact()).ok_or_else(nobody)?;
         let has_jury = census.electors().any(|node| !left_out.contains(&node));
         let left_out: LeftOut = left_out.iter().filter_map(|node| census.index_of(node)).collect();
-        let members = members_of(census, self.audience, &left_out);
+        let members = members_of(census, self.audience, &left_out, self.placement.as_ref());
         if members == 0 || !has_jury {
             return Err(nobody());
         }
@@ -138,6 +141,7 @@ impl Rollback<'_> {
             migrates: false,
             select: self.audience.clone(),
             labelled: Labelled::of(self.audience, census),
+            placement: self.placement.clone().map(Into::into),
             ..old.clone()
         };
         limits::check(policy, &manifest, census, WHAT)?;

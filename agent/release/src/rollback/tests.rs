@@ -67,6 +67,7 @@ impl Fleet {
             waves: false,
             has_old_agents: true,
             for_bundle: false,
+            placement: None,
             expires: 1,
         })
     }

@@ -349,6 +349,7 @@ impl EventMetrics {
             Event::Killed { kill } => {
                 count_case(&self.commands, if kill.is_lifted { "lift" } else { "kill" });
             }
+            Event::Directed { .. } => count_case(&self.commands, "replicas"),
             Event::Checked { passed, .. } => {
                 count_case(&self.ring_checks, if *passed { "passed" } else { "failed" });
             }

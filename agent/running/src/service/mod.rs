@@ -15,6 +15,7 @@ mod group;
 mod handle;
 pub mod image;
 mod keeper;
+pub mod lease;
 mod one_shot;
 mod output;
 mod own_copy;

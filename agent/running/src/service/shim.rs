@@ -9,7 +9,7 @@ use super::account::{ACCOUNT_VARIABLE, Rights};
 use super::keeper::run_keeper;
 use super::record::record_self;
 use super::sandbox::Confinement;
-use super::{image, package, watcher};
+use super::{image, lease, package, watcher};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -25,6 +25,8 @@ pub const SHIM_COMMAND: &str = "exec-service";
 /// Makes the subcommand run as a keeper.
 pub(super) const KEEP_FLAG: &str = "--keep";
 pub(super) const WATCH_FLAG: &str = "--watch";
+pub(super) const LEASED_FLAG: &str = "--leased";
+pub(super) const GUARD_FLAG: &str = "--guard";
 pub(super) const INSTALL_FLAG: &str = "--install";
 pub(super) const CONTAINER_FLAG: &str = "--container";
 pub(super) const INSIDE_FLAG: &str = "--inside";
@@ -59,7 +61,16 @@ pub(super) fn own_path() -> String {
 /// `--`, the program and its arguments. Returns only on failure; the caller prints the error and exits with 127.
 pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let mut words = args.into_iter().peekable();
-    let flags = [KEEP_FLAG, WATCH_FLAG, INSTALL_FLAG, CONTAINER_FLAG, INSIDE_FLAG, CLEANUP_FLAG];
+    let flags = [
+        KEEP_FLAG,
+        WATCH_FLAG,
+        LEASED_FLAG,
+        GUARD_FLAG,
+        INSTALL_FLAG,
+        CONTAINER_FLAG,
+        INSIDE_FLAG,
+        CLEANUP_FLAG,
+    ];
     let flag = flags.into_iter().find(|flag| words.next_if(|word| word == flag).is_some());
     let argv: Vec<OsString> = words.skip_while(|word| word == "--").collect();
     let Some((program, arguments)) = argv.split_first() else {
@@ -68,6 +79,8 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let ended = match flag {
         Some(KEEP_FLAG) => run_keeper(&argv),
         Some(WATCH_FLAG) => block_on(watcher::run(&argv)),
+        Some(LEASED_FLAG) => Err(lease::run_leased(&argv)),
+        Some(GUARD_FLAG) => block_on(lease::run_guard(&argv)),
         Some(INSTALL_FLAG) => Ok(install(&argv)),
         Some(CONTAINER_FLAG) => block_on(image::run_container(&argv)),
         Some(INSIDE_FLAG) => block_on(image::run_inside(&argv)),

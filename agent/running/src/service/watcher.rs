@@ -39,6 +39,14 @@ impl Deadline {
         Self(u64::try_from((now + time).as_millis()).unwrap_or(u64::MAX))
     }
 
+    pub fn at(milliseconds: u64) -> Self {
+        Self(milliseconds)
+    }
+
+    pub fn milliseconds(self) -> u64 {
+        self.0
+    }
+
     pub fn has_passed(self) -> bool {
         Self::after(Duration::ZERO) >= self
     }

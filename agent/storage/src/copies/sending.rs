@@ -116,6 +116,12 @@ impl Outgoing {
             }
         }
         let Head { component, unix_ms, .. } = self.copy.head.clone();
-        CopyView { component, unix_ms: (!holders.is_empty()).then_some(unix_ms), holders, problem }
+        CopyView {
+            component,
+            unix_ms: (!holders.is_empty()).then_some(unix_ms),
+            holders,
+            is_failing: problem.is_some(),
+            problem,
+        }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_explain::behind;
 use groundswell_explain::describe::gates::marks;
 use groundswell_explain::describe::{
     describe_health, describe_rollout_state, describe_waiting, needs_operator,
@@ -10,9 +9,11 @@ use groundswell_explain::describe::{
 use groundswell_explain::member_health::MemberHealth;
 use groundswell_explain::past::release_names;
 use groundswell_explain::rules::unwatched_here;
+use groundswell_explain::{behind, replicas};
 use groundswell_explain::{clock_warning, explain_with, missing_lines};
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::status::{BehindStatus, ComponentStatus, RolloutStatus, Signing};
+use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_units::formatting::{bytes, count, when};
 use maud::{Markup, html};
 
@@ -47,6 +48,7 @@ pub(super) fn sections(view: &View<'_>) -> Sections {
         ("heading", heading),
         ("attention", attention(view)),
         ("rollouts", rollouts(view)),
+        ("replicas", replicas_table(view)),
         ("fleet", fleet(view)),
         ("versions", versions(view)),
         ("components", components(view)),
@@ -77,6 +79,9 @@ fn attention(view: &View<'_>) -> Markup {
             .map(|newer| format!("{} needs agent {}: this one takes no part", newer.name, newer.needs)),
     );
     warnings.extend(clock_warning(status));
+    let placement = &status.placement;
+    warnings
+        .extend(placement.groups.iter().flat_map(|group| replicas::problems(placement, group, view.wording)));
     let lacks =
         |one: &BehindStatus| format!("Machine {} {}", view.wording.machine(&one.node), behind::describe(one));
     warnings.extend(behind::by_urgency(status).into_iter().take(CARDS_MAX).map(lacks));
@@ -84,7 +89,10 @@ fn attention(view: &View<'_>) -> Markup {
         .pins
         .iter()
         .filter(|one| one.in_force)
-        .map(|one| format!("Pinned: {}", view.wording.pin(&one.pin)));
+        .map(|one| format!("Pinned: {}", view.wording.pin(&one.pin)))
+        .chain(
+            replicas::drained(placement).map(|(node, _)| format!("Drained: {}", view.wording.machine(&node))),
+        );
     html! {
         @for text in &bad { (notice(Tone::Bad, text)) }
         @for text in warnings.iter().take(CARDS_MAX * 2) { (notice(Tone::Warn, text)) }
@@ -201,6 +209,24 @@ fn versions(view: &View<'_>) -> Markup {
     let rows =
         rows.into_iter().take(ROWS * 2).map(|(name, (all, healthy))| [cell(name), cell(all), cell(healthy)]);
     titled("Versions in the fleet", &["Release", "Machines that report it", "Healthy"], rows)
+}
+
+fn replicas_table(view: &View<'_>) -> Markup {
+    let placement = &view.snapshot.agent.node.placement;
+    let mut groups: Vec<&GroupStatus> = placement.groups.iter().collect();
+    groups.sort_by_key(|group| group.is_settled());
+    let row = |group: &&GroupStatus| {
+        let tone = if group.ready() < usize::from(group.wanted) { Tone::Warn } else { Tone::Good };
+        let ready = placement.told_by.map_or("?".to_owned(), |_| group.ready().to_string());
+        [
+            cell(replicas::name(group)),
+            cell(&group.version),
+            badge(tone, &format!("{ready} of {}", group.wanted)),
+            cell(replicas::describe_number(group)),
+            cell(replicas::describe_machines(group, view.wording)),
+        ]
+    };
+    titled("Replicas", &["Component", "Version", "Ready", "Number", "On"], groups.iter().take(ROWS).map(row))
 }
 
 fn components(view: &View<'_>) -> Markup {

@@ -48,6 +48,18 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
+    /// Nor for one that has no replica to try it on. Returns whether this is one.
+    fn skip_without_place(&mut self) -> bool {
+        let rollout = self.rollout();
+        let Some((why, is_at_fault)) = self.node.why_without_place(rollout).filter(|_| !rollout.ended())
+        else {
+            return false;
+        };
+        why.clone_into(&mut self.state_mut().note);
+        self.vote_to_skip(if is_at_fault { SkipReason::NoSpace } else { SkipReason::NoComponent });
+        true
+    }
+
     /// Without numbers of the old version, the first machine could not tell that a metric has gone with the new one.
     fn old_version_measured_at(&self) -> Option<Time> {
         let rollout = self.rollout();
@@ -64,7 +76,17 @@ impl<O: Outbox> Installer<'_, O> {
         if self.active_slot().is_some_and(|active| active.order.supersedes(rollout.manifest.order)) {
             return self.skip(SkipReason::Newer, "a later release runs here");
         }
-        if self.stand_aside() || self.state().is_waiting(self.now) || !self.may_activate() {
+        if self.stand_aside() || self.skip_without_place() {
+            return;
+        }
+        let reboots = self.rollout().manifest.reboots();
+        if self.state().is_waiting(self.now) && !self.state().drains || !self.may_activate() {
+            return;
+        }
+        let drains_until = reboots.then(|| self.node.drain_for_reboot(self.now)).flatten();
+        self.state_mut().drains = drains_until.is_some();
+        if drains_until.is_some() {
+            self.state_mut().deadline = drains_until;
             return;
         }
         if self.awaits_migration() {
@@ -298,6 +320,7 @@ impl Node {
             && !rollout.pause_blocks_switch()
             && !self.is_outside_own_window(rollout, now)
             && self.own_pin(rollout, now).is_none()
+            && self.has_place_for(rollout, now)
     }
 
     fn last_beacon_rank(&self, juror: &NodeId) -> Option<u64> {

@@ -31,6 +31,7 @@ use super::event::{Event, Stage};
 use super::measured::Measured;
 use super::outbox::{Outbox, Work};
 use super::record::{Installed, Record, SlotRecord};
+use super::replicas::ReplicaStep;
 use super::rollout::Rollout;
 use super::rollouts::Position;
 use super::status::LocalError;
@@ -60,6 +61,7 @@ pub(super) struct Component {
     pub(super) restart_at: Option<Time>,
     /// It is the agent itself. Without any release, the installed program runs.
     pub(super) is_agent: bool,
+    pub(super) replica_step: ReplicaStep,
 }
 
 impl Component {
@@ -91,6 +93,8 @@ pub(super) struct Install {
     /// When fetching or building first failed.
     failing_since: Option<Time>,
     last_error: Option<Box<str>>,
+    /// `last_error` was a refusal, or a lack of space.
+    is_refused: bool,
     /// Which trial this is, from 1.
     attempt: u8,
     /// Each juror's beacon rank when this node learnt that it is open; `None` if it had no beacon.
@@ -121,6 +125,8 @@ pub(super) struct Install {
     reported: Option<Box<Reported>>,
     check: Option<Box<CheckRun>>,
     is_migrated: bool,
+    /// `deadline` ends its wait for the machine's replicas to leave.
+    drains: bool,
     /// Set while it waits for a lease: whether the last request was refused, rather than unanswered.
     pub(super) lease_refused: Option<bool>,
 }
@@ -137,6 +143,7 @@ impl Default for Install {
             retries: 0,
             failing_since: None,
             last_error: None,
+            is_refused: false,
             attempt: 1,
             baseline: SortedMultimap::default(),
             freshening_since: None,
@@ -157,6 +164,7 @@ impl Default for Install {
             reported: None,
             check: None,
             is_migrated: false,
+            drains: false,
             lease_refused: None,
         }
     }
@@ -169,6 +177,26 @@ impl Install {
             self.stage,
             Stage::Announcing | Stage::Activating | Stage::Trial | Stage::Reverting | Stage::Reprobing
         )
+    }
+
+    /// This machine refuses the release, or has no space for it.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_refused && self.last_error.is_some()
+    }
+
+    /// Also during a further trial.
+    pub(super) fn has_failed(&self) -> bool {
+        self.stage == Stage::Failed || self.failed_here && self.attempt > 1
+    }
+
+    /// For a component that no longer runs here: the release is staged again, as if it had never been tried.
+    pub(super) fn forget_trial(&mut self) {
+        if matches!(
+            self.stage,
+            Stage::Healthy | Stage::Confirmed | Stage::Stuck | Stage::Skipped | Stage::Freshening
+        ) {
+            *self = Self { attempt: self.attempt, voted: self.voted, ..Self::default() };
+        }
     }
 
     pub(super) fn cannot_revert(&self) -> bool {
@@ -448,13 +476,13 @@ impl Node {
         match (rollout.my_rank, self.guest_labels()) {
             (Some(rank), None) => Participation::Member(rank),
             (None, Some(_)) => Participation::Late,
-            // It was enrolled or got these labels later, or it was left out and has since upgraded its agent.
+            // It was enrolled or got these labels or a replica later, or it was left out and has since upgraded its agent.
             (None, None) if self.enrolled => Participation::Late,
             _ => Participation::None,
         }
     }
 
-    fn persist_installed(&mut self, name: &ComponentName, out: &mut impl Outbox) {
+    pub(super) fn persist_installed(&mut self, name: &ComponentName, out: &mut impl Outbox) {
         self.persist_installed_then(name, AfterWrite::Nothing, out);
     }
 

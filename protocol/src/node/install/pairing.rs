@@ -86,6 +86,9 @@ impl Node {
     ) -> Option<&'a ComponentName> {
         let unmet = rollout.manifest.requires.iter().find(|required| {
             let Some(component) = self.components.get(&required.component) else { return false };
+            if self.runs_elsewhere(&required.component) {
+                return false;
+            }
             let is_confirmed = component
                 .installed
                 .anchor

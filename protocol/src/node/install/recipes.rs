@@ -109,6 +109,7 @@ mod tests {
             rolls_back: false,
             migrates: false,
             labelled: None,
+            placement: None,
             builds: None,
             uses: Vec::new(),
             bundle: None,

@@ -19,12 +19,15 @@ impl Node {
         for position in self.rollouts.positions() {
             self.installer(position, now, out).restore_failure();
         }
+        self.update_placement(now, out);
         for name in self.components.keys().cloned().collect::<Vec<_>>() {
-            self.resume(&name, now, out);
+            if !self.defers_resume(&name, now) {
+                self.resume(&name, now, out);
+            }
         }
     }
 
-    fn resume(&mut self, name: &ComponentName, now: Time, out: &mut impl Outbox) {
+    pub(in crate::node) fn resume(&mut self, name: &ComponentName, now: Time, out: &mut impl Outbox) {
         let Some(component) = self.components.get_mut(name) else { return };
         let slots = component.installed.clone();
         let trial = slots.trial.as_ref().filter(|_| slots.trial_boots > 0);

@@ -12,6 +12,7 @@ use crate::marks::mark;
 use crate::node::event::{Event, Stage};
 use crate::node::input::DriverError;
 use crate::node::outbox::{Outbox, Recipe, Work};
+use crate::node::replicas::ReplicaStep;
 use crate::node::rollout::Rollout;
 use crate::time::Span;
 use crate::trust::manifest::Manifest;
@@ -19,6 +20,10 @@ use crate::trust::manifest::Manifest;
 impl<O: Outbox> Installer<'_, O> {
     pub(super) fn begin_staging(&mut self) {
         let rollout = self.rollout();
+        // What is being stopped, or has yet to be resumed, does not show what runs.
+        if self.component().is_some_and(|component| component.replica_step != ReplicaStep::None) {
+            return;
+        }
         let awaits_part = self.awaits_earlier_part();
         let has_part_come = rollout.install.awaited_part && !awaits_part;
         if rollout.is_stopped() || rollout.install.is_waiting(self.now) && !has_part_come {
@@ -37,6 +42,9 @@ impl<O: Outbox> Installer<'_, O> {
                 mark!(LateJoinerWaits if self.node.participation(rollout) == Participation::Late && rollout.derived.open > 0);
                 return self.enter(Stage::NotMine, None, "not for this node, or not yet");
             }
+        }
+        if !self.node.needs_files_of(rollout) {
+            return self.enter(Stage::NotMine, None, "its replicas are on other machines");
         }
         self.take_component();
         let rollout = self.rollout();
@@ -124,11 +132,15 @@ impl<O: Outbox> Installer<'_, O> {
         note.clone_into(&mut self.state_mut().note);
         self.state_mut().last_error = None;
         self.state_mut().awaited_part = false;
+        self.vote_to_skip(reason);
+        self.enter(Stage::Skipped, None, note);
+    }
+
+    pub(super) fn vote_to_skip(&mut self, reason: SkipReason) {
         match self.announced_beat().filter(|beat| beat % 2 == 1) {
             Some(retracted) => self.ensure_vote_with(VoteState::Trying, retracted | Vote::SKIPS),
             None => self.ensure_vote(VoteState::Skip(reason)),
         };
-        self.enter(Stage::Skipped, None, note);
     }
 
     /// Passes new holders to the fetch. If none turns up in time it tries the linked peers: the release may have been
@@ -201,6 +213,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let timed_out = now >= *state.failing_since.get_or_insert(now) + timeout;
         let is_blocked = matches!(error, DriverError::NoSpace(_) | DriverError::Refused(_));
+        state.is_refused = is_blocked;
         if !is_blocked {
             mark!(DeltaFallsBack);
             state.recipe_index = state.recipe_index.wrapping_add(1);

@@ -194,6 +194,9 @@ impl Node {
         outcome: Result<(), DriverError>,
         out: &mut impl Outbox,
     ) {
+        if tree.is_none() && self.handle_replica_ended(now, name, outcome.is_ok(), out) {
+            return;
+        }
         let position = self.rollouts.switching(name);
         let rollout = position.map(|position| self.rollouts.at(position));
         let is_revert = rollout.is_some_and(|rollout| rollout.install.stage == Stage::Reverting);

@@ -51,6 +51,7 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
         }
         Frame::ForAgents { frame, .. } => facts_of(Frame::decode(&frame).expect("a frame in a frame")),
         Frame::Want { .. }
+        | Frame::Placement(_)
         | Frame::Seen { .. }
         | Frame::Missed { .. }
         | Frame::LeaseRequest { .. }

@@ -166,6 +166,7 @@ impl Fixtures {
             rolls_back: false,
             migrates: false,
             labelled: None,
+            placement: None,
             builds: None,
             uses: Vec::new(),
             bundle: None,

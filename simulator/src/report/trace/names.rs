@@ -46,6 +46,7 @@ impl Names {
         match statement {
             Statement::Pin(pin) => format!("pin {}", pin.register),
             Statement::Kill(kill) => format!("kill {}", kill.register),
+            Statement::Directive(directive) => format!("directive {}", directive.register),
             Statement::Policy(policy) => format!("policy {}", policy.version),
             Statement::Inventory(inventory) => format!("inventory {}", inventory.version),
             Statement::Census(census) => format!("census {}", census.version),
@@ -83,6 +84,7 @@ impl Names {
     pub(super) fn event(&self, event: &Event) -> Option<String> {
         let text = match event {
             Event::Killed { .. }
+            | Event::Directed { .. }
             | Event::Pinned { .. }
             | Event::Clock { .. }
             | Event::Checked { .. }

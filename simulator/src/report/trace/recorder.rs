@@ -47,7 +47,7 @@ fn fact_hash(body: &[u8]) -> u64 {
 fn weight(statement: &Statement) -> u8 {
     match statement {
         Statement::Ballot(ballot) if matches!(ballot.say, BallotValue::Stop(_)) => 5,
-        Statement::Command(_) | Statement::Pin(_) | Statement::Kill(_) => 5,
+        Statement::Command(_) | Statement::Pin(_) | Statement::Kill(_) | Statement::Directive(_) => 5,
         Statement::Vote(vote) if matches!(vote.state, VoteState::Failed(_)) => 4,
         Statement::Propose(_) | Statement::Ballot(_) => 3,
         Statement::Vote(_) => 2,
@@ -313,6 +313,9 @@ impl Recording {
             Input::Migrated { outcome, .. } => ended("a migration has ended", outcome),
             Input::TakesAll => "it takes any component".to_owned(),
             Input::Platform(name) => format!("its platform is {name}"),
+            Input::Capacity(_) => "what it has for replicas".to_owned(),
+            Input::Usage { component, .. } => format!("what {component} uses"),
+            Input::Vacate(component) => format!("an operator's wish to move {component}"),
             Input::Wake => "its timer fires".to_owned(),
             Input::WallClock(_) => "a wall clock reading".to_owned(),
             Input::Leaving => "its agent ends".to_owned(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use groundswell_api::messages::{AgentStatus, ServiceView};
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent};
 use groundswell_explain::member_health::MemberHealth;
+use groundswell_explain::{Wording, replicas};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_units::formatting::bytes;
 use ratatui::Frame;
@@ -36,6 +37,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     let rows = usize::from(inside.height);
     let mut lines = vec![members_line(status, palette)];
     lines.extend(gates::pins_line(status, palette));
+    lines.extend(replica_lines(status, usize::from(inside.width), palette).into_iter().take(rows / 2));
     lines.extend(version_lines(
         status,
         model,
@@ -51,6 +53,23 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
     frame.render_widget(Paragraph::new(lines), inside);
     let foot = Rect { y: area.bottom().saturating_sub(1), height: 1, ..area };
     frame.render_widget(usage_line(status, palette).right_aligned(), foot.inner(Margin::new(2, 0)));
+}
+
+/// Those that lack replicas first, with the reason in place of their machines.
+fn replica_lines(status: &AgentStatus, width: usize, palette: Palette) -> Vec<Line<'static>> {
+    let (placement, mut lines) = (&status.node.placement, Vec::new());
+    let mut groups: Vec<_> = placement.groups.iter().collect();
+    groups.sort_by_key(|group| group.is_settled());
+    let wording = (!groups.is_empty()).then(|| Wording::of(&status.node));
+    for (group, wording) in groups.into_iter().zip(wording.iter().cycle()) {
+        let style = if group.ready() < usize::from(group.wanted) { palette.bad() } else { palette.good() };
+        let machines = replicas::describe_machines(group, wording);
+        let text = format!("{} {}/{} {machines}", replicas::name(group), group.ready(), group.wanted);
+        lines.push(Line::styled(fit(&text, width), style));
+        let why = replicas::describe_obstacles(&group.obstacles, &group.rules);
+        lines.extend((!why.is_empty()).then(|| Line::styled(fit(&format!("  {why}"), width), palette.dim())));
+    }
+    lines
 }
 
 fn members_line(status: &AgentStatus, palette: Palette) -> Line<'static> {

@@ -174,7 +174,9 @@ fn event_style(event: &Event, palette: Palette) -> (&'static str, Style) {
         | Event::Trouble { .. } => ("!", palette.bad()),
         Event::Opened { .. } => ("▸", palette.accent()),
         Event::Rollout { .. } | Event::Switched { .. } => ("●", palette.accent()),
-        Event::Commanded { .. } | Event::Pinned { .. } | Event::Killed { .. } => ("›", palette.accent()),
+        Event::Commanded { .. } | Event::Pinned { .. } | Event::Killed { .. } | Event::Directed { .. } => {
+            ("›", palette.accent())
+        }
         _ => ("·", palette.dim()),
     }
 }

@@ -49,7 +49,12 @@ pub(super) fn unix_us(time: SystemTime) -> u64 {
 pub(super) async fn last_lines(names: &Names, unit: &str, since_unix_us: u64, sync: Duration) -> Vec<String> {
     let _ = timeout(sync, journalctl().arg("--sync").status()).await;
     let mut command = journalctl();
-    command.args(["--reverse", "--all", "--output=json", "--output-fields=MESSAGE,_SYSTEMD_UNIT,PODMAN_EVENT"]);
+    command.args([
+        "--reverse",
+        "--all",
+        "--output=json",
+        "--output-fields=MESSAGE,_SYSTEMD_UNIT,PODMAN_EVENT",
+    ]);
     command.arg(format!("--since=@{}.{:06}", since_unix_us / 1_000_000, since_unix_us % 1_000_000));
     command
         .arg(format!("_SYSTEMD_UNIT={unit}"))

@@ -1,0 +1,60 @@
+//! Where a component's ready instances are: what members tell each other, and what a lookup answers.
+
+use std::net::{IpAddr, SocketAddr};
+
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use serde::{Deserialize, Serialize};
+
+/// The answer to `GET /v1/instances/COMPONENT`. With `?watch` a line of it follows each change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instances {
+    /// Nearest first.
+    pub instances: Vec<Instance>,
+}
+
+/// A component on one machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instance {
+    pub node: NodeId,
+    /// Its name, or else the beginning of `node`.
+    pub machine: String,
+    pub zone: String,
+    pub ring: String,
+    pub distance: Distance,
+    pub version: String,
+    /// In the order of its definition. A port has up to one address of each IP version.
+    pub ports: Vec<NamedPort>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Distance {
+    Machine,
+    Zone,
+    Fleet,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedPort {
+    pub name: String,
+    pub address: SocketAddr,
+}
+
+/// What a machine serves of the components that it was asked about.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Served {
+    /// Where the machine can be reached. Empty if `components` is.
+    pub addresses: Vec<IpAddr>,
+    pub components: Vec<ServedComponent>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServedComponent {
+    pub component: ComponentName,
+    pub version: String,
+    /// As they are bound, so an address may be unspecified.
+    pub ports: Vec<NamedPort>,
+    /// It is about to stop, or its connections queue for the next version. It counts only if no other is ready.
+    pub is_leaving: bool,
+}

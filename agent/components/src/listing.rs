@@ -1,0 +1,51 @@
+//! Whether a component is among the answers to lookups of its name. It leaves them before it stops.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::outbox::Outbox;
+
+/// For the news to reach other agents, a DNS answer to expire, and a load balancer to ask again.
+pub const WITHDRAWAL_TIME: Duration = Duration::from_secs(3);
+const INTEREST_LASTS: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Listing {
+    #[default]
+    Unlisted,
+    /// From when its probes pass until they fail, so also across a switch in which two versions overlap.
+    Ready,
+    /// It is about to stop, or its connections queue for the next version.
+    Leaving,
+}
+
+/// When a machine last watched the component. One that nobody looks up stops without delay.
+#[derive(Clone, Debug, Default)]
+pub struct Interest(Arc<Mutex<Option<Instant>>>);
+
+impl Interest {
+    pub fn renew(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    pub fn is_recent(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < INTEREST_LASTS)
+    }
+}
+
+impl Outbox {
+    pub(crate) fn set_listing(&self, listing: Listing) {
+        self.show(|status| &mut status.listing, listing);
+    }
+
+    /// Returns whether those who watch need [`WITHDRAWAL_TIME`] to turn elsewhere.
+    pub(crate) fn withdraw(&self) -> bool {
+        let was_ready = self.status().listing == Listing::Ready;
+        if was_ready {
+            self.set_listing(Listing::Leaving);
+        }
+        was_ready && self.status().interest.is_recent()
+    }
+}

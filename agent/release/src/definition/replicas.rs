@@ -1,0 +1,352 @@
+//! `replicas`, `[placement]` and `exclusive`: on how many machines a component runs, and on which.
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::bounds::{MANIFEST_LIST_MAX, REPLICAS_MAX, STATEFUL_REPLICAS_MAX};
+use groundswell_protocol::trust::names::{ComponentName, is_label};
+use groundswell_protocol::trust::placement::{Autoscaling, LabelChoice, Replicas, Resources};
+use serde::Deserialize;
+use toml::Value;
+
+use super::mistakes::{Mistake, broken};
+use super::values::text_of;
+use super::{Container, Definition, Scaling, SwitchMode};
+use crate::fields::check_fields;
+
+const STEP: u16 = 4;
+const OWN_KEYS: [&str; 5] = ["count", "min", "max", "step", "ahead"];
+const TARGET_KEYS: [&str; 7] = ["cpu", "memory", "requests", "queue", "up_after", "down_after", "warm_up"];
+
+/// What `replicas` says.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct ReplicaCount {
+    min: u16,
+    max: u16,
+    /// For each replica.
+    targets: Option<Scaling>,
+    step: u16,
+    is_ahead: bool,
+}
+
+impl Default for ReplicaCount {
+    fn default() -> Self {
+        Self { min: 1, max: 1, targets: None, step: STEP, is_ahead: false }
+    }
+}
+
+impl TryFrom<Value> for ReplicaCount {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let mut table = match value {
+            Value::Table(table) => table,
+            count => toml::Table::from_iter([("count".to_owned(), count)]),
+        };
+        check_fields(&table, "`replicas`", &[&OWN_KEYS[..], &TARGET_KEYS].concat())?;
+        let [count, min, max, step, ahead] = OWN_KEYS.map(|key| table.remove(key));
+        let number = |value: &Option<Value>| value.as_ref().map(|value| text_of(value).parse().unwrap_or(0));
+        let (min, max) = match (number(&count), number(&min), number(&max)) {
+            (Some(count), None, None) => (count, count),
+            (None, min, Some(max)) => (min.unwrap_or(1), max),
+            (None, Some(min), None) => (min, min),
+            _ => (0, 0),
+        };
+        if !(1 <= min && min <= max && max <= REPLICAS_MAX) {
+            return Err(format!(
+                "`replicas` is a number from 1 to {REPLICAS_MAX}, or a rising range like {{ min = 2, max = 8 }}"
+            ));
+        }
+        let has_more = !table.is_empty() || step.is_some() || ahead.is_some();
+        let targets: Scaling =
+            table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
+        if has_more && (targets.targets().is_empty() || min == max) {
+            return Err("to follow the load, `replicas` needs `min`, a higher `max`, and a target for each \
+                        replica: cpu, memory, requests or queue"
+                .to_owned());
+        }
+        Ok(Self {
+            min,
+            max,
+            targets: has_more.then_some(targets),
+            step: Some(number(&step).unwrap_or(STEP))
+                .filter(|step| *step > 0)
+                .ok_or("`step` is a number from 1 on")?,
+            is_ahead: ahead
+                .map_or(Some(false), |ahead| ahead.as_bool())
+                .ok_or("`ahead` is true or false, without quotes")?,
+        })
+    }
+}
+
+/// One word or a list of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+struct Words(Vec<String>);
+
+impl TryFrom<Value> for Words {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        let all: Vec<String> = value
+            .as_array()
+            .map_or(std::slice::from_ref(&value), Vec::as_slice)
+            .iter()
+            .map(text_of)
+            .collect();
+        let is_valid =
+            all.len() <= MANIFEST_LIST_MAX && all.iter().all(|one| is_label(one)) && !value.is_table();
+        is_valid
+            .then_some(Self(all))
+            .ok_or_else(|| format!("{value} is not a word, or a list of up to {MANIFEST_LIST_MAX}"))
+    }
+}
+
+/// A table, or words like `"disk=ssd"`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+struct Labels(Vec<LabelChoice>);
+
+impl TryFrom<Value> for Labels {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        const FORM: &str = "write labels like { disk = \"ssd\", zone = [\"a\", \"b\"] }";
+        let mut all = BTreeMap::<String, Vec<String>>::new();
+        let mut add = |key: &str, values: Vec<String>| {
+            let key = key.trim().to_lowercase();
+            all.entry(if key == "environment" { "ring".to_owned() } else { key }).or_default().extend(values);
+        };
+        match value {
+            Value::Table(table) => {
+                table
+                    .into_iter()
+                    .try_for_each(|(key, values)| Words::try_from(values).map(|all| add(&key, all.0)))?;
+            }
+            words => {
+                for word in Words::try_from(words).map_err(|_| FORM)?.0 {
+                    word.split_once('=').map(|(key, value)| add(key, vec![value.to_owned()])).ok_or(FORM)?;
+                }
+            }
+        }
+        let is_whole = |(key, values): (&String, &Vec<String>)| {
+            is_label(key) && !values.is_empty() && values.iter().all(|value| is_label(value))
+        };
+        let is_valid = all.len() <= MANIFEST_LIST_MAX && all.iter().all(is_whole);
+        is_valid.then(|| Self(all.into_iter().collect())).ok_or_else(|| FORM.to_owned())
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Words")]
+struct Components(Vec<ComponentName>);
+
+impl TryFrom<Words> for Components {
+    type Error = String;
+
+    fn try_from(words: Words) -> Result<Self, String> {
+        let names = words.0.iter().map(|word| ComponentName::new(word).map_err(|why| why.to_string()));
+        names.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Spread {
+    #[default]
+    #[serde(alias = "zone")]
+    Zones,
+    #[serde(alias = "pack")]
+    Packed,
+}
+
+/// What `[placement]` says.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct PlacementRules {
+    require: Labels,
+    prefer: Labels,
+    beside: Components,
+    apart: Components,
+    tolerate: Words,
+    spread: Spread,
+}
+
+impl Definition {
+    pub fn has_replicas(&self) -> bool {
+        self.replicas.is_some()
+    }
+
+    /// The targets that a machine measures its load against: those for replicas, else those for instances.
+    pub fn load_targets(&self) -> Option<&Scaling> {
+        self.replica_targets().or(self.scaling.as_ref())
+    }
+
+    pub fn replica_targets(&self) -> Option<&Scaling> {
+        self.replicas.as_ref()?.targets.as_ref()
+    }
+
+    /// What it takes of a machine with its least number of instances.
+    pub fn reservation(&self) -> Resources {
+        let each = |amount: Option<u64>| amount.unwrap_or(0).saturating_mul(self.instances.min.into());
+        let published = self.container().into_iter().flat_map(|own| own.option_values("--publish"));
+        let published = published.filter_map(|ports| ports.rsplit(':').nth(1)?.parse().ok());
+        let mut ports: Vec<u16> =
+            self.ports.iter().map(|port| port.address.port()).chain(published).collect();
+        ports.retain(|port| *port > 0);
+        ports.sort_unstable();
+        ports.dedup();
+        Resources {
+            cpu_milli: each(self.resources.cpu.map(u64::from)),
+            memory_bytes: each(self.resources.memory),
+            gpus: each(self.container().map(gpus_of)),
+            gpu_memory_bytes: each(self.resources.gpu_memory),
+            ports,
+        }
+    }
+
+    /// As a release signs it. What it needs on its machine, it must be beside.
+    pub fn replica_rules(&self) -> Option<Replicas> {
+        let ReplicaCount { min, max, targets, step, is_ahead } = self.replicas.clone()?;
+        let PlacementRules { require, prefer, beside, apart, tolerate, spread } =
+            self.placement.clone().unwrap_or_default();
+        let needed = self.needs.iter().filter(|need| !need.optional).map(|need| need.component.clone());
+        let beside = std::collections::BTreeSet::from_iter(beside.0.into_iter().chain(needed));
+        let seconds = |time: std::time::Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
+        Some(Replicas {
+            min,
+            max,
+            autoscaling: targets.map(|targets| Autoscaling {
+                up_after_s: seconds(targets.up_after()),
+                down_after_s: seconds(targets.down_after()),
+                step,
+                is_ahead,
+            }),
+            needs: self.reservation(),
+            require: require.0,
+            prefer: prefer.0,
+            beside: beside.into_iter().collect(),
+            apart: apart.0,
+            tolerate: tolerate.0,
+            is_packed: spread == Spread::Packed,
+            is_exclusive: self.is_exclusive,
+            has_state: self.state.is_some(),
+        })
+    }
+
+    pub(super) fn replica_contradictions(&self) -> Vec<Mistake> {
+        let Some(rules) = self.replica_rules() else {
+            return broken(&[(
+                self.placement.is_some(),
+                "placement",
+                "[placement] needs `replicas`, as in replicas = 3",
+            )]);
+        };
+        let names_itself = |all: &[ComponentName]| self.name.as_ref().is_some_and(|name| all.contains(name));
+        broken(&[
+            (
+                !self.has_process() || self.installs.is_machine_wide(),
+                "replicas",
+                "`replicas` is for what has `run`, `serve` or `image`, and installs nothing for the whole machine",
+            ),
+            (
+                rules.beside.iter().any(|other| rules.apart.contains(other)),
+                "placement.apart",
+                "it cannot be apart from a component that it needs or is beside",
+            ),
+            (
+                names_itself(&rules.beside) || names_itself(&rules.apart),
+                "placement",
+                "`beside` and `apart` name other components; its own replicas never share a machine",
+            ),
+            (
+                rules.autoscaling.is_some() && self.scaling.is_some(),
+                "scaling",
+                "either the replicas or the instances follow the load: remove [scaling], or the targets in [replicas]",
+            ),
+            (
+                self.replica_targets().is_some_and(Scaling::has_tiny_memory),
+                "replicas.memory",
+                "memory below 1 MB is too little: add a unit, like \"256 MiB\"",
+            ),
+            (
+                rules.has_state && (rules.min != rules.max || rules.max > STATEFUL_REPLICAS_MAX),
+                "replicas",
+                "each replica with state has its own, so their number is fixed and at most 64: write it like replicas = 2",
+            ),
+            (
+                self.is_exclusive && (self.instances.max > 1 || self.switch_mode() == SwitchMode::Overlap),
+                "exclusive",
+                "an exclusive replica has one instance, and its versions do not overlap",
+            ),
+            (
+                self.is_exclusive && self.runs.existing_unit().is_some(),
+                "exclusive",
+                "an existing unit would outlive its lease: name its program with `run`",
+            ),
+        ])
+    }
+}
+
+/// "all" counts as one, so that it needs a machine that has any.
+fn gpus_of(container: &Container) -> u64 {
+    let count = |gpus: &str| match gpus.trim_matches('"').strip_prefix("device=") {
+        Some(ids) => ids.split(',').count() as u64,
+        None => gpus.parse().unwrap_or(1),
+    };
+    container.option_values("--gpus").map(count).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rules(text: &str) -> Result<Replicas, String> {
+        let definition = Definition::parse(&format!("name = 'web'\nrun = ['server']\n{text}"));
+        Ok(definition.map_err(|all| all[0].what.clone())?.replica_rules().unwrap())
+    }
+
+    #[test]
+    fn numbers_and_labels_are_read_as_people_write_them() {
+        for text in ["replicas = 3", "replicas = '3'", "[replicas]\ncount = 3", "replicas = { min = 3 }"] {
+            assert_eq!(rules(text).map(|one| (one.min, one.max)), Ok((3, 3)), "{text}");
+        }
+        let wanted =
+            vec![("disk".to_owned(), vec!["ssd".to_owned()]), ("gpu".to_owned(), vec!["true".to_owned()])];
+        for text in
+            ["{ Disk = 'ssd', gpu = true }", "['gpu=true', 'disk=ssd']", "{ disk = ['ssd'], gpu = 'true' }"]
+        {
+            assert_eq!(rules(&format!("replicas = 1\nplacement.require = {text}")).unwrap().require, wanted);
+        }
+        let one =
+            rules("exclusive = true\nports.http = 80\nneeds = ['db']\nresources.memory = '1 GB'").unwrap();
+        assert_eq!((one.max, one.needs.ports, one.needs.memory_bytes), (1, vec![80], 1_000_000_000));
+        assert_eq!(one.beside, [ComponentName::new("db").unwrap()]);
+        let scaling =
+            rules("replicas = { min = 2, max = 9, cpu = 0.5, up_after = '3s' }").unwrap().autoscaling;
+        assert_eq!(
+            scaling,
+            Some(Autoscaling { up_after_s: 3, down_after_s: 300, step: STEP, is_ahead: false })
+        );
+    }
+
+    #[test]
+    fn rules_that_cannot_hold_are_named() {
+        for (text, said) in [
+            ("replicas = 0", "from 1 to"),
+            ("replicas = { min = 4, max = 2 }", "rising range"),
+            ("replicas = { count = 3, cpu = 0.5 }", "a higher `max`"),
+            ("replicas = { max = 3, ahead = true }", "a target"),
+            ("replicas = { max = 3, cpus = 1 }", "cpu"),
+            ("placement.apart = 'db'", "needs `replicas`"),
+            ("replicas = 2\nneeds = ['db']\nplacement.apart = 'db'", "cannot be apart"),
+            ("replicas = 2\nplacement.apart = 'web'", "never share"),
+            ("replicas = 2\nplacement.require = 'ssd'", "write labels like"),
+            ("replicas = { max = 3 }\n[state]", "fixed"),
+            ("exclusive = true\nports.http = 80\nswitch = 'overlap'", "do not overlap"),
+        ] {
+            let error = rules(text).unwrap_err();
+            assert!(error.contains(said), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! The seats that one grantor has given, and what their holders last reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::context::Context;
+use super::message::{Heartbeat, ReplicaState, Report, Round, SeatAnswer};
+use crate::bounds::{CLAIM_WITHIN, DOUBTED_FOR, FRESH_PERIODS, RESTART_GRACE};
+use crate::identity::NodeId;
+use crate::mutations::swappable;
+use crate::time::{Span, Time};
+use crate::trust::directive::GroupId;
+
+pub(super) struct Entry {
+    pub(super) report: Report,
+    /// The seat that this grantor keeps for it, and until when.
+    lease: Option<(u16, Time)>,
+    /// When it is forgotten.
+    until: Time,
+    pub(super) heard_at: Time,
+    pub(super) is_restarting: bool,
+    /// Since when it has reported this state.
+    pub(super) state_since: Time,
+}
+
+impl Entry {
+    /// Whether it fills one of the wanted seats, as far as this grantor knows.
+    pub(super) fn is_seated(&self, wanted: u16) -> bool {
+        self.report.is_held && !self.report.is_leaving && self.report.seat.is_some_and(|seat| seat < wanted)
+    }
+
+    pub(super) fn is_fresh(&self, context: &Context, now: Time) -> bool {
+        !self.is_restarting && now < self.heard_at + context.period().times(FRESH_PERIODS)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Seats {
+    pub(super) entries: BTreeMap<NodeId, Entry>,
+    taken: BTreeMap<u16, NodeId>,
+}
+
+impl Seats {
+    fn release(&mut self, node: &NodeId) {
+        if let Some((seat, _)) = self.entries.get_mut(node).and_then(|entry| entry.lease.take()) {
+            self.taken.remove(&seat);
+        }
+    }
+
+    fn remove(&mut self, node: &NodeId) {
+        self.release(node);
+        self.entries.remove(node);
+    }
+
+    fn is_free(&self, seat: u16) -> bool {
+        swappable!(is_seat_free());
+        !self.taken.contains_key(&seat)
+    }
+
+    /// Those that want a seat and have none here, by id.
+    fn seekers(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
+        self.entries.iter().filter(|(_, entry)| entry.lease.is_none() && !entry.report.is_leaving)
+    }
+
+    /// The free seats that no running replica is about to take.
+    pub(super) fn vacant(&self, wanted: u16) -> impl Iterator<Item = u16> {
+        (0..wanted).filter(|seat| self.is_free(*seat)).skip(self.seekers().count())
+    }
+
+    /// All grantors pair seekers and free seats in the same order, so that claims rarely collide.
+    fn suggest(&self, node: &NodeId, wanted: u16) -> SeatAnswer {
+        let own = self.entries.get(node).and_then(|entry| entry.lease).map(|(seat, _)| seat);
+        let before = self.seekers().take_while(|(other, _)| *other < node).count();
+        let free = || (0..wanted).filter(|seat| self.is_free(*seat));
+        match own.filter(|seat| *seat < wanted).or_else(|| free().nth(before)) {
+            Some(seat) => SeatAnswer::Try(seat),
+            None if free().next().is_some() => SeatAnswer::Wait,
+            None => SeatAnswer::Full,
+        }
+    }
+
+    /// Whether a replica in this `state` that has no seat may end.
+    pub(super) fn is_enough(&self, context: &Context, now: Time, wanted: u16, state: ReplicaState) -> bool {
+        let counts = |entry: &&Entry| {
+            let serves = entry.report.state == ReplicaState::Ready && entry.is_fresh(context, now);
+            entry.is_seated(wanted) && (serves || state == ReplicaState::Failing)
+        };
+        self.entries.values().filter(counts).count() >= usize::from(wanted)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Book {
+    pub(super) groups: BTreeMap<GroupId, Seats>,
+    /// Each machine's latest heartbeat: its round, when it came, and its groups.
+    machines: BTreeMap<NodeId, (Round, Time, Vec<GroupId>)>,
+    /// Machines that lost a seat, and until when they are doubted.
+    lost: BTreeMap<NodeId, Time>,
+    /// Since when this node has been a grantor, in this run of its agent.
+    listens_since: Time,
+    /// Since when the grantors have been the same.
+    pub(super) grantors_since: Time,
+}
+
+impl Book {
+    pub(super) fn new(now: Time) -> Self {
+        Self { listens_since: now, grantors_since: now, ..Self::default() }
+    }
+
+    /// From then on every lease that it may have given before, or that others gave, has shown or has ended.
+    pub(super) fn informed_at(&self, context: &Context, is_exclusive: bool) -> Time {
+        swappable!(informed_at());
+        (if is_exclusive { self.grantors_since } else { self.listens_since }) + context.lease(is_exclusive)
+    }
+
+    /// Returns whether the heartbeat is news. The seats of groups that it no longer names are free.
+    pub(super) fn begin(&mut self, now: Time, from: NodeId, heartbeat: &Heartbeat) -> bool {
+        if self.machines.get(&from).is_some_and(|(round, ..)| *round >= heartbeat.round) {
+            return false;
+        }
+        let named: Vec<GroupId> = heartbeat.reports.iter().map(|report| report.group).collect();
+        let before = self.machines.get(&from).map(|(.., groups)| groups.as_slice()).unwrap_or_default();
+        for group in before.iter().filter(|group| named.binary_search(group).is_err()) {
+            self.groups.entry(*group).and_modify(|seats| seats.remove(&from));
+        }
+        self.machines.insert(from, (heartbeat.round, now, named));
+        true
+    }
+
+    /// `is_first`: no release of the group is done, so no earlier lease matters unless it is exclusive.
+    pub(super) fn judge(
+        &mut self,
+        context: &Context,
+        now: Time,
+        (from, is_last): (NodeId, bool),
+        report: Report,
+        (wanted, is_first): (u16, bool),
+    ) -> SeatAnswer {
+        let is_informed =
+            now >= self.informed_at(context, report.is_exclusive) || is_first && !report.is_exclusive;
+        // By then a claim that it granted just before its restart has succeeded or failed.
+        let may_renew = !report.is_exclusive || now >= self.listens_since + CLAIM_WITHIN;
+        let until = now + if is_last { RESTART_GRACE } else { context.lease(report.is_exclusive) };
+        let seats = self.groups.entry(report.group).or_default();
+        let before = seats.entries.get(&from);
+        let mut lease = before.and_then(|entry| entry.lease);
+        let state_since =
+            before.filter(|one| one.report.state == report.state).map_or(now, |one| one.state_since);
+        let entry = Entry { report, lease, until, heard_at: now, is_restarting: is_last, state_since };
+        seats.entries.insert(from, entry);
+
+        // After a restart a machine has forgotten its number, and an exclusive process may still run under it.
+        let may_run = report.is_exclusive && report.state != ReplicaState::Waiting;
+        let has_forgotten = |own: u16| report.seat.is_none() && !report.is_leaving && own < wanted;
+        if lease.is_some_and(|(own, _)| report.seat != Some(own) && !may_run && !has_forgotten(own)) {
+            seats.release(&from);
+            lease = None;
+        }
+        let is_granted = report.seat.is_some_and(|seat| match lease {
+            Some((own, _)) => own == seat,
+            None => {
+                seats.is_free(seat) && if report.is_held { may_renew } else { is_informed && seat < wanted }
+            }
+        });
+        match report.seat {
+            Some(seat) if is_granted => {
+                seats.taken.insert(seat, from);
+                seats.entries.entry(from).and_modify(|entry| entry.lease = Some((seat, until)));
+                SeatAnswer::Granted
+            }
+            _ if !is_informed && lease.is_none() => SeatAnswer::Wait,
+            _ if report.is_leaving => SeatAnswer::Full,
+            _ => seats.suggest(&from, wanted),
+        }
+    }
+
+    /// Returns when the next lease ends.
+    pub(super) fn expire(&mut self, context: &Context, now: Time) -> Option<Time> {
+        swappable!(expire_seats());
+        let mut next = None::<Time>;
+        for seats in self.groups.values_mut() {
+            let (mut ended, mut gone) = (Vec::new(), Vec::new());
+            for (node, entry) in &seats.entries {
+                let is_retired = !entry.report.is_exclusive && context.census.member(node).is_none();
+                match entry.lease.map(|(_, until)| until) {
+                    _ if now >= entry.until || is_retired => gone.push(*node),
+                    Some(until) if now >= until => ended.push(*node),
+                    until => next = next.into_iter().chain(until).min(),
+                }
+            }
+            ended.iter().for_each(|node| seats.release(node));
+            for node in gone {
+                seats.remove(&node);
+                self.lost.insert(node, now + DOUBTED_FOR);
+            }
+        }
+        self.groups.retain(|_, seats| !seats.entries.is_empty());
+        self.machines.retain(|_, (_, at, _)| now < *at + Span(RESTART_GRACE.0 + 1));
+        self.lost.retain(|_, until| now < *until);
+        next
+    }
+
+    pub(super) fn doubt(&mut self, node: NodeId, now: Time) {
+        self.lost.insert(node, now + DOUBTED_FOR);
+    }
+
+    pub(super) fn doubted(&self) -> BTreeSet<NodeId> {
+        self.lost.keys().copied().collect()
+    }
+
+    pub(super) fn machines(&self) -> usize {
+        self.machines.len()
+    }
+}

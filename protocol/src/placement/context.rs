@@ -1,0 +1,137 @@
+//! What signed documents say about placement. Every node that holds the same documents derives the same.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::bounds::{
+    EXCLUSIVE_EXTRA, GRANTORS_MAX, HEARTBEAT_EVERY, HEARTBEAT_EVERY_LARGE, JURY_MAX, SILENCE_TOLERATED,
+    SPARES_MIN,
+};
+use crate::digest::{Digest, prefix_u64};
+use crate::identity::NodeId;
+use crate::time::Span;
+use crate::trust::audience::Select;
+use crate::trust::census::{Census, Member};
+use crate::trust::directive::GroupId;
+use crate::trust::manifest::Manifest;
+use crate::trust::names::ComponentName;
+use crate::trust::placement::{Placement, Replicas};
+use crate::wire::codec;
+
+impl GroupId {
+    pub fn of(component: &ComponentName, audience: &Select) -> Self {
+        let sorted = |all: &Vec<String>| Vec::from_iter(BTreeSet::from_iter(all.iter().cloned()));
+        let lists = Vec::from([&audience.zones, &audience.rings, &audience.classes].map(sorted));
+        let own: Vec<_> = audience.labels.iter().map(|(key, all)| (key.clone(), sorted(all))).collect();
+        // 53 bits, so that every reader of JSON keeps it exact.
+        Self(prefix_u64(&Digest::of(&codec::encode(&(component.clone(), lists, own))).0) >> 11)
+    }
+
+    /// An order of the machines that differs from group to group.
+    pub fn draw(self, node: &NodeId) -> u64 {
+        let mixed = (prefix_u64(&node.0) ^ self.0).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        (mixed ^ mixed >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Group {
+    pub id: GroupId,
+    /// The newest done release for its audience; before there is one, the newest under way.
+    pub manifest: Arc<Manifest>,
+    pub placement: Arc<Placement>,
+    /// Until then only the release's members run it, and no seat is filled.
+    pub is_done: bool,
+    /// A release for some of its machines is under way.
+    pub is_changing: bool,
+    /// The audiences of later done releases, whose machines are not this group's.
+    pub yields_to: Vec<Select>,
+    /// An operator's number.
+    pub scaled_to: Option<u16>,
+    /// The machines of replicas with state.
+    pub fixed: Option<Vec<NodeId>>,
+}
+
+impl Group {
+    pub fn component(&self) -> &ComponentName {
+        &self.manifest.component
+    }
+
+    pub fn replicas(&self) -> &Replicas {
+        &self.placement.replicas
+    }
+
+    /// `by_load` is the autoscaler's number.
+    pub fn wanted(&self, by_load: u16) -> u16 {
+        let Replicas { min, max, autoscaling, .. } = *self.replicas();
+        match &self.fixed {
+            Some(machines) => u16::try_from(machines.len()).unwrap_or(max).min(max),
+            None => self.scaled_to.or(autoscaling.map(|_| by_load)).unwrap_or(min).max(min).min(max),
+        }
+    }
+
+    pub fn is_for(&self, census: &Census, member: &Member) -> bool {
+        self.manifest.select.includes(census, member)
+            && !self.yields_to.iter().any(|audience| audience.includes(census, member))
+    }
+
+    /// Whether the machine keeps the release's files, so that it could take a seat at once. The planner asks machines
+    /// in the same order.
+    pub fn is_spare(&self, node: &NodeId) -> bool {
+        let spares = 2 * u64::from(self.wanted(0)) + SPARES_MIN;
+        let share = (u64::MAX / u64::from(self.placement.eligible.max(1))).saturating_mul(spares);
+        self.fixed.is_none() && self.id.draw(node) <= share
+    }
+}
+
+/// Up to [`GRANTORS_MAX`] electors, from one zone after the other, so that most survive the loss of a zone.
+pub fn grantors(census: &Census) -> Vec<NodeId> {
+    let mut taken = vec![0; census.zones.len()];
+    let mut ranked = Vec::new();
+    for member in census.members.iter().filter(|member| member.elector) {
+        if let Some(count) = taken.get_mut(usize::from(member.zone)).filter(|count| **count < GRANTORS_MAX) {
+            ranked.push((*count, member.node));
+            *count += 1;
+        }
+    }
+    ranked.sort_unstable();
+    ranked.into_iter().map(|(_, node)| node).take(GRANTORS_MAX).collect()
+}
+
+pub(crate) struct Context {
+    pub(crate) me: NodeId,
+    pub(crate) census: Arc<Census>,
+    /// In the order in which they become planner.
+    pub(crate) grantors: Vec<NodeId>,
+    pub(crate) groups: BTreeMap<GroupId, Group>,
+}
+
+impl Context {
+    pub(crate) fn majority(&self) -> usize {
+        self.grantors.len() / 2 + 1
+    }
+
+    pub(crate) fn is_large(&self) -> bool {
+        self.census.members.len() > JURY_MAX
+    }
+
+    /// Between heartbeats.
+    pub(crate) fn period(&self) -> Span {
+        if self.is_large() { HEARTBEAT_EVERY_LARGE } else { HEARTBEAT_EVERY }
+    }
+
+    /// How long a grantor keeps a seat after a heartbeat. A silence may begin just before one, and end just after one.
+    pub(crate) fn lease(&self, is_exclusive: bool) -> Span {
+        // The same in every fleet, since holder and grantor may know different censuses.
+        match is_exclusive {
+            true => Span(SILENCE_TOLERATED.0 + 2 * HEARTBEAT_EVERY.0 + EXCLUSIVE_EXTRA.0),
+            false => Span(SILENCE_TOLERATED.0 + 2 * self.period().0),
+        }
+    }
+
+    /// Holders and grantors count each other only while they agree on who the grantors are.
+    pub(crate) fn grantors_id(&self) -> u64 {
+        let sorted = Vec::from_iter(BTreeSet::from_iter(self.grantors.iter().copied()));
+        prefix_u64(&Digest::of(&codec::encode(&sorted)).0)
+    }
+}

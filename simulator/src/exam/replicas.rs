@@ -1,0 +1,19 @@
+//! The exam's scenarios for replicas.
+
+use std::ops::RangeInclusive;
+
+use groundswell_protocol::mutations::Mutation;
+
+use crate::scenario::{Scenario, catalogue};
+use crate::swarm::{self, Extras};
+
+/// Those that need these scenarios.
+pub(super) const MUTATIONS: RangeInclusive<Mutation> = Mutation::SeatGivenTwice..=Mutation::HealthyMoved;
+
+/// The first seeds play shipped scenarios, and the others are generated.
+pub(super) fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
+    match (1..).zip(["exclusive", "replicas"]).find(|(number, _)| *number == seed) {
+        Some((_, name)) => catalogue::find(name, None).and_then(Result::ok).expect("BUG: it is shipped"),
+        None => swarm::generate(seed, sizes, Extras { replicas: true, ..Extras::default() }),
+    }
+}
