@@ -12,8 +12,11 @@ pub(super) const MUTATIONS: RangeInclusive<Mutation> = Mutation::SeatGivenTwice.
 
 /// The first seeds play shipped scenarios, and the others are generated.
 pub(super) fn generate(seed: u64, sizes: &RangeInclusive<u32>) -> Scenario {
-    match (1..).zip(["exclusive", "replicas"]).find(|(number, _)| *number == seed) {
-        Some((_, name)) => catalogue::find(name, None).and_then(Result::ok).expect("BUG: it is shipped"),
+    match (1..)
+        .zip([("exclusive", 7), ("replicas", 12), ("replicas-lose-a-zone", 12)])
+        .find(|(one, _)| *one == seed)
+    {
+        Some((_, (name, nodes))) => catalogue::named(name, nodes).expect("BUG: it is shipped"),
         None => swarm::generate(seed, sizes, Extras { replicas: true, ..Extras::default() }),
     }
 }
