@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use groundswell_config::Dns;
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::Record;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -46,6 +47,8 @@ pub(crate) struct Server<F> {
     /// Where other names go. Without any they are refused.
     upstream: watch::Receiver<Vec<SocketAddr>>,
     turn: AtomicUsize,
+    /// The queries that are being passed on, while their tasks live.
+    passing: Mutex<Vec<Weak<Query>>>,
 }
 
 impl<F: Fleet> Server<F> {
@@ -54,7 +57,7 @@ impl<F: Fleet> Server<F> {
         directory: Directory,
         upstream: watch::Receiver<Vec<SocketAddr>>,
     ) -> Arc<Self> {
-        Arc::new(Self { fleet, directory, upstream, turn: AtomicUsize::new(0) })
+        Arc::new(Self { fleet, directory, upstream, turn: AtomicUsize::new(0), passing: Mutex::default() })
     }
 
     pub(crate) async fn serve(self: Arc<Self>, Sockets(udp, tcp): Sockets) {
@@ -67,7 +70,7 @@ impl<F: Fleet> Server<F> {
                 received = udp.recv_from(&mut buffer) => {
                     let Some((length, from)) = received.ok().filter(|_| queries.len() < QUERIES_MAX) else { continue };
                     let (server, udp, query) = (Arc::clone(&self), Arc::clone(&udp), buffer[..length].to_vec());
-                    queries.spawn(async move { udp.send_to(&server.answer(&query, Transport::Udp).await?, from).await.ok() });
+                    queries.spawn(async move { udp.send_to(&server.answer(&query, Transport::Udp, from).await?, from).await.ok() });
                 }
                 accepted = tcp.accept() => match accepted {
                     Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
@@ -84,13 +87,15 @@ impl<F: Fleet> Server<F> {
     async fn converse(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
         loop {
             let query = timeout(IDLE_TIMEOUT, read_framed(&mut stream)).await??;
-            let Some(answer) = self.answer(&query, Transport::Tcp).await else { return Ok(()) };
+            let Some(answer) = self.answer(&query, Transport::Tcp, stream.peer_addr()?).await else {
+                return Ok(());
+            };
             timeout(IDLE_TIMEOUT, write_framed(&mut stream, &answer)).await??;
         }
     }
 
     /// `None` for what is no query.
-    async fn answer(&self, bytes: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn answer(&self, bytes: &[u8], transport: Transport, from: SocketAddr) -> Option<Vec<u8>> {
         let request =
             Message::from_vec(bytes).ok().filter(|one| one.metadata.message_type == MessageType::Query)?;
         let mut response = Message::response(request.metadata.id, request.metadata.op_code);
@@ -109,19 +114,33 @@ impl<F: Fleet> Server<F> {
         };
         let meaning = names::meaning(query.name());
         if meaning == Meaning::Foreign {
-            let upstream = self.upstream.borrow().clone();
+            let query = Arc::new(query.clone());
+            let upstream = self.upstream_for(&query, from);
             let code = if upstream.is_empty() { ResponseCode::Refused } else { ResponseCode::ServFail };
             response.metadata.response_code = code;
             return pass_on(&upstream, bytes, transport).await.or_else(|| response.to_vec().ok());
         }
         let records = self.records(query, meaning).await;
         response.metadata.authoritative = true;
-        if records.is_none() {
+        if records.is_none() && !names::may_have_children(query.name()) {
             response.metadata.response_code = ResponseCode::NXDomain;
         }
         let room =
             if transport == Transport::Tcp { u16::MAX } else { request.max_payload().min(DATAGRAM_MAX) };
         fill(&response, &records.unwrap_or_default(), room.into())
+    }
+
+    /// A resolver on this machine may have read the agent's address in `resolv.conf`, and send a query back. That is
+    /// refused, so it asks its next server, as does any other program here.
+    fn upstream_for(&self, query: &Arc<Query>, from: SocketAddr) -> Vec<SocketAddr> {
+        let upstream = self.upstream.borrow().clone();
+        let mut passing = self.passing.lock().unwrap_or_else(PoisonError::into_inner);
+        passing.retain(|other| other.strong_count() > 0);
+        let is_back = (from.ip() == Dns::SYSTEM_IP || from.ip().is_loopback())
+            && upstream.iter().any(|server| server.ip().is_loopback())
+            && passing.iter().filter_map(Weak::upgrade).any(|other| other == *query);
+        passing.push(Arc::downgrade(query));
+        if is_back { Vec::new() } else { upstream }
     }
 
     /// `None` if there is no such name.

@@ -64,6 +64,13 @@ pub(super) fn meaning(name: &Name) -> Meaning {
     })
 }
 
+/// NXDOMAIN for such a name would tell resolvers that nothing below it exists either.
+pub(super) fn may_have_children(name: &Name) -> bool {
+    let text = name.to_ascii().to_ascii_lowercase();
+    let labels: Vec<&str> = text.split_terminator('.').collect();
+    matches!(labels[..], ["_tcp", ..] | ["addr" | "ring", _, _] | [_, "ring", _, _])
+}
+
 fn address_of(digits: &str) -> Option<IpAddr> {
     let bytes = HEXLOWER.decode(digits.as_bytes()).ok()?;
     <[u8; 4]>::try_from(&*bytes)
@@ -154,6 +161,10 @@ mod tests {
         assert_eq!(of("_web._tcp.staging.ring.swell.internal"), component("web", Some("staging"), None));
         assert_eq!(of("shop.addr.swell.internal"), component("shop.addr", None, None));
         assert_eq!(of("_tcp.swell.internal"), Meaning::Nothing);
+        let has_children =
+            |name| may_have_children(&Name::from_ascii(format!("{name}.swell.internal.")).unwrap());
+        assert!(["_tcp", "_tcp.web", "Ring", "staging.ring", "addr"].into_iter().all(has_children));
+        assert!(!["web", "web.staging.ring", "_web._tcp"].into_iter().any(has_children));
         assert_eq!(of("web.swell.internal.example.org"), Meaning::Foreign);
         for ip in ["10.0.0.5", "fd00::5"].map(|ip| ip.parse().unwrap()) {
             assert_eq!(meaning(&name_of(ip).unwrap()), Meaning::Address(ip));

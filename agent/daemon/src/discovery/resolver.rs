@@ -5,11 +5,12 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
 use groundswell_config::Dns;
+use groundswell_release::disk::write_atomic;
 use tokio::process::Command;
 use tokio::sync::watch;
 
@@ -18,6 +19,7 @@ use super::dns::{self, Sockets};
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// While systemd-resolved runs, it lists its servers here.
 const OF_RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+const STUB: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53));
 const DROP_IN_FOLDER: &str = "/run/systemd/resolved.conf.d";
 /// DHCP clients write the file anew.
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
@@ -28,12 +30,12 @@ pub(crate) async fn bind() -> io::Result<Sockets> {
     dns::bind(Dns::System.address()).await
 }
 
-async fn run(program: &str, arguments: &[&str]) -> io::Result<()> {
+async fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
     let output = Command::new(program).args(arguments).kill_on_drop(true).output().await;
     let output = output.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
     let said = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
-        Ok(())
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
         Err(io::Error::other(format!("`{program}` says: {}", said.trim())))
     }
@@ -50,32 +52,55 @@ impl Drop for Entry {
 
 /// Keeps the agent first, and `upstream` at the others.
 pub(crate) async fn keep_first(upstream: watch::Sender<Vec<SocketAddr>>) {
-    let (_entry, mut said) = (Entry, None);
+    let (_entry, mut said, mut seen) = (Entry, None, None);
     loop {
-        let has_resolved = Path::new(OF_RESOLVED).exists();
-        let text =
-            fs::read_to_string(if has_resolved { OF_RESOLVED } else { RESOLV_CONF }).unwrap_or_default();
-        upstream.send_replace(other_servers(&text));
-        let outcome = if has_resolved { tell_resolved().await } else { rewrite(with_agent) };
-        let problem = outcome.err().map(|error| error.to_string());
-        if let Some(why) = problem.as_ref().filter(|_| said != problem) {
-            tracing::warn!("Programs on this machine do not find names under swell.internal: {why}.");
+        let files = [RESOLV_CONF, OF_RESOLVED].map(|file| fs::read_to_string(file).unwrap_or_default());
+        if seen.as_ref() != Some(&files) || said.is_some() {
+            let [own, of_resolved] = &files;
+            let is_by_resolved = is_left_to_resolved(own, of_resolved).await;
+            upstream.send_replace(other_servers(if is_by_resolved { of_resolved } else { own }));
+            // Never both, or the two would pass queries to each other.
+            let outcome = match is_by_resolved {
+                true => rewrite(|text| without_agent(text).collect()).and(tell_resolved(true).await),
+                false => tell_resolved(false).await.and_then(|()| rewrite(with_agent)),
+            };
+            let problem = outcome.err().map(|error| error.to_string());
+            if let Some(why) = problem.as_ref().filter(|_| said != problem) {
+                tracing::warn!("Programs on this machine do not find names under swell.internal: {why}.");
+            }
+            (said, seen) = (problem, Some(files));
         }
-        said = problem;
         tokio::time::sleep(REVIEW_EVERY).await;
     }
 }
 
-async fn tell_resolved() -> io::Result<()> {
+/// Whether programs ask systemd-resolved, and all its servers are those of links. It would take the agent for an equal of
+/// any global one, and for a replacement of its fallback.
+async fn is_left_to_resolved(own: &str, of_resolved: &str) -> bool {
+    let mut servers = without_agent(own).filter_map(server_of);
+    if servers.next() != Some(STUB) || !without_agent(of_resolved).any(|line| server_of(line).is_some()) {
+        return false;
+    }
+    let is_agent = |word: &str| word.parse() == Ok(Dns::SYSTEM_IP);
+    run("resolvectl", &["dns"]).await.is_ok_and(|said| {
+        let global = said.lines().find_map(|line| line.strip_prefix("Global:"));
+        global.is_some_and(|servers| servers.split_whitespace().all(is_agent))
+    })
+}
+
+async fn tell_resolved(is_wanted: bool) -> io::Result<()> {
     let file = Path::new(DROP_IN_FOLDER).join("groundswell.conf");
-    if file.exists() {
+    if file.exists() == is_wanted {
         return Ok(());
     }
-    fs::create_dir_all(DROP_IN_FOLDER)?;
-    let text = format!("[Resolve]\nDNS={}\nDomains=~swell.internal\n", Dns::SYSTEM_IP);
-    groundswell_release::disk::write_atomic(&file, text.as_bytes(), 0o644)
-        .map_err(|problem| io::Error::other(problem.why))?;
-    run("systemctl", &["try-reload-or-restart", "--no-block", "systemd-resolved.service"]).await
+    if is_wanted {
+        fs::create_dir_all(DROP_IN_FOLDER)?;
+        let text = format!("[Resolve]\nDNS={}\nDomains=~swell.internal\n", Dns::SYSTEM_IP);
+        write_atomic(&file, text.as_bytes(), 0o644).map_err(|problem| io::Error::other(problem.why))?;
+    } else {
+        fs::remove_file(file)?;
+    }
+    run("systemctl", &["try-restart", "systemd-resolved.service"]).await.map(drop)
 }
 
 /// In place, since the file may be a link or a mount, and never through a state in which it is empty.
