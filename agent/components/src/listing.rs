@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::outbox::Outbox;
-
 /// For the news to reach other agents, a DNS answer to expire, and a load balancer to ask again.
 pub const WITHDRAWAL_TIME: Duration = Duration::from_secs(3);
 const INTEREST_LASTS: Duration = Duration::from_secs(30);
@@ -32,20 +30,5 @@ impl Interest {
 
     pub fn is_recent(&self) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < INTEREST_LASTS)
-    }
-}
-
-impl Outbox {
-    pub(crate) fn set_listing(&self, listing: Listing) {
-        self.show(|status| &mut status.listing, listing);
-    }
-
-    /// Returns whether those who watch need [`WITHDRAWAL_TIME`] to turn elsewhere.
-    pub(crate) fn withdraw(&self) -> bool {
-        let was_ready = self.status().listing == Listing::Ready;
-        if was_ready {
-            self.set_listing(Listing::Leaving);
-        }
-        was_ready && self.status().interest.is_recent()
     }
 }

@@ -4,6 +4,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{mpsc, watch};
 
 use crate::jobs::Report;
+use crate::listing::Listing;
 use crate::status::ComponentStatus;
 
 #[derive(Clone)]
@@ -44,6 +45,19 @@ impl Outbox {
     /// Shows what goes on, until the status is next published.
     pub(crate) fn show_activity(&self, what: String) {
         self.show(|status| &mut status.activity, Some(what));
+    }
+
+    pub(crate) fn set_listing(&self, listing: Listing) {
+        self.show(|status| &mut status.listing, listing);
+    }
+
+    /// Returns whether those who watch need time to turn elsewhere.
+    pub(crate) fn withdraw(&self) -> bool {
+        let was_ready = self.status().listing == Listing::Ready;
+        if was_ready {
+            self.set_listing(Listing::Leaving);
+        }
+        was_ready && self.status().interest.is_recent()
     }
 
     /// Logs the reason unless it is unchanged.

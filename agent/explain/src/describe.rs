@@ -1,5 +1,6 @@
 //! Human-readable text for events and states, shared by logs, console and command line.
 
+mod directives;
 pub mod gates;
 
 use std::collections::BTreeSet;
@@ -38,7 +39,7 @@ pub fn describe_vote(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",
         VoteState::Skip(SkipReason::NoComponent) => {
-            "skips: does not have the component, or has other labels now"
+            "skips: does not have the component or a replica of it, or has other labels now"
         }
         VoteState::Skip(SkipReason::NoSpace) => "skips: cannot install it now",
         VoteState::Skip(SkipReason::Newer) => "skips: runs a newer release",
@@ -374,7 +375,7 @@ pub fn describe_event(event: &Event) -> String {
         ),
         Event::Killed { kill } if kill.is_lifted => format!("The kill of the flag {} was lifted.", kill.flag),
         Event::Killed { kill } => format!("The flag {} was killed{}.", kill.flag, note_suffix(&kill.reason)),
-        Event::Directed { directive } => crate::replicas::describe_directive(directive),
+        Event::Directed { directive } => directives::describe_directive(directive),
         Event::Clock { ahead_s: 0 } => "This machine's clock agrees with the fleet's again.".to_owned(),
         Event::Clock { ahead_s } => {
             format!(

@@ -11,10 +11,10 @@ use super::record::Installed;
 use super::rollout::Rollout;
 use crate::bounds::{REBOOT_DRAIN_MAX, REVERT_RETRY, SWITCH_TIMEOUT};
 use crate::facts::health::Health;
-use crate::placement::Group;
 use crate::placement::fit::{Obstacle, Offer, check_labels};
 use crate::placement::holder::{Phase, Replica, Situation};
 use crate::placement::message::{ReplicaState, Usage};
+use crate::placement::{Group, REPLICA_HAS_MOVED};
 use crate::time::Time;
 use crate::trust::directive::GroupId;
 use crate::trust::names::ComponentName;
@@ -111,7 +111,7 @@ impl Node {
     pub(super) fn why_without_place(&self, rollout: &Rollout) -> Option<(&'static str, bool)> {
         let needs = &rollout.replicas()?.needs;
         match self.replica(&rollout.manifest.component) {
-            None if !self.is_added(rollout) => Some(("its replica has moved to another machine", false)),
+            None if !self.is_added(rollout) => Some((REPLICA_HAS_MOVED, false)),
             Some(replica) if replica.reserved.covers(needs) => None,
             _ => self.placing.capacity.as_ref().map(|_| ("this machine has no room for it", true)),
         }
@@ -302,6 +302,7 @@ impl Node {
             Some(
                 self.own_group(name).is_some()
                     && replicas.beside.iter().all(is_here)
+                    && !replicas.apart.iter().any(is_here)
                     && replica.reserved.covers(&replicas.needs)
                     && !lacking.is_some_and(|one| one.install.is_blocked()),
             )

@@ -193,6 +193,9 @@ impl Replica {
         }
         let recent = context.period().times(FRESH_PERIODS);
         self.verdicts.retain(|grantor, (sent, _)| now < *sent + recent && context.grantors.contains(grantor));
+        // A grantor that has yet to learn of a higher number would end the replica that was added for it.
+        let least = context.groups.get(&self.group).map_or(0, |group| group.wanted(0));
+        self.verdicts.retain(|_, (_, verdict)| verdict.wanted >= least);
         let most_say = |what: &dyn Fn(&Verdict) -> bool| {
             self.verdicts.values().filter(|(_, verdict)| what(verdict)).count() >= context.majority()
         };

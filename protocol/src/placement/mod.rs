@@ -35,3 +35,6 @@ pub mod status;
 pub mod usage;
 
 pub use context::Group;
+
+/// The note of a member that skips a release for this reason. Older agents could not read a new reason in a vote.
+pub const REPLICA_HAS_MOVED: &str = "its replica has ended, or moved to another machine";

@@ -257,7 +257,8 @@ fn move_failing(pass: &mut Pass<'_>, group: &Group, search: &mut Search) {
         && !group.is_changing
         && search.moves.len() < FAILING_MOVES_MAX
         && search.moves.last().is_none_or(|at| now >= *at + FAILING_TOLERATED)
-        && seated().any(|(_, entry)| entry.report.state == ReplicaState::Ready);
+        // Also one that waits for this very replacement.
+        && seats.entries.values().any(|entry| entry.report.state == ReplicaState::Ready);
     if let Some(node) = failing.map(|(node, _)| *node).filter(|_| may_move) {
         search.moves.push(now);
         pass.book.doubt(node, now);

@@ -17,7 +17,7 @@ use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_protocol::trust::names::ComponentName;
 
 use crate::context::Context;
-use crate::failure::CliError;
+use crate::failure::{CliError, Code};
 use crate::orders;
 use crate::own_bundle::LocalBundleArgs;
 use crate::progress::spinner;
@@ -103,7 +103,15 @@ fn scale(args: ScaleArgs, context: &Context) -> Result<CommandOutput, CliError> 
         Some(number) => scale::run((&args.group, number), (&args.own, args.detach), context),
         None => {
             let target = Target { component: args.group.component, machine: args.machine };
-            act(&target, &args.instances.unwrap_or(Action::ScaleAuto), "scaling", context)
+            act(&target, &args.instances.unwrap_or(Action::ScaleAuto), "scaling", context).map_err(|error| {
+                match error.code {
+                    Code::Unreachable => CliError {
+                        todo: format!("{}; --replicas sets the number of machines", error.todo),
+                        ..error
+                    },
+                    _ => error,
+                }
+            })
         }
     }
 }

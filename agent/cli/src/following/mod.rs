@@ -14,6 +14,7 @@ use groundswell_explain::rules::unwatched_in;
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
+use groundswell_protocol::placement::REPLICA_HAS_MOVED;
 use groundswell_protocol::rollout::gate::Hold;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -208,7 +209,7 @@ impl Followed {
         let wording = context.wording(status);
         let exception = |vote: &VoteStatus| {
             let why = match vote.state {
-                Some(VoteState::Skip(SkipReason::NoComponent)) => {
+                Some(VoteState::Skip(SkipReason::NoComponent)) if vote.note != REPLICA_HAS_MOVED => {
                     "its agent.toml neither lists it nor has [allow]"
                 }
                 Some(VoteState::Skip(_) | VoteState::Failed(_)) => &vote.note,

@@ -167,7 +167,7 @@ pub(crate) fn build_release(
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
     let (component, census) = (&args.component, fleet.census().map(|census| &**census));
     let wanted = Wanted { component, audience: &select, definition: defined, census, left_out: &left_out };
-    let placement = replicas::members::choose(&wanted, daemon, &mut warnings, context)?;
+    let placement = replicas::members::choose(&wanted, (daemon, node.as_ref()), &mut warnings, context)?;
     let audience = (&fleet, &select, &left_out[..], placement.as_ref());
     let (plan, expires) = choose_plan(args, written, defined, &surroundings, audience, &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));

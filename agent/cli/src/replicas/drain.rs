@@ -6,7 +6,7 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_units::formatting::shell_word;
 
-use super::{direct, wait_for};
+use super::{direct, offers_of, wait_for};
 use crate::context::Context;
 use crate::failure::{CliError, Code};
 use crate::options::parse_note;
@@ -66,13 +66,13 @@ pub(crate) fn run(args: &DrainArgs, context: &Context) -> Result<CommandOutput, 
         .partition(|group| group.fixed.is_some());
     let mut text = String::new();
     if !args.detach {
-        // An exclusive replica ends before its replacement starts.
+        // An exclusive replica ends before its replacement starts, and one on a silent machine is just forgotten.
         let awaited = |group: &GroupStatus| {
-            let is_replaced = !group.rules.is_exclusive || group.is_settled();
+            let is_replaced = group.ready() >= usize::from(group.wanted);
             group.fixed.is_none()
                 && (is_there(group) || !is_replaced && moving.iter().any(|one| one.id == group.id))
         };
-        let unfinished = format!("{machine} still has replicas");
+        let unfinished = format!("not all replicas of {machine} are replaced");
         let after = wait_for(&daemon, ("waiting for the replacements", &unfinished), context, awaited)?;
         for group in after.placement.groups.iter().filter(|group| moving.iter().any(|one| one.id == group.id))
         {
@@ -82,6 +82,11 @@ pub(crate) fn run(args: &DrainArgs, context: &Context) -> Result<CommandOutput, 
                 describe_machines(group, &context.wording(&after))
             );
         }
+    }
+    if !moving.is_empty() && offers_of(&daemon, &[machine.node]).is_empty() {
+        text += &context
+            .screen
+            .warn(&format!("{machine} does not answer, so its replicas may run until it is back\n"));
     }
     let word = shell_word(&args.machine);
     for group in staying {

@@ -14,11 +14,13 @@ use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::{Placement, Replicas};
+use groundswell_release::audiences;
 use groundswell_release::definition::{Definition, SwitchMode};
 use groundswell_units::formatting::count;
 
 use super::{informed_status, offers_of};
 use crate::agents::describe_members;
+
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::failure::{CliError, Code};
@@ -35,15 +37,24 @@ pub(crate) struct Wanted<'a> {
     pub(crate) left_out: &'a [NodeId],
 }
 
-/// `None` for a release without replicas.
+/// `None` for a release without replicas. `known` is a status that the caller has already.
 pub(crate) fn choose(
     wanted: &Wanted<'_>,
-    daemon: Option<&Daemon>,
+    (daemon, known): (Option<&Daemon>, Option<&Status>),
     warnings: &mut Vec<String>,
     context: &Context,
 ) -> Result<Option<Placement>, CliError> {
     let (Some(definition), Some(census)) = (wanted.definition, wanted.census) else { return Ok(None) };
-    let Some(rules) = definition.replica_rules() else { return Ok(None) };
+    let Some(rules) = definition.replica_rules() else {
+        let id = GroupId::of(wanted.component, wanted.audience);
+        let had_some = |status: &Status| status.placement.groups.iter().any(|group| group.id == id);
+        if !definition.is_removal() && known.is_some_and(had_some) {
+            warnings.push(
+                "it has no `replicas` any more, so every machine of its audience will run it".to_owned(),
+            );
+        }
+        return Ok(None);
+    };
     let daemon = daemon.ok_or_else(|| {
         CliError::new(
             Code::Usage,
@@ -87,7 +98,7 @@ pub(crate) fn choose(
             count(survey.count() as u64, "replica")
         ));
     }
-    warnings.extend(survey.unknown_labels());
+    warnings.extend(survey.unknown_labels().chain(survey.surprises(&members)));
     members.extend(&added);
     let indexes = |nodes: &[NodeId]| nodes.iter().filter_map(|node| census.index_of(node)).collect();
     let eligible = u32::try_from(survey.eligible.len()).unwrap_or(u32::MAX);
@@ -149,13 +160,16 @@ impl<'a> Survey<'a> {
         now.clamp(self.rules.min, self.rules.max).into()
     }
 
-    /// In a large fleet a sample, and the holders only if the release needs more than they have reserved.
+    /// In a large fleet a sample, and the holders only if the release asks more of them.
     fn machines_to_ask(&self) -> Vec<NodeId> {
         let silent = self.status.members.iter().filter(|member| !is_heard(member, self.status));
         let silent: BTreeSet<NodeId> = silent.map(|member| member.enrolment.node).collect();
         let heard = || self.eligible.iter().copied().filter(|node| !silent.contains(node));
         let grows = |node: &NodeId| {
-            self.holders.get(node).is_some_and(|group| !group.rules.needs.covers(&self.rules.needs))
+            self.holders.get(node).is_some_and(|GroupStatus { rules, .. }| {
+                !rules.needs.covers(&self.rules.needs)
+                    || (&rules.beside, &rules.apart) != (&self.rules.beside, &self.rules.apart)
+            })
         };
         let sample = JURY_MAX + 2 * self.count().saturating_sub(self.holders.len());
         let others = heard().filter(|node| !self.holders.contains_key(node)).take(sample);
@@ -169,7 +183,7 @@ impl<'a> Survey<'a> {
             let has_room = offers.get(node).is_none_or(|offer| {
                 let mut offer = offer.clone();
                 offer.remove(component, &group.rules.needs);
-                offer.capacity.check(&self.rules.needs).is_ok()
+                offer.check(component, self.rules).is_ok()
             });
             // State stays where it is, and its machine says what it lacks.
             group.fixed.is_some() || has_room && eligible.contains(node)
@@ -214,6 +228,30 @@ impl<'a> Survey<'a> {
             *obstacles.entry(obstacle).or_default() += machines;
         }
         (chosen, obstacles.into_iter().filter(|(_, machines)| *machines > 0).collect())
+    }
+
+    /// What follows from the release, and its list of machines does not show.
+    fn surprises(&self, members: &[NodeId]) -> Vec<String> {
+        let (component, wanted) = (self.wanted.component, self.count());
+        let is_known = |name: &ComponentName| self.status.rollouts.iter().any(|one| one.component == *name);
+        let unknown = self.rules.apart.iter().filter(|name| !is_known(name));
+        let mut all: Vec<String> = unknown
+            .map(|name| format!("it is to be apart from {name}, which the fleet does not have"))
+            .collect();
+        let runs_everywhere = self.status.placement.groups.iter().all(|group| group.component != *component)
+            && !audiences::done(self.status, component, self.wanted.audience).is_empty();
+        if runs_everywhere && !members.is_empty() {
+            all.push("once this release is done, it stops on all other machines".to_owned());
+        } else if self.holders.len() > wanted {
+            all.push(format!(
+                "once this release is done, {wanted} of its {} replicas stay",
+                self.holders.len()
+            ));
+        }
+        if members.iter().any(|node| !self.eligible.contains(node)) {
+            all.push("a replica stays on a machine with the wrong label, since it has state: see `swell component move`".to_owned());
+        }
+        all
     }
 
     /// A mistyped preference would go unnoticed.

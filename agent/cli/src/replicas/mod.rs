@@ -61,15 +61,15 @@ impl GroupArgs {
             return Ok(group);
         }
         if own.is_empty() {
-            let names: Vec<&str> = all.iter().map(|group| group.component.as_str()).collect();
-            let near = nearest(self.component.as_str(), &names).map(|near| format!("did you mean {near}? "));
-            let todo = format!("{}A definition asks for them with replicas = 3", near.unwrap_or_default());
-            return Err(CliError::new(
-                Code::NotFound,
-                what,
-                format!("{} has no replicas", self.component),
-                todo,
-            ));
+            let names: Vec<&str> = status.rollouts.iter().map(|one| one.component.as_str()).collect();
+            let (why, todo) = match nearest(self.component.as_str(), &names) {
+                _ if names.contains(&self.component.as_str()) => {
+                    ("has no replicas", "write replicas = 3 in its definition, and deploy that".to_owned())
+                }
+                Some(near) => ("is no component of this fleet", format!("did you mean {near}?")),
+                None => ("is no component of this fleet", "`swell status` lists them".to_owned()),
+            };
+            return Err(CliError::new(Code::NotFound, what, format!("{} {why}", self.component), todo));
         }
         let names: Vec<String> = own.iter().map(|group| audiences::describe(&group.audience)).collect();
         let why = format!("{} has replicas for {}", self.component, names.join(", and for "));

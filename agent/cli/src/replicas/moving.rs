@@ -124,8 +124,10 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
         awaited,
     )?;
     let state = context.wording(&status).date(found.copy.head.unix_ms / 1000);
-    let text =
-        format!("{} runs on {to}, with its state of {state}; the old state stays on {from}\n", name(group));
+    let text = format!(
+        "{} runs on {to}, with its state of {state}; the old state stays on {from}, where a new replica would find it\n",
+        name(group)
+    );
     Ok(CommandOutput::new(text, &directive))
 }
 

@@ -261,7 +261,7 @@ impl<'a> Component<'a> {
         };
         let context = &self.fleet.context;
         rollback.placement =
-            replicas::members::choose(&wanted, Some(&context.daemon()?), &mut Vec::new(), context)?;
+            replicas::members::choose(&wanted, (Some(&context.daemon()?), None), &mut Vec::new(), context)?;
         Ok(rollback.write(&agents.older, out)?)
     }
 
