@@ -105,6 +105,7 @@ fn one_option_says_which_machine_is_meant() {
         let takes_machine =
             arg.get_value_names().is_some_and(|names| names == ["MACHINE"] || names == ["NODE"]);
         let is_usual = matches!(arg.get_long(), None | Some("machine" | "leave-out"));
-        assert!(!takes_machine || is_usual, "{} has {}", command.get_name(), arg.get_id());
+        let needs_two = command.get_name() == "move" && matches!(arg.get_long(), Some("from" | "to"));
+        assert!(!takes_machine || is_usual || needs_two, "{} has {}", command.get_name(), arg.get_id());
     });
 }

@@ -93,14 +93,13 @@ async fn replicas_are_placed_drained_updated_scaled_and_replaced() {
 #[ignore = "long"]
 async fn a_hundred_components_spread_over_twelve_agents() {
     let story = begin(12).await;
-    let mut line = "deploy --yes --plan quick.toml".to_owned();
+    let began = Instant::now();
     for name in (0..100).map(|number| format!("job-{number}")) {
         let definition = format!("name = '{name}'\nreplicas = 3\nrun = ['sleep', '3600']");
         story.write(&[(&format!("{name}/component.toml"), &definition)]);
-        line += &format!(" {name}");
+        story.exits(0, &format!("deploy {name} --yes --plan quick.toml --detach"));
     }
-    let began = Instant::now();
-    story.exits(0, &line);
+    println!("published in {:.1?}", began.elapsed());
     let are_placed = |all: &Vec<GroupStatus>| all.iter().filter(|group| group.is_settled()).count() == 100;
     let groups = until("300 replicas", async || Some(groups(&story).await).filter(are_placed)).await;
     let on = |machine: &Machine| {

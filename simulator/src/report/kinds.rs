@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn kinds_are_named_and_sorted_by_frequency() {
         let mut kinds = EventCounts::default();
-        assert_eq!(EventKind::Seen as usize + 1, NAMES.len());
+        assert_eq!(EventKind::Placement as usize + 1, NAMES.len());
         kinds.count(EventKind::Seen);
         kinds.count(EventKind::Wake);
         kinds.count(EventKind::Wake);

@@ -91,7 +91,7 @@ fn scaling_that_cannot_work_as_meant_gets_warnings() {
 fn each_mistake_has_its_line_and_a_way_out() {
     for (line, expected) in [
         ("usre = 'a'", "did you mean `user`"),
-        ("replicas = 2", "`instances`"),
+        ("count = 2", "`replicas`"),
         ("grace = 5", "like \"200ms\""),
         ("ports.http = 70000", "1 to 65535"),
         ("ports.http = { adress = 80 }", "did you mean `address`"),
