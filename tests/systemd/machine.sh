@@ -49,7 +49,8 @@ machine_run() {
 # machine_stop FOLDER
 machine_stop() {
     local deadline=$((SECONDS + 60)) parent
-    if _machine_lives "$1"; then kill "$(<"$1/pid")"; fi
+    # It may end by itself meanwhile.
+    if _machine_lives "$1"; then kill "$(<"$1/pid")" 2>/dev/null || true; fi
     while _machine_lives "$1"; do
         [ $SECONDS -lt $deadline ] || kill -KILL "$(_machine_init "$1" || cat "$1/pid")" || true
         sleep 0.1
