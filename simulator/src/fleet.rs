@@ -287,6 +287,7 @@ impl Fleet {
             definition: None,
             rolls_back: false,
             migrates: false,
+            removes: false,
             labelled: None,
             placement: self.placement(spec, earlier).map(Arc::new),
             builds: None,

@@ -58,3 +58,11 @@ pub struct ServedComponent {
     /// It is about to stop, or its connections queue for the next version. It counts only if no other is ready.
     pub is_leaving: bool,
 }
+
+impl Instances {
+    /// Whether there are some, and none has a port of this name.
+    pub fn lack_port(&self, name: &str) -> bool {
+        let mut ports = self.instances.iter().flat_map(|instance| &instance.ports);
+        !self.instances.is_empty() && !ports.any(|port| port.name.eq_ignore_ascii_case(name))
+    }
+}

@@ -1,7 +1,9 @@
 //! Replicas are placed, drained, scaled and replaced, and DNS follows them.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, UdpSocket};
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use groundswell_lab::demo::machine::Machine;
@@ -27,6 +29,14 @@ fn ask(story: &Story, name: &str) -> Option<Message> {
     socket.send_to(&query.to_vec().unwrap(), dns_of(&story.fleet.machines()[0])).unwrap();
     let length = socket.recv(&mut answer).ok()?;
     Some(Message::from_vec(&answer[..length]).unwrap())
+}
+
+/// A line for each change of the instances of `web`.
+fn watch(story: &Story) -> impl Iterator<Item = String> + use<> {
+    let mut stream = UnixStream::connect(story.fleet.machines()[0].socket()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    stream.write_all(b"GET /v1/instances/web?watch HTTP/1.1\r\nHost: agent\r\n\r\n").unwrap();
+    BufReader::new(stream).lines().map_while(Result::ok).filter(|line| line.starts_with('{'))
 }
 
 async fn groups(story: &Story) -> Vec<GroupStatus> {
@@ -67,11 +77,17 @@ async fn replicas_are_placed_drained_updated_scaled_and_replaced() {
     story.exits(0, DEPLOY);
     let drained = until_served(&story, 2, "one").await.pop_last().unwrap();
     let code_for = async |name| until("an answer", async || ask(&story, name)).await.metadata.response_code;
-    assert_eq!(code_for("shop.swell.internal.").await, ResponseCode::NXDomain);
+    for name in ["shop.swell.internal.", "web.stagin.ring.swell.internal.", "_htp._tcp.web.swell.internal."] {
+        assert_eq!(code_for(name).await, ResponseCode::NXDomain, "{name}");
+    }
+    assert_eq!(code_for("_http._tcp.web.production.ring.swell.internal.").await, ResponseCode::NoError);
     assert_eq!(code_for("example.org.").await, ResponseCode::Refused);
 
     let node = story.fleet.machines()[drained].node();
+    let mut watched = watch(&story).map(|line| line.contains(&node.to_string()));
+    assert_eq!(watched.next(), Some(true));
     story.exits(0, &format!("fleet drain {node}"));
+    assert!(watched.any(|is_listed| !is_listed));
     assert!(!until_served(&story, 2, "one").await.contains(&drained));
     assert!(story.get(drained, "/").is_err());
     story.write(&[("web/text", "two")]);
@@ -82,8 +98,8 @@ async fn replicas_are_placed_drained_updated_scaled_and_replaced() {
 
     let lost = until_served(&story, 3, "two").await.pop_last().unwrap();
     story.fleet.machine(lost).kill();
-    until("its replacement", async || (!until_served(&story, 3, "two").await.contains(&lost)).then_some(()))
-        .await;
+    story.exits(0, &format!("fleet drain {}", story.fleet.machines()[lost].node()));
+    assert!(!until_served(&story, 3, "two").await.contains(&lost));
     story.start_again(lost).await;
     until("the end of what has outlived its agent", async || story.get(lost, "/").err()).await;
     story.exits(0, "history verify");

@@ -4,6 +4,7 @@ mod absent_machines;
 mod approvals_and_pins;
 mod fixture;
 mod joining;
+mod moving_state;
 mod recovery;
 mod relays;
 mod remembered_agent;

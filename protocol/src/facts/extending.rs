@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::extension::{
     BEHIND, BUILDS, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LEAST_AGENT,
-    LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC,
-    UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
+    LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RINGS, ROLLS_BACK, RULES, SCHEDULE,
+    TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
@@ -43,6 +43,7 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (OWN_LABELS, manifest.labelled.as_ref().map(own_labels)),
         (BUILDS, manifest.builds.as_ref().map(codec::encode)),
         (PLACEMENT, manifest.placement.as_deref().map(codec::encode)),
+        (REMOVES, manifest.removes.then(Vec::new)),
     ]
 }
 
@@ -64,6 +65,7 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         ENOUGH => plan.enough = Some(codec::decode(value)?),
         WHOLE_WAVES if value.is_empty() => plan.whole_waves = true,
         MIGRATES if value.is_empty() => manifest.migrates = true,
+        REMOVES if value.is_empty() => manifest.removes = true,
         BUILDS => manifest.builds = Some(codec::decode(value)?),
         PLACEMENT => manifest.placement = Some(Arc::new(codec::decode(value)?)),
         OWN_LABELS => {

@@ -30,6 +30,7 @@
 //! | 21 | manifest | [`OWN_LABELS`]: those of its audience, and who had them | 0.3.0 |
 //! | 22 | manifest | [`BUILDS`]: its files for each platform | 0.3.0 |
 //! | 23 | manifest | [`PLACEMENT`]: its replicas, and the machines that had them | 0.3.0 |
+//! | 24 | manifest | [`REMOVES`]: it takes its component off the machines | 0.3.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
@@ -65,6 +66,7 @@ pub const MIGRATES: u16 = 20;
 pub const OWN_LABELS: u16 = 21;
 pub const BUILDS: u16 = 22;
 pub const PLACEMENT: u16 = 23;
+pub const REMOVES: u16 = 24;
 pub const BEHIND: u16 = 40;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]

@@ -7,7 +7,7 @@ use super::event::{Event, ServiceStep, Stage};
 use super::install::Install;
 use super::outbox::Outbox;
 use super::placing::Active;
-use super::record::Installed;
+use super::record::{Installed, SlotRecord};
 use super::rollout::Rollout;
 use crate::bounds::{REBOOT_DRAIN_MAX, REVERT_RETRY, SWITCH_TIMEOUT};
 use crate::facts::health::Health;
@@ -61,10 +61,13 @@ impl Node {
         self.replica(name)?.seat()
     }
 
+    fn is_removal(&self, slot: &SlotRecord) -> bool {
+        self.rollouts.get(slot.rollout).is_some_and(|rollout| rollout.manifest.removes)
+    }
+
     fn is_installed(&self, name: &ComponentName) -> bool {
-        self.components
-            .get(name)
-            .is_some_and(|one| one.installed.active.is_some() || one.installed.trial.is_some())
+        let slots = self.components.get(name).map(|one| [&one.installed.trial, &one.installed.active]);
+        slots.into_iter().flatten().flatten().any(|slot| !self.is_removal(slot))
     }
 
     /// Whether the release has replicas, and none is here.
@@ -283,11 +286,14 @@ impl Node {
 
     fn situation(&self, name: &ComponentName, replica: &Replica, group: &Group) -> Situation {
         let component = self.components.get(name);
-        let health = component.and_then(|one| one.report.as_ref()).map(|report| report.health);
+        let is_removed = component.and_then(|one| one.running()).is_some_and(|slot| self.is_removal(slot));
+        let health =
+            component.and_then(|one| one.report.as_ref()).filter(|_| !is_removed).map(|report| report.health);
         let lacking = self.lacking_of(name);
         let has_failed = lacking.is_some_and(|one| one.install.has_failed() && !self.is_installed(name));
         let state = match health {
             Some(Health::Healthy) => ReplicaState::Ready,
+            _ if is_removed && self.has_outgrown(group) => ReplicaState::Stopping,
             _ if has_failed || health == Some(Health::Unhealthy) => ReplicaState::Failing,
             _ if component.is_some_and(|one| one.restart_at.is_some()) => ReplicaState::Failing,
             _ if self.is_installed(name) => ReplicaState::Starting,

@@ -119,8 +119,8 @@ impl Offer {
     pub fn check(&self, component: &ComponentName, replicas: &Replicas) -> Result<(), Obstacle> {
         let runs = |other: &ComponentName| self.runs.contains(other);
         first([
-            (runs(component), Obstacle::HasOne),
             (self.is_drained, Obstacle::Drained),
+            (runs(component), Obstacle::HasOne),
             (self.refuses.contains(component), Obstacle::Refuses),
             (!replicas.beside.iter().all(runs), Obstacle::Beside),
             (replicas.apart.iter().any(runs) || self.avoids.contains(component), Obstacle::Apart),

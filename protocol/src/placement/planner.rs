@@ -78,6 +78,12 @@ impl Pass<'_> {
         self.book.groups.get(&group).into_iter().flat_map(|seats| seats.entries.keys())
     }
 
+    /// Without those that wait to leave.
+    fn staying(&self, group: GroupId) -> impl Iterator<Item = &NodeId> {
+        let entries = self.book.groups.get(&group).into_iter().flat_map(|seats| &seats.entries);
+        entries.filter(|(_, entry)| !entry.report.is_leaving).map(|(node, _)| node)
+    }
+
     fn gap(&self, group: &Group, search: &Search) -> Gap {
         let (wanted, none) = (self.wanted(group), Default::default());
         let seats = self.book.groups.get(&group.id).unwrap_or(&none);
@@ -100,7 +106,8 @@ impl Pass<'_> {
         }
         let census = &self.context.census;
         let (mut all, mut obstacles) = (Vec::new(), BTreeMap::<Obstacle, u32>::new());
-        let holders: BTreeSet<&NodeId> = self.holders(group.id).collect();
+        // One that is leaving is asked, so that it says why.
+        let holders: BTreeSet<&NodeId> = self.staying(group.id).collect();
         for member in census.members.iter().filter(|member| group.is_for(census, member)) {
             match check_labels(group.replicas(), census, member) {
                 Ok(()) if holders.contains(&member.node) => {
@@ -214,9 +221,7 @@ impl Planner {
                 continue;
             };
             let gap = pass.gap(group, search);
-            let entries = pass.book.groups.get(&group.id).into_iter().flat_map(|seats| &seats.entries);
-            let staying = entries.filter(|(_, entry)| !entry.report.is_leaving).map(|(node, _)| node);
-            let holders: Vec<NodeId> = staying.chain(search.invited.keys()).copied().collect();
+            let holders: Vec<NodeId> = pass.staying(group.id).chain(search.invited.keys()).copied().collect();
             let asked: Vec<NodeId> =
                 asked.iter().filter(|node| !search.invited.contains_key(node)).copied().collect();
             let (component, replicas) = (group.component(), group.replicas());

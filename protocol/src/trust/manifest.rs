@@ -160,6 +160,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub migrates: bool,
+    /// It runs nothing, so a machine that has it counts as one without the component.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removes: bool,
     /// Exactly if its audience has own labels.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]

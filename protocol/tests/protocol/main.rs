@@ -24,6 +24,7 @@ mod pins;
 mod platforms;
 mod pool;
 mod recordings;
+mod replicas;
 mod rings;
 mod rules;
 mod scenarios;

@@ -88,6 +88,10 @@ pub enum Call {
     },
     /// Answered with what the node has free for replicas, once it knows.
     Offer,
+    /// Answered with whether the node has state or snapshots of it.
+    HasState {
+        component: ComponentName,
+    },
     /// Answered with the node's own view of where replicas are.
     Placement,
     /// Answered with a [`crate::discovery::Served`] now, at each change, and regularly in between.

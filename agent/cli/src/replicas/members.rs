@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use groundswell_api::calls::Call;
 use groundswell_explain::replicas::describe_obstacles;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
@@ -73,7 +74,7 @@ pub(crate) fn choose(
         return Err(CliError::new(Code::Refused, WHAT, why, "update the agents first"));
     }
     let status = informed_status(daemon, WHAT, context)?;
-    let survey = Survey::new(wanted, &rules, census, &status);
+    let mut survey = Survey::new(wanted, &rules, census, &status);
     let mut offers = offers_of(daemon, &survey.machines_to_ask());
     let mut members = survey.keeping(&mut offers);
     let missing = survey.count().saturating_sub(members.len());
@@ -84,7 +85,18 @@ pub(crate) fn choose(
         _ if missing == 0 && is_covered && !rules.is_exclusive && !rules.has_state => 1,
         _ => missing,
     };
+    if rules.has_state && survey.own.is_some() && more > 0 {
+        let others: Vec<NodeId> = offers.keys().filter(|node| !members.contains(node)).copied().collect();
+        let answers = daemon.call_each(&others, &Call::HasState { component: wanted.component.clone() });
+        survey
+            .with_old_state
+            .extend(answers.into_iter().filter_map(|(node, has)| matches!(has, Ok(true)).then_some(node)));
+    }
     let (added, obstacles) = survey.best(more, &members, &mut offers);
+    warnings.extend(added.iter().filter(|node| survey.with_old_state.contains(node)).map(|node| {
+        let machine = context.wording(&status).machines(&[*node]);
+        format!("{machine} has the state of an earlier replica, and the new one starts on that; no other machine fits")
+    }));
     let why = describe_obstacles(&obstacles, &rules);
     if members.is_empty() && added.is_empty() {
         let todo =
@@ -124,6 +136,8 @@ struct Survey<'a> {
     /// In the order in which they are asked.
     eligible: Vec<NodeId>,
     ineligible: BTreeMap<Obstacle, u32>,
+    /// They come last for a new replica, which would take itself for the one that left it there.
+    with_old_state: BTreeSet<NodeId>,
 }
 
 impl<'a> Survey<'a> {
@@ -151,7 +165,18 @@ impl<'a> Survey<'a> {
         };
         let holders = groups().flat_map(of_group).filter(|(node, _)| all.contains(node)).collect();
         let own = groups().find(|group| group.id == id && group.is_done);
-        Self { wanted, rules, census, status, id, own, holders, eligible, ineligible }
+        Self {
+            wanted,
+            rules,
+            census,
+            status,
+            id,
+            own,
+            holders,
+            eligible,
+            ineligible,
+            with_old_state: BTreeSet::new(),
+        }
     }
 
     fn count(&self) -> usize {
@@ -209,13 +234,12 @@ impl<'a> Survey<'a> {
         members: &[NodeId],
         offers: &mut BTreeMap<NodeId, Offer>,
     ) -> (Vec<NodeId>, Obstacles) {
-        let (component, doubted) = (self.wanted.component, BTreeSet::new());
         let choice = Choice {
             group: self.id,
-            component,
+            component: self.wanted.component,
             replicas: self.rules,
             census: self.census,
-            doubted: &doubted,
+            doubted: &self.with_old_state,
         };
         let is_asked = |node: &&NodeId| offers.contains_key(node) || self.eligible.len() <= JURY_MAX;
         let others = self.eligible.iter().filter(|node| !members.contains(node));

@@ -124,10 +124,8 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
         awaited,
     )?;
     let state = context.wording(&status).date(found.copy.head.unix_ms / 1000);
-    let text = format!(
-        "{} runs on {to}, with its state of {state}; the old state stays on {from}, where a new replica would find it\n",
-        name(group)
-    );
+    let text =
+        format!("{} runs on {to}, with its state of {state}; the old state stays on {from}\n", name(group));
     Ok(CommandOutput::new(text, &directive))
 }
 
@@ -149,7 +147,8 @@ fn source(
     if let Some(rollout) =
         status.rollouts.iter().find(|one| one.component == group.component && one.ending.is_none())
     {
-        return refused(format!("{} is being rolled out", rollout.version), "wait for that, or abort it");
+        let todo = format!("wait for that, or end it with `swell rollout abort {}`", group.component);
+        return refused(format!("{} is being rolled out", rollout.version), &todo);
     }
     // A machine that was retired has no name any more.
     let is_gone = |node: &&NodeId| status.members.iter().all(|member| member.enrolment.node != **node);

@@ -74,7 +74,7 @@ impl Directory {
         self.state.subscribe()
     }
 
-    /// `None` if the fleet has no such component. `ring` asks for one ring's instances instead of the usual.
+    /// `None` if the fleet has no such component or ring. `ring` asks for one ring's instances instead of the usual.
     pub(crate) async fn look_up(
         &self,
         fleet: &impl Fleet,
@@ -89,6 +89,9 @@ impl Directory {
 
         let (documents, routes, me) = (fleet.documents()?, fleet.routes(), fleet.own_node());
         let (census, state) = (documents.census()?, self.state.borrow());
+        if ring.is_some_and(|ring| !census.rings.iter().any(|own| own.eq_ignore_ascii_case(ring))) {
+            return None;
+        }
         let rings = ring.map_or_else(
             || state.lookups.get(component).map(|one| one.rings.clone()),
             |ring| Some(vec![ring.to_owned()]),

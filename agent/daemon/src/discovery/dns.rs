@@ -150,6 +150,9 @@ impl<F: Fleet> Server<F> {
         match meaning {
             Meaning::Component { component, ring, port } => {
                 let found = self.directory.look_up(&self.fleet, &component, ring.as_deref()).await?;
+                if port.as_ref().is_some_and(|port| found.lack_port(port)) {
+                    return None;
+                }
                 // Clients ask for A and AAAA in pairs, which a plain count would keep in step.
                 let turn = self.turn.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9) >> 13;
                 Some(names::records((name, kind), found.instances, port.as_deref(), turn))

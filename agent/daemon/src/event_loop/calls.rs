@@ -153,6 +153,7 @@ impl AgentBackend {
             Call::Routes => answer(self.link.routes(), &[]),
             Call::State => answer(membership.view().copies, &[]),
             Call::Offer => answer(self.ask(Request::Offer).await.flatten(), &[]),
+            Call::HasState { component } => answer(self.has_state(component).await?, &[]),
             Call::Placement => answer(self.ask(Request::Placement).await.ok_or_else(shutting_down)?, &[]),
             Call::Served { .. } => Err(io::Error::other("BUG: a watch has a task of its own")),
             Call::Platform => answer(platform::find().await, &[]),

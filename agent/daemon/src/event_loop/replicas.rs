@@ -1,5 +1,6 @@
 //! Tells the core what this machine has for replicas, keeps the leases of exclusive ones, and finds out where all are.
 
+use std::io;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,12 +14,13 @@ use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Resources;
 use groundswell_running::gpu;
-use groundswell_running::service::lease;
 use groundswell_running::service::watcher::Deadline;
+use groundswell_running::service::{Folders, lease};
+use groundswell_storage::snapshots::Snapshots;
 use tokio::time::{sleep, timeout};
 
 use super::Agent;
-use super::backend::AgentBackend;
+use super::backend::{AgentBackend, Request, shutting_down};
 
 /// Before the next grantor is asked too.
 const GRANTOR_PATIENCE: Duration = Duration::from_millis(200);
@@ -70,6 +72,17 @@ impl Agent {
 }
 
 impl AgentBackend {
+    /// Snapshots stand for state in folders that only a definition names.
+    pub(super) async fn has_state(&self, component: ComponentName) -> io::Result<bool> {
+        let config = self.ask(Request::Config).await.ok_or_else(shutting_down)?;
+        let look = move || {
+            let (data, name) = (&config.data, component.as_str());
+            std::fs::read_dir(Folders::of(data, name).state).is_ok_and(|mut all| all.next().is_some())
+                || Snapshots::new(data, name).list().is_ok_and(|all| !all.is_empty())
+        };
+        Ok(tokio::task::spawn_blocking(look).await?)
+    }
+
     /// Asks grantors unless this machine is one that knows. The first with the whole picture counts.
     pub(super) async fn complete_placement(&self, own: &mut PlacementStatus) {
         let merit = |one: &PlacementStatus| {

@@ -108,6 +108,7 @@ mod tests {
             definition: None,
             rolls_back: false,
             migrates: false,
+            removes: false,
             labelled: None,
             placement: None,
             builds: None,

@@ -165,6 +165,7 @@ impl Fixtures {
             definition: None,
             rolls_back: false,
             migrates: false,
+            removes: false,
             labelled: None,
             placement: None,
             builds: None,

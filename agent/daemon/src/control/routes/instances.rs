@@ -48,18 +48,27 @@ async fn look_up(
             "use ring=, port= or watch",
         )
     })?;
-    let unknown = || {
-        let why = format!("the fleet has no release of {component}");
-        ApiError::new(
-            StatusCode::NOT_FOUND,
+    let not_found = |what, why: String, todo| ApiError::new(StatusCode::NOT_FOUND, what, why, todo);
+    let unknown = || match &options.ring {
+        Some(ring) => not_found(
+            "no such component or ring",
+            format!("the fleet has no release of {component}, or no machine in the ring {ring}"),
+            "see `swell status` and `swell fleet show`",
+        ),
+        None => not_found(
             "no such component",
-            why,
+            format!("the fleet has no release of {component}"),
             "see those that it has with `swell status`",
-        )
+        ),
     };
     let name = ComponentName::new(&component.to_ascii_lowercase()).map_err(|_| unknown())?;
     let mut changes = shared.backend.instances(name, options.ring.clone());
-    Ok((options, changes.next().await.ok_or_else(unknown)?, changes))
+    let first = changes.next().await.ok_or_else(unknown)?;
+    if let Some(port) = options.port.as_ref().filter(|port| first.lack_port(port)) {
+        let why = format!("no instance of {component} has a port {port}");
+        return Err(not_found("no such port", why, "use a name from `ports` in its definition"));
+    }
+    Ok((options, first, changes))
 }
 
 async fn instances(

@@ -1,0 +1,260 @@
+//! Replicas beside drains, other components, reboots and the time of day. The simulator has their safety properties.
+
+use std::sync::Arc;
+
+use groundswell_protocol::facts::{Fact, RolloutId, Statement};
+use groundswell_protocol::node::event::{Event, Stage};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::{Input, InputVerdict};
+use groundswell_protocol::placement::fit::{Capacity, Obstacle};
+use groundswell_protocol::placement::message::Usage;
+use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::time::Span;
+use groundswell_protocol::trust::directive::{Demand, Directive};
+use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
+use groundswell_protocol::trust::placement::{Autoscaling, Placement, Replicas};
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_protocol::version::AgentVersion;
+
+use super::fleet::Fleet;
+use super::fleet::fixtures::{plan, web};
+use super::fleet::labelled::{MINUTE, MONDAY, named};
+
+fn fleet(count: usize) -> Fleet {
+    let mut fleet = Fleet::bare(count);
+    fleet.network.exchanges_versions = true;
+    fleet.wall_clocks = (0..count).map(|node| (node, MONDAY)).collect();
+    fleet.machines.iter_mut().for_each(|machine| machine.components.extend(["db", "kernel"].map(named)));
+    fleet.start_all();
+    (0..count).for_each(|node| drop(fleet.input(node, Input::Capacity(Capacity::default()))));
+    fleet.advance(Span::seconds(25));
+    fleet
+}
+
+fn exactly(count: u16) -> Replicas {
+    Replicas { min: count, max: count, ..Replicas::default() }
+}
+
+impl Fleet {
+    /// `kept` have a replica already, and `added` get one.
+    fn with_replicas(
+        &self,
+        manifest: Manifest,
+        replicas: Replicas,
+        kept: &[usize],
+        added: &[usize],
+    ) -> Manifest {
+        let Statement::Census(census) = &self.fixtures.census.statement else { unreachable!() };
+        let index = |node: &usize| census.index_of(&self.machines[*node].id).unwrap();
+        let placement = Placement {
+            replicas,
+            members: kept.iter().chain(added).map(index).collect(),
+            added: added.iter().map(index).collect(),
+            eligible: self.machines.len().try_into().unwrap(),
+        };
+        Manifest { placement: Some(Arc::new(placement)), needs_agent: AgentVersion::DEPLOY, ..manifest }
+    }
+
+    #[track_caller]
+    fn await_done(&mut self, rollout: RolloutId) {
+        let is_done =
+            |fleet: &Self| fleet.rollout(0, rollout).is_some_and(|one| one.ending == Some(Ending::Done));
+        assert!(self.run_until(MINUTE.times(5), is_done), "{:?}", self.seen(rollout).hold);
+    }
+
+    #[track_caller]
+    fn place(&mut self, component: &str, sequence: u64, replicas: Replicas, kept: &[usize], added: &[usize]) {
+        let manifest =
+            self.with_replicas(self.manifest_of(component, sequence, plan()), replicas, kept, added);
+        let rollout = self.publish_manifest(manifest);
+        self.await_done(rollout);
+        self.advance(Span::seconds(5));
+    }
+
+    fn remove(&mut self, component: &str, sequence: u64) -> RolloutId {
+        let manifest = self.manifest_of(component, sequence, Plan { trial_s: 10, ..plan() });
+        self.publish_manifest(Manifest { removes: true, needs_agent: AgentVersion::DEPLOY, ..manifest })
+    }
+
+    fn drain(&mut self, node: usize) {
+        let demand = Demand::Drain { node: self.machines[node].id };
+        let wanted =
+            Directive { register: 0, policy: 1, counter: 0, demand, is_lifted: false, reason: String::new() };
+        let directive = wanted.place(&self.status(0).placement.directives).unwrap();
+        let fact = Fact::sign(
+            self.fixtures.fleet,
+            Statement::Directive(directive.into()),
+            &[&self.fixtures.operator],
+        );
+        assert_eq!(self.submit(0, fact.signed), InputVerdict::Accepted);
+    }
+
+    /// The machines that run this version.
+    fn holders(&self, version: &str) -> Vec<usize> {
+        let tree = groundswell_protocol::digest::Digest::of(version.as_bytes());
+        self.running().filter(|node| self.machines[*node].runs.values().any(|own| *own == tree)).collect()
+    }
+
+    fn group(&self, component: &str) -> Option<GroupStatus> {
+        self.status(0).placement.groups.into_iter().find(|group| group.component == named(component))
+    }
+
+    fn replicas_ended(&self) -> usize {
+        self.count_events(
+            |_, event| matches!(event, Event::Service { what, .. } if what.contains("has ended")),
+        )
+    }
+}
+
+#[test]
+fn a_release_that_raises_the_number_keeps_the_replicas_that_it_adds() {
+    for seed in 0..4 {
+        let mut fleet = fleet(5);
+        fleet.seed(seed);
+        fleet.network.jitter_ms = 300;
+        fleet.place("web", 1, exactly(2), &[], &[0, 1]);
+        fleet.place("web", 2, exactly(4), &[0, 1], &[2, 3]);
+        fleet.advance(MINUTE);
+        assert_eq!((fleet.holders("web-2"), fleet.replicas_ended()), (vec![0, 1, 2, 3], 0), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_drain_outlasts_a_replacement_that_fails() {
+    let mut fleet = fleet(3);
+    fleet.place("web", 1, exactly(1), &[], &[0]);
+    [1, 2].into_iter().for_each(|node| fleet.set_unhealthy(node, "web-1", true));
+    fleet.drain(0);
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.holders("web-1").len() == 2));
+    let good = 3 - fleet.holders("web-1")[1];
+    fleet.set_unhealthy(good, "web-1", false);
+    let has_moved = |fleet: &Fleet| {
+        let holders = fleet.holders("web-1");
+        assert!(holders.contains(&0) || holders.contains(&good), "nothing serves");
+        holders == [good]
+    };
+    assert!(fleet.run_until(MINUTE.times(3), has_moved), "{:?}", fleet.group("web"));
+}
+
+#[test]
+fn a_drained_replica_without_another_place_stays_and_counts_as_drained() {
+    let mut fleet = fleet(3);
+    fleet.place("web", 1, exactly(3), &[], &[0, 1, 2]);
+    fleet.drain(1);
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-1"), [0, 1, 2]);
+    assert_eq!(fleet.group("web").unwrap().obstacles, [(Obstacle::HasOne, 2), (Obstacle::Drained, 1)]);
+}
+
+#[test]
+fn a_replica_that_fails_moves_unless_all_do() {
+    let mut fleet = fleet(5);
+    fleet.place("web", 1, exactly(2), &[], &[0, 1]);
+    (0..5).for_each(|node| fleet.set_unhealthy(node, "web-1", true));
+    fleet.advance(MINUTE.times(3));
+    assert_eq!((fleet.holders("web-1"), fleet.replicas_ended()), (vec![0, 1], 0));
+    [0, 2, 3, 4].into_iter().for_each(|node| fleet.set_unhealthy(node, "web-1", false));
+    fleet.advance(MINUTE.times(3));
+    assert!(matches!(fleet.holders("web-1")[..], [0, 2..=4]), "{:?}", fleet.group("web"));
+}
+
+#[test]
+fn running_replicas_follow_new_rules_for_being_beside_and_apart() {
+    let mut fleet = fleet(3);
+    fleet.place("db", 1, exactly(1), &[], &[0]);
+    fleet.place("web", 1, Replicas { apart: vec![named("db")], ..exactly(1) }, &[], &[1]);
+    fleet.drain(0);
+    fleet.advance(MINUTE);
+    assert_eq!((fleet.holders("db-1"), fleet.holders("web-1")), (vec![2], vec![1]));
+    fleet.place("web", 2, Replicas { beside: vec![named("db")], ..exactly(1) }, &[1], &[]);
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-2"), [2]);
+    fleet.place("web", 3, Replicas { apart: vec![named("db")], ..exactly(1) }, &[2], &[]);
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-3"), [1]);
+}
+
+#[test]
+fn a_removed_component_is_not_ready_keeps_nothing_apart_and_can_come_back() {
+    let mut fleet = fleet(4);
+    fleet.place("db", 1, exactly(1), &[], &[0]);
+    fleet.place("web", 1, Replicas { apart: vec![named("db")], ..exactly(1) }, &[], &[1]);
+    let removal = fleet.remove("db", 2);
+    assert!(fleet.run_until(MINUTE.times(3), |fleet| fleet.stage(0, removal) == Some(Stage::Trial)));
+    fleet.advance(Span::seconds(2));
+    assert_eq!(fleet.group("db").unwrap().ready(), 0);
+    fleet.await_done(removal);
+    fleet.advance(MINUTE);
+    assert!(fleet.group("db").is_none() && fleet.group("web").unwrap().is_settled());
+    assert_eq!(fleet.holders("web-1"), [1]);
+
+    fleet.place("db", 3, exactly(1), &[], &[2]);
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("db-3"), [2]);
+    fleet.crash(2);
+    fleet.advance(MINUTE);
+    assert!(matches!(fleet.holders("db-3")[..], [0 | 3]), "{:?}", fleet.group("db"));
+    assert!(fleet.group("db").unwrap().is_settled());
+}
+
+#[test]
+fn a_machine_has_no_replica_when_it_reboots_for_a_kernel() {
+    let mut fleet = fleet(4);
+    fleet.place("web", 1, exactly(2), &[], &[0, 1]);
+    let kernel = fleet.publish_manifest(Manifest {
+        kind: ComponentKind::Kernel,
+        definition: Some(String::new()),
+        needs_agent: AgentVersion::EXTENSIBLE,
+        ..fleet.manifest_of("kernel", 1, Plan { trial_s: 20, ..plan() })
+    });
+    let have_rebooted = |fleet: &Fleet| {
+        let holders = fleet.holders("web-1");
+        assert!(holders.len() >= 2, "only {holders:?} serve");
+        let reboots = |node: &&usize| fleet.stage(**node, kernel) == Some(Stage::Activating);
+        assert_eq!(holders.iter().find(reboots), None);
+        fleet.all_at(kernel, Stage::Confirmed)
+    };
+    assert!(fleet.run_until(MINUTE.times(10), have_rebooted));
+    fleet.advance(MINUTE);
+    assert!(fleet.group("web").unwrap().is_settled());
+}
+
+#[test]
+fn without_most_grantors_replicas_stay_as_they_are() {
+    let mut fleet = fleet(5);
+    fleet.place("web", 1, exactly(2), &[], &[0, 2]);
+    (2..5).for_each(|node| fleet.crash(node));
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-1"), [0]);
+    assert!(!fleet.group("web").unwrap().has_majority);
+    fleet.start(4);
+    fleet.input(4, Input::Capacity(Capacity::default()));
+    fleet.advance(MINUTE);
+    assert!(matches!(fleet.holders("web-1")[..], [0, 1 | 4]), "{:?}", fleet.group("web"));
+}
+
+#[test]
+fn replicas_are_added_ahead_of_yesterdays_peak() {
+    for is_ahead in [true, false] {
+        let mut fleet = fleet(4);
+        let autoscaling = Some(Autoscaling { up_after_s: 10, down_after_s: 20, step: 4, is_ahead });
+        fleet.place("web", 1, Replicas { min: 1, max: 4, autoscaling, ..Replicas::default() }, &[], &[0]);
+        let mut replicas_at = |minute: u64, total: u32| {
+            for second in (0..120).step_by(2) {
+                let holders = fleet.holders("web-1");
+                let usage =
+                    Usage { load: Some(total / u32::try_from(holders.len()).unwrap()), ..Usage::default() };
+                for node in 0..4 {
+                    fleet.input(node, Input::WallClock(MONDAY + minute * 60 + second));
+                    fleet.input(node, Input::Usage { component: web(), usage });
+                }
+                fleet.advance(Span::seconds(2));
+            }
+            fleet.holders("web-1").len()
+        };
+        assert_eq!(replicas_at(9 * 60 + 30, 2_900), 3);
+        assert_eq!(replicas_at(11 * 60, 500), 1);
+        assert_eq!(replicas_at((24 + 8) * 60 + 30, 500), 1);
+        assert_eq!(replicas_at((24 + 8) * 60 + 50, 500), if is_ahead { 3 } else { 1 });
+    }
+}
