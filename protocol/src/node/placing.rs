@@ -65,6 +65,15 @@ impl Node {
         })
     }
 
+    pub(super) fn drained(&self) -> impl Iterator<Item = NodeId> {
+        self.directives().filter(|directive| !directive.is_lifted).filter_map(|directive| {
+            match directive.demand {
+                Demand::Drain { node } => Some(node),
+                Demand::Scale { .. } | Demand::Move { .. } => None,
+            }
+        })
+    }
+
     /// `None` while no release has replicas.
     fn fingerprint(&self) -> Option<u64> {
         self.rollouts.iter().find(|rollout| rollout.manifest.placement.is_some())?;
@@ -153,6 +162,7 @@ impl Node {
             census: Arc::clone(census),
             grantors: known.map_or_else(|| grantors(census), |known| known.context.grantors.clone()),
             groups: self.derive_groups(),
+            drained: self.drained().collect(),
         };
         let own_groups = self.derive_own_groups(&context);
         let (replicas, mut grantor, sent, sends_until, reboot_since) = match before {

@@ -155,8 +155,7 @@ impl Node {
 
     fn is_drained(&self) -> bool {
         let is_for_reboot = self.placing.active.as_ref().is_some_and(|active| active.reboot_since.is_some());
-        let drain = crate::trust::directive::Demand::Drain { node: self.me };
-        is_for_reboot || self.directives().any(|directive| !directive.is_lifted && directive.demand == drain)
+        is_for_reboot || self.drained().any(|node| node == self.me)
     }
 
     fn own_done_release(&self, name: &ComponentName) -> Option<&Rollout> {

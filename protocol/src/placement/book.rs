@@ -177,12 +177,16 @@ impl Book {
     pub(super) fn expire(&mut self, context: &Context, now: Time) -> Option<Time> {
         swappable!(expire_seats());
         let mut next = None::<Time>;
-        for seats in self.groups.values_mut() {
+        for (group, seats) in &mut self.groups {
             let (mut ended, mut gone) = (Vec::new(), Vec::new());
             for (node, entry) in &seats.entries {
                 let is_retired = !entry.report.is_exclusive && context.census.member(node).is_none();
+                // Its seat is not kept for the end of a restart.
+                let is_given_up = entry.is_restarting
+                    && context.is_sent_away(*group, node)
+                    && now >= entry.heard_at + context.lease(entry.report.is_exclusive);
                 match entry.lease.map(|(_, until)| until) {
-                    _ if now >= entry.until || is_retired => gone.push(*node),
+                    _ if now >= entry.until || is_retired || is_given_up => gone.push(*node),
                     Some(until) if now >= until => ended.push(*node),
                     until => next = next.into_iter().chain(until).min(),
                 }

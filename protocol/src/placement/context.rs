@@ -104,11 +104,18 @@ pub(crate) struct Context {
     /// In the order in which they become planner.
     pub(crate) grantors: Vec<NodeId>,
     pub(crate) groups: BTreeMap<GroupId, Group>,
+    pub(crate) drained: BTreeSet<NodeId>,
 }
 
 impl Context {
     pub(crate) fn majority(&self) -> usize {
         self.grantors.len() / 2 + 1
+    }
+
+    /// Whether an operator wants the machine's replica elsewhere.
+    pub(crate) fn is_sent_away(&self, group: GroupId, node: &NodeId) -> bool {
+        let fixed = self.groups.get(&group).and_then(|group| group.fixed.as_ref());
+        fixed.map_or_else(|| self.drained.contains(node), |machines| !machines.contains(node))
     }
 
     pub(crate) fn is_large(&self) -> bool {

@@ -147,6 +147,20 @@ fn a_drained_replica_without_another_place_stays_and_counts_as_drained() {
 }
 
 #[test]
+fn a_machine_that_has_shut_down_keeps_its_seat_until_it_is_drained() {
+    let mut fleet = fleet(4);
+    fleet.place("web", 1, exactly(1), &[], &[3]);
+    fleet.input(3, Input::Leaving);
+    fleet.advance(Span(50));
+    fleet.crash(3);
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-1").len(), 0);
+    fleet.drain(3);
+    fleet.advance(Span::seconds(5));
+    assert_eq!(fleet.holders("web-1").len(), 1);
+}
+
+#[test]
 fn a_replica_that_fails_moves_unless_all_do() {
     let mut fleet = fleet(5);
     fleet.place("web", 1, exactly(2), &[], &[0, 1]);
