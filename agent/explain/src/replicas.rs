@@ -94,16 +94,29 @@ pub fn drained(status: &PlacementStatus) -> impl Iterator<Item = (NodeId, &Direc
     })
 }
 
-/// What keeps the group from having its replicas, a sentence each.
-pub fn problems(status: &PlacementStatus, group: &GroupStatus, wording: &Wording) -> Vec<String> {
+/// What keeps the groups from having their replicas, a sentence each. What holds for several is said once.
+pub fn problems<'a>(
+    status: &PlacementStatus,
+    groups: impl IntoIterator<Item = &'a GroupStatus>,
+    wording: &Wording,
+) -> Vec<String> {
+    let mut all: Vec<String> =
+        groups.into_iter().flat_map(|group| problems_of(status, group, wording)).collect();
+    all.dedup();
+    all
+}
+
+fn problems_of(status: &PlacementStatus, group: &GroupStatus, wording: &Wording) -> Vec<String> {
     let (name, grantors) = (name(group), wording.machines(&status.grantors));
     if status.told_by.is_none() {
-        return vec![format!("nothing is known of the replicas of {name}: none of {grantors} answers")];
+        return vec![format!("nothing is known of the replicas: this agent reaches none of {grantors}")];
     }
     if !group.has_majority {
-        let what =
-            if group.rules.is_exclusive { "its replicas stop" } else { "its replicas stay as they are" };
-        return vec![format!("{name}: {what} until more than half of {grantors} reach each other")];
+        let has_exclusive = status.groups.iter().any(|one| one.rules.is_exclusive);
+        let more = if has_exclusive { ", and no exclusive one runs," } else { "" };
+        return vec![format!(
+            "no replica is placed or moved{more} until more than half of {grantors} reach each other"
+        )];
     }
     let staying = group.replicas.iter().filter(|replica| !replica.is_leaving).count();
     let missing = usize::from(group.wanted).saturating_sub(staying);

@@ -17,11 +17,15 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 
 use super::fleet::Fleet;
-use super::fleet::fixtures::{plan, web};
+use super::fleet::fixtures::{Fixtures, plan, web};
 use super::fleet::labelled::{MINUTE, MONDAY, named};
 
 fn fleet(count: usize) -> Fleet {
-    let mut fleet = Fleet::bare(count);
+    started(Fleet::bare(count))
+}
+
+fn started(mut fleet: Fleet) -> Fleet {
+    let count = fleet.machines.len();
     fleet.network.exchanges_versions = true;
     fleet.wall_clocks = (0..count).map(|node| (node, MONDAY)).collect();
     fleet.machines.iter_mut().for_each(|machine| machine.components.extend(["db", "kernel"].map(named)));
@@ -231,6 +235,22 @@ fn a_machine_has_no_replica_when_it_reboots_for_a_kernel() {
     assert!(fleet.run_until(MINUTE.times(10), have_rebooted));
     fleet.advance(MINUTE);
     assert!(fleet.group("web").unwrap().is_settled());
+}
+
+#[test]
+fn an_older_agent_gets_no_replica_and_goes_on_with_other_releases() {
+    let mut fleet = Fleet::of(Fixtures::with_electors(5, 3));
+    fleet.machines[4].version = AgentVersion::EXTENSIBLE;
+    let mut fleet = started(fleet);
+    let manifest = fleet.with_replicas(fleet.manifest_of("web", 1, plan()), exactly(5), &[], &[0]);
+    let (rollout, fact) = fleet.sign(manifest);
+    assert_eq!(fleet.submit(0, fact), InputVerdict::Accepted);
+    fleet.await_done(rollout);
+    fleet.drain(0);
+    let plain = fleet.publish_manifest(fleet.manifest_of("db", 1, plan()));
+    fleet.await_all(plain, Stage::Confirmed);
+    fleet.advance(MINUTE);
+    assert_eq!(fleet.holders("web-1"), [0, 1, 2, 3]);
 }
 
 #[test]

@@ -93,7 +93,7 @@ pub(crate) fn informed_status(daemon: &Daemon, what: &str, context: &Context) ->
             return Ok(status);
         };
         if began.elapsed() >= PROBLEM_PATIENCE.mul_f64(1.5) {
-            let why = problems(&status.placement, group, &context.wording(&status)).join("; ");
+            let why = problems(&status.placement, [group], &context.wording(&status)).join("; ");
             return Err(CliError::new(
                 Code::Unreachable,
                 what,
@@ -165,14 +165,13 @@ pub(crate) fn wait_for(
             .filter(|one| !is_known || !one.is_complete || awaited(one))
             .collect();
         let (wording, Some(first)) = (context.wording(&status), groups.first()) else { return Ok(status) };
-        let each: Vec<Vec<String>> =
-            groups.iter().map(|group| problems(&status.placement, group, &wording)).collect();
-        if each.iter().any(Vec::is_empty) {
+        if groups.iter().any(|group| problems(&status.placement, [*group], &wording).is_empty()) {
             well_at = Instant::now();
         }
         if well_at.elapsed() >= PROBLEM_PATIENCE || began.elapsed() >= WAIT_MAX {
-            let why = Some(each.concat().join("; ")).filter(|why| !why.is_empty());
-            let why = why.unwrap_or_else(|| format!("{} is not ready after half an hour", name(first)));
+            let why = problems(&status.placement, groups.iter().copied(), &wording).join("; ");
+            let why =
+                if why.is_empty() { format!("{} is not ready after half an hour", name(first)) } else { why };
             return Err(CliError::new(
                 Code::Waiting,
                 what,

@@ -32,7 +32,7 @@ pub(super) fn render(status: &PlacementStatus, wording: &Wording, most: usize, s
     if let hidden @ 1.. = status.groups.len() - shown.len() {
         text += &screen.faint(&format!("and {hidden} more, all ready: --all shows them\n"));
     }
-    for problem in shown.iter().flat_map(|group| problems(status, group, wording)).take(most) {
+    for problem in problems(status, shown.iter().copied(), wording).into_iter().take(most) {
         text += &format!("replica {}\n", screen.warn(&problem));
     }
     for (node, directive) in drained(status).take(most) {

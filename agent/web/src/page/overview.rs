@@ -80,8 +80,7 @@ fn attention(view: &View<'_>) -> Markup {
     );
     warnings.extend(clock_warning(status));
     let placement = &status.placement;
-    warnings
-        .extend(placement.groups.iter().flat_map(|group| replicas::problems(placement, group, view.wording)));
+    warnings.extend(replicas::problems(placement, &placement.groups, view.wording));
     let lacks =
         |one: &BehindStatus| format!("Machine {} {}", view.wording.machine(&one.node), behind::describe(one));
     warnings.extend(behind::by_urgency(status).into_iter().take(CARDS_MAX).map(lacks));

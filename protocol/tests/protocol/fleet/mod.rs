@@ -134,7 +134,7 @@ impl Fleet {
         Self::of(Fixtures::new(count))
     }
 
-    fn of(fixtures: Fixtures) -> Self {
+    pub(crate) fn of(fixtures: Fixtures) -> Self {
         let count = fixtures.nodes.len();
         let reader = Arc::new(CachingReader::default());
         let mut machines: Vec<Machine> = fixtures
