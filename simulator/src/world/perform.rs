@@ -269,7 +269,11 @@ impl World {
         event.hash(&mut fields);
         self.fingerprint.mix(fields.finish());
         self.checkers.on_event(self.now, node, event);
-        if is_activity(event) && !self.is_after_ending(node, event) && !self.is_of_retry(node, event) {
+        if is_activity(event)
+            && !self.is_after_ending(node, event)
+            && !self.is_of_retry(node, event)
+            && !self.is_of_spare(node, event)
+        {
             self.last_activity = self.now;
         }
         match event {
@@ -327,6 +331,13 @@ impl World {
             Event::Switched { component, .. } => retried.any(|release| release.spec.component == *component),
             _ => false,
         }
+    }
+
+    /// Likely successors of a replica fetch its files once the release is done, however long that takes.
+    fn is_of_spare(&self, node: u32, event: &Event) -> bool {
+        let Event::Stage { rollout, to: Stage::Staging | Stage::Staged, .. } = event else { return false };
+        self.endings.get(&(node, *rollout)) == Some(&Ending::Done)
+            && self.releases.iter().any(|one| one.rollout == *rollout && one.spec.replicas.is_some())
     }
 
     pub(super) fn last_activity(&self) -> Moment {
