@@ -58,7 +58,7 @@ impl Share {
         let counted = after.saturating_sub(*small) - self.bytes.saturating_sub(*small);
         for (index, pool) in pools.iter().enumerate() {
             if pool
-                .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(counted))
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(counted))
                 .is_err()
             {
                 give_back(&pools[..index], counted);

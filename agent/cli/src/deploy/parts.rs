@@ -229,14 +229,16 @@ impl<'a> Parts<'a> {
             !present.iter().any(|known| known.rollout == one.rollout && has_only_failed(known))
         };
         let before = before.in_force.iter().find(has_run).map(|one| one.manifest.version.clone());
-        Ok(self.built.push_mut(Part {
+        let index = self.built.len();
+        self.built.push(Part {
             release: built.release.release,
             before,
             changes: None,
             image: None,
             new_bytes: None,
             note: None,
-        }))
+        });
+        Ok(&mut self.built[index])
     }
 
     pub(super) fn add_settings(

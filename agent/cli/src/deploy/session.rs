@@ -118,7 +118,8 @@ impl Session {
     pub(super) fn new_tree(&self) -> PathBuf {
         let mut trees = self.trees.borrow_mut();
         let path = self.path(&format!("{}-tree", trees.len()));
-        trees.push_mut(path).clone()
+        trees.push(path.clone());
+        path
     }
 
     /// Whether the fleet directory is only a copy for this run.

@@ -152,11 +152,11 @@ fn source(
     }
     // A machine that was retired has no name any more.
     let is_gone = |node: &&NodeId| status.members.iter().all(|member| member.enrolment.node != **node);
-    let from = match (&args.from, &machines[..]) {
-        (Some(text), _) => orders::find_member(text, status, context)?,
-        (None, [only]) => Named::of(*only, &context.names().with_names_in(status)),
-        (None, _) if let Some(gone) = machines.iter().find(is_gone) => Named::of(*gone, &context.names()),
-        (None, _) => {
+    let from = match (&args.from, &machines[..], machines.iter().find(is_gone)) {
+        (Some(text), ..) => orders::find_member(text, status, context)?,
+        (None, [only], _) => Named::of(*only, &context.names().with_names_in(status)),
+        (None, _, Some(gone)) => Named::of(*gone, &context.names()),
+        (None, _, None) => {
             return refused(
                 format!("it is on {}", context.wording(status).machines(&machines)),
                 "name one with --from",

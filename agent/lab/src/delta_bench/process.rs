@@ -5,10 +5,11 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use wait4::Wait4;
 
 /// Only delays noticing the exit; it does not affect the measurements.
@@ -39,22 +40,27 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
         .spawn()
         .map_err(|error| format!("{name} cannot be run: {error}"))?;
     let began = Instant::now();
-    let ended = loop {
-        match child.try_wait4().map_err(|error| format!("cannot wait for {name}: {error}"))? {
-            Some(ended) => break ended,
-            None if began.elapsed() > limit => {
-                // It may have ended by itself meanwhile.
-                let _ = child.kill();
-                let _ = child.wait();
-                return Err(format!("{name} took longer than {} s", limit.as_secs()));
-            }
-            None => thread::sleep(POLL_INTERVAL),
+    let cannot_wait = |error: io::Error| format!("cannot wait for {name}: {error}");
+    while !has_ended(&child).map_err(cannot_wait)? {
+        if began.elapsed() > limit {
+            // It may have ended by itself meanwhile.
+            let _ = child.kill();
+            let _ = child.wait();
+            return Err(format!("{name} took longer than {} s", limit.as_secs()));
         }
-    };
+        thread::sleep(POLL_INTERVAL);
+    }
+    let ended = child.wait4().map_err(cannot_wait)?;
     if !ended.status.success() {
         return Err(format!("{name} {}{}", describe_exit(ended.status), last_line(&mut stderr)));
     }
     Ok(Usage { cpu: ended.rusage.utime + ended.rusage.stime, memory_bytes: ended.rusage.maxrss })
+}
+
+/// Leaves it to be waited for.
+fn has_ended(child: &Child) -> io::Result<bool> {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    Ok(waitid(WaitId::Pid(Pid::from_child(child)), options)?.is_some())
 }
 
 fn describe_exit(status: ExitStatus) -> String {

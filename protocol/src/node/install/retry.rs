@@ -95,15 +95,21 @@ impl Node {
             let other = || self.awaited_settings(rollout, now).or_else(trial);
             part.or_else(required).or_else(|| Some(&other()?.manifest.component))
         };
-        let (reason, note) = match install.stage {
-            Stage::Failed | Stage::Reverting | Stage::Reprobing => (BehindReason::Failed, &install.note[..]),
+        let (reason, note) = match (install.stage, &install.last_error) {
+            (Stage::Failed | Stage::Reverting | Stage::Reprobing, _) => {
+                (BehindReason::Failed, &install.note[..])
+            }
             _ if install.is_in_progress() => (BehindReason::UnderWay, ""),
-            _ if let Some(error) = &install.last_error => (BehindReason::Blocked, &error[..]),
+            (_, Some(error)) => (BehindReason::Blocked, &error[..]),
             _ if self.own_pin(rollout, now).is_some() => (BehindReason::Pinned, ""),
             _ if self.is_outside_own_window(rollout, now) => (BehindReason::Window, ""),
-            _ if let Some(other) = awaited() => (BehindReason::Waiting, other.as_str()),
-            _ if install.lease_refused.is_some() => (BehindReason::Waiting, "a place in the plan's budget"),
-            _ => (BehindReason::UnderWay, ""),
+            _ => match awaited() {
+                Some(other) => (BehindReason::Waiting, other.as_str()),
+                None if install.lease_refused.is_some() => {
+                    (BehindReason::Waiting, "a place in the plan's budget")
+                }
+                None => (BehindReason::UnderWay, ""),
+            },
         };
         BeaconBehind { rollout: rollout.id, reason, note: to_note(note) }
     }

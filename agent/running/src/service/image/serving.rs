@@ -88,8 +88,9 @@ impl Started<'_> {
     pub(super) async fn until_ready(&self, setup: &Setup, serving: &Serving) {
         let (began, mut pause, mut said) = (Instant::now(), LOOK_EVERY, (String::new(), false));
         loop {
-            let why = match (serving.proxied.first(), &serving.check) {
-                (Some(port), _) if let Some(why) = self.why_not_listening(*port) => why,
+            let not_listening = serving.proxied.first().and_then(|port| self.why_not_listening(*port));
+            let why = match (not_listening, &serving.check) {
+                (Some(why), _) => why,
                 (_, Some((command, limit))) => match self.check(command, *limit).await {
                     Ok(()) => return,
                     Err(why) => {
