@@ -168,7 +168,13 @@ async fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signe
     };
     until_listed("running").await;
 
-    story.says(0, &format!("component task jobs count --machine {other}"), "1\n2\n3\n7\n");
+    let count = format!("component task jobs count --machine {other}");
+    // The first call may take the link to the agent that was killed.
+    until("a call that arrives", async || {
+        story.run(&format!("{count} --dir FLEET")).status.success().then_some(())
+    })
+    .await;
+    story.says(0, &count, "1\n2\n3\n7\n");
     story.says(1, "component task jobs fail", "exit status: 1");
     story.says(6, "component task jobs cuont", "only count, fail");
     story.says(1, "component task jobs none", "cannot run none");
