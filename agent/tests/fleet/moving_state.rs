@@ -52,7 +52,7 @@ fn state_moves_with_its_replica_and_no_new_one_starts_on_what_stays_behind() {
     fleet.until("a trial", || fleet.read(&state(second, "found")) == "two");
     fleet.destroy(second);
     let moving = format!("component move web --from {second} --to {first} --yes @a");
-    fleet.fails(&moving, 6, "swell rollout abort web");
+    fleet.fails(&moving, 6, "swell rollout abort ");
     fleet.ok("rollout abort web --yes @a");
     fleet.ok(&moving);
     fleet.until("the copy of its state", || fleet.read(&state(first, "found")) == "two");

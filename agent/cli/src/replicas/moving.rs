@@ -147,7 +147,8 @@ fn source(
     if let Some(rollout) =
         status.rollouts.iter().find(|one| one.component == group.component && one.ending.is_none())
     {
-        let todo = format!("wait for that, or end it with `swell rollout abort {}`", group.component);
+        let todo =
+            format!("wait for that, or end it with `swell rollout abort {}`", rollout.rollout.0.short());
         return refused(format!("{} is being rolled out", rollout.version), &todo);
     }
     // A machine that was retired has no name any more.

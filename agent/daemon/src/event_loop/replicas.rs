@@ -72,7 +72,7 @@ impl Agent {
 }
 
 impl AgentBackend {
-    /// Snapshots stand for state in folders that only a definition names.
+    /// Snapshots count too, since the state may be in other folders than the default.
     pub(super) async fn has_state(&self, component: ComponentName) -> io::Result<bool> {
         let config = self.ask(Request::Config).await.ok_or_else(shutting_down)?;
         let look = move || {
