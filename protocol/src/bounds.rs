@@ -335,6 +335,49 @@ pub const USAGE_EVERY: Span = Span::seconds(10);
 /// An older measurement of a replica is not reported.
 pub const USAGE_KEPT: Span = Span::seconds(15);
 
+/// Beacon period while every live rollout only waits.
+pub const BEACON_RESTING: Span = Span::seconds(60);
+/// How long a busy machine may put a switch off, unless the plan says otherwise; and in the critical lane.
+pub const BUSY_DEFAULT: Span = Span::seconds(4 * 3600);
+pub const BUSY_CRITICAL: Span = Span::seconds(600);
+
+/// The least and the most seconds between a device's regular check-ins.
+pub const CHECK_IN_EVERY_RANGE_S: (u32, u32) = (1, 7 * 24 * 3600);
+pub const CHECK_IN_PAUSE_MIN: Span = Span::milliseconds(200);
+/// The pause after a check-in that failed, doubling up to the interval.
+pub const CHECK_IN_RETRY: Span = Span::seconds(4);
+/// In case the driver does not say that one failed. A whole census may have to cross a slow line.
+pub const CHECK_IN_TIMEOUT: Span = Span::seconds(600);
+/// A trial fails if the device cannot check in for this long at its end.
+pub const CHECK_IN_AFTER_TRIAL: Span = Span::seconds(120);
+/// Check-ins in a row that a device makes because the answer was not complete.
+pub const FOLLOW_UPS_MAX: u8 = 8;
+/// How old a hub's word may be that there is room.
+pub const NEWS_FRESH_FOR: Span = Span::seconds(10);
+/// After an announcement that got too few consents, doubling up to the interval.
+pub const REFUSED_PAUSE: Span = Span::seconds(15);
+/// How often a device looks whether its rules are clear, once its bake is over.
+pub const BAKE_RECHECK: Span = Span::seconds(5);
+/// Rollouts in a check-in.
+pub const HELD_MAX: usize = 4 * COMPONENTS_MAX;
+/// Pins and kills that a device lists at every check-in.
+pub const ORDERS_LISTED_MAX: usize = 32;
+pub const HUBS_NAMED_MAX: usize = 7;
+/// A smaller census or inventory costs less than the second check-in that a patch takes.
+pub const PATCHED_FROM_BYTES: usize = 4_096;
+/// Documents that a hub keeps ready for patches.
+pub const TABLES_MAX: usize = 4;
+/// Announcements for which a hub gathers consents.
+pub const GATHERED_MAX: usize = 8_192;
+/// Devices that may keep a link with one hub.
+pub const DEVICE_LINKS_KEPT_MAX: usize = 64;
+/// Changes within this time cause one word to linked devices.
+pub const NEWS_PAUSE: Span = Span::milliseconds(500);
+pub const SHARE_SIGHTINGS_EVERY: Span = Span::seconds(2);
+pub const SIGHTINGS_PER_FRAME_MAX: usize = 256;
+/// One silent device is replaced for so many good ones.
+pub const GOOD_PER_SILENT_DEVICE: u32 = 4;
+
 const _: () = assert!(SUMMARY_ENTRIES_MAX * 24 + 256 <= FRAME_MAX, "a page of a summary fits a frame");
 const _: () = assert!(ROLLOUTS_MAX < ROLLOUTS_KEPT_MAX && ROLLOUTS_KEPT_MAX <= AUDIENCES_MAX);
 const _: () =

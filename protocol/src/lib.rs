@@ -58,6 +58,7 @@
 //! No decision uses floating point. Lost frames need no retry queue, since due work is re-evaluated after every input.
 
 pub mod bounds;
+pub mod device;
 pub mod digest;
 pub mod facts;
 pub mod identity;

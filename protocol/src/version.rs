@@ -29,6 +29,9 @@ impl AgentVersion {
     pub const WAIVERS: Self = Self::new(0, 3, 0);
     /// The first agents that read what `swell deploy` adds to definitions and plans.
     pub const DEPLOY: Self = Self::new(0, 3, 0);
+    /// The first agents that know devices, and beacons that announce a pause.
+    pub const DEVICES: Self = Self::new(0, 3, 0);
+
     /// This build.
     pub const OWN: Self = Self::new(
         number(env!("CARGO_PKG_VERSION_MAJOR")),

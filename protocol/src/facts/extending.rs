@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::extension::{
-    BEHIND, BUILDS, BUNDLE, CHECK, CLOCK, DEFINITION, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LEAST_AGENT,
-    LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RINGS, ROLLS_BACK, RULES, SCHEDULE,
-    TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
+    BEHIND, BUILD, BUILDS, BUNDLE, BUSY, CHECK, CLOCK, DEFINITION, DEVICES, EMERGENCY, ENDED, ENOUGH,
+    Extension, LANE, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS, REMOVES,
+    RESTS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension,
+    min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
@@ -44,6 +45,8 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (BUILDS, manifest.builds.as_ref().map(codec::encode)),
         (PLACEMENT, manifest.placement.as_deref().map(codec::encode)),
         (REMOVES, manifest.removes.then(Vec::new)),
+        (DEVICES, (!manifest.devices.is_empty()).then(|| codec::encode(&manifest.devices))),
+        (BUSY, plan.busy_s.as_ref().map(codec::encode)),
     ]
 }
 
@@ -66,6 +69,8 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         WHOLE_WAVES if value.is_empty() => plan.whole_waves = true,
         MIGRATES if value.is_empty() => manifest.migrates = true,
         REMOVES if value.is_empty() => manifest.removes = true,
+        DEVICES => manifest.devices = codec::decode(value)?,
+        BUSY => plan.busy_s = Some(codec::decode(value)?),
         BUILDS => manifest.builds = Some(codec::decode(value)?),
         PLACEMENT => manifest.placement = Some(Arc::new(codec::decode(value)?)),
         OWN_LABELS => {
@@ -95,7 +100,11 @@ impl Statement {
             }
             Self::Vote(x) => {
                 let readings = (READINGS, x.readings.as_deref().map(codec::encode));
-                (AgentVersion::FIRST, vec![readings, (CHECK, x.check.as_deref().map(codec::encode))])
+                let build = x.readings.as_ref().filter(|all| all.build > 0).map(|all| vec![all.build]);
+                (
+                    AgentVersion::FIRST,
+                    vec![readings, (CHECK, x.check.as_deref().map(codec::encode)), (BUILD, build)],
+                )
             }
             Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
             Self::Inventory(_) | Self::Directive(_) => (AgentVersion::DEPLOY, Vec::new()),
@@ -111,7 +120,9 @@ impl Statement {
             && !x.behind.is_empty()
         {
             all.push(Extension { number: BEHIND, needs: None, value: codec::encode(&x.behind) });
-            all.sort_by_key(|extension| extension.number);
+        }
+        if matches!(self, Self::Beacon(x) if x.rests) {
+            all.push(Extension { number: RESTS, needs: None, value: Vec::new() });
         }
         all
     }
@@ -129,6 +140,9 @@ impl Statement {
                 let all = codec::decode::<Vec<BeaconBehind>>(value).ok();
                 beacon.behind = all.filter(|all| BeaconBehind::are_valid(all)).unwrap_or_default();
             }
+            if let (RESTS, Self::Beacon(beacon)) = (*number, &mut *self) {
+                beacon.rests = true;
+            }
             let Some(needs) = *needs else { continue };
             if *number == LEAST_AGENT && value.is_empty() {
                 self.set_min_agent(needs);
@@ -144,6 +158,9 @@ impl Statement {
         match (number, self) {
             (_, Self::Manifest(manifest)) => return extend_manifest(Arc::make_mut(manifest), number, value),
             (READINGS, Self::Vote(vote)) => vote.readings = Some(Box::new(codec::decode(value)?)),
+            (BUILD, Self::Vote(vote)) => {
+                vote.readings.as_mut().ok_or(Malformed)?.build = codec::decode(value)?;
+            }
             (CHECK, Self::Vote(vote)) => vote.check = Some(Box::new(codec::decode(value)?)),
             (CLOCK, Self::Beacon(beacon)) => beacon.clock = Some(codec::decode(value)?),
             (ENDED, Self::Policy(policy)) => Arc::make_mut(policy).ended = Some(codec::decode(value)?),

@@ -31,7 +31,11 @@
 //! | 22 | manifest | [`BUILDS`]: its files for each platform | 0.3.0 |
 //! | 23 | manifest | [`PLACEMENT`]: its replicas, and the machines that had them | 0.3.0 |
 //! | 24 | manifest | [`REMOVES`]: it takes its component off the machines | 0.3.0 |
+//! | 25 | manifest | [`DEVICES`]: the members that are devices | 0.3.0 |
+//! | 26 | manifest | [`BUSY`]: how long the plan lets a busy machine wait | 0.3.0 |
+//! | 27 | vote | [`BUILD`]: which of the release's builds its numbers are of | 0.3.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
+//! | 41 | beacon | [`RESTS`]: the next one comes late | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `extending.rs`. An
@@ -67,7 +71,11 @@ pub const OWN_LABELS: u16 = 21;
 pub const BUILDS: u16 = 22;
 pub const PLACEMENT: u16 = 23;
 pub const REMOVES: u16 = 24;
+pub const DEVICES: u16 = 25;
+pub const BUSY: u16 = 26;
+pub const BUILD: u16 = 27;
 pub const BEHIND: u16 = 40;
+pub const RESTS: u16 = 41;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

@@ -88,6 +88,22 @@ impl Vote {
     /// A vote to skip ranks below a retracted `Trying`, so this bit of the beat says it. Earlier agents ignore it.
     pub const SKIPS: u32 = 1 << 30;
 
+    /// A device adds this to the beat of `Trying` once the release is up.
+    pub const RUNS: u32 = 1 << 29;
+
+    /// Of a device: whether it is about to switch.
+    pub fn is_announcement(&self) -> bool {
+        self.state == VoteState::Trying && self.beat.is_multiple_of(2) && self.beat & Self::RUNS == 0
+    }
+
+    /// Whether it has failed in doubt, and no later trial has given a verdict.
+    pub fn is_in_doubt(&self) -> bool {
+        match self.state {
+            VoteState::Failed(failure) => failure != Failure::Recovered,
+            state => self.attempt > 1 && state != VoteState::Healthy,
+        }
+    }
+
     pub fn is_baked(&self) -> bool {
         self.state == VoteState::Healthy && self.beat >= Self::baked_beat(self.readings.is_some())
     }
@@ -305,6 +321,10 @@ pub struct Beacon {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<BeaconBehind>,
+    /// The next one may take [`crate::bounds::BEACON_RESTING`]. Never in a beacon for the first agents.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rests: bool,
 }
 
 impl Beacon {

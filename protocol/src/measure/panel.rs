@@ -237,7 +237,7 @@ impl Panel {
     }
 
     /// Ranks of the sample whose numbers are overdue: their votes may not reach this juror.
-    pub fn overdue<'a>(&'a self, roster: &Roster, now: Time) -> impl Iterator<Item = u32> + 'a {
+    pub fn overdue<'a>(&'a self, roster: &'a Roster, now: Time) -> impl Iterator<Item = u32> + 'a {
         let is_overdue = move |rank: &u32| match self.machines.get(rank) {
             Some(Machine { role: Role::Empty | Role::Out, .. }) => false,
             machine => {
@@ -324,7 +324,9 @@ impl Panel {
         let observe = |(rank, machine): (u32, &Machine)| {
             let sum = Some(machine.sums[index]).filter(|sum| sum.readings >= 2 && sum.count >= needed)?;
             let observation = Observation {
-                zone: roster.zone(rank).filter(|_| roster.has_zones_to_compare).unwrap_or(0),
+                zone: machine
+                    .latest
+                    .stratum(roster.zone(rank).filter(|_| roster.has_zones_to_compare).unwrap_or(0)),
                 value: sum.value()?,
                 count: sum.count,
                 offset: sum.past.0.checked_div(sum.past.1),

@@ -7,7 +7,7 @@ use super::budget::Served;
 use super::metric::Value;
 use super::rule::{Action, Rule};
 use super::sample::Missing;
-use crate::bounds::RULES_MAX;
+use crate::bounds::{BUILDS_MAX, LABELS_MAX, RULES_MAX};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Readings {
@@ -17,6 +17,10 @@ pub struct Readings {
     pub rules: Vec<Reading>,
     /// From a waiting machine, if the plan has an objective.
     pub served: Option<Served>,
+    /// The position of the machine's build in the manifest. Machines are compared only with those of the same.
+    #[wincode(skip)]
+    #[serde(skip)]
+    pub build: u8,
 }
 
 /// One rule on one machine.
@@ -61,7 +65,14 @@ pub enum Standing {
 
 impl Readings {
     pub(crate) fn is_valid(&self) -> bool {
-        self.rules.len() <= RULES_MAX && self.served.is_none_or(|served| served.bad <= served.total)
+        self.rules.len() <= RULES_MAX
+            && usize::from(self.build) < BUILDS_MAX
+            && self.served.is_none_or(|served| served.bad <= served.total)
+    }
+
+    /// Numbers the machines that are alike: of one zone, and with one build.
+    pub(crate) fn stratum(&self, zone: u16) -> u16 {
+        u16::try_from(usize::from(self.build) * LABELS_MAX + usize::from(zone)).unwrap_or(u16::MAX)
     }
 
     /// A rule without a reading is not known.

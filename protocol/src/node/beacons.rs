@@ -8,7 +8,7 @@ use super::outbox::Outbox;
 use super::rollout::Rollout;
 use crate::bounds::{
     BEACON_ACTIVE_MAX, BEACON_BEHIND_MAX, BEACON_BYSTANDER, BEACON_IDLE, BEACON_ON_DEMAND_EVERY,
-    FAST_BEACONS_AFTER_VOTE, FREEZE_AFTER,
+    BEACON_RESTING, FAST_BEACONS_AFTER_VOTE, FREEZE_AFTER,
 };
 use crate::facts::health::Health;
 use crate::facts::{Beacon, BeaconActive, BeaconInstalled, Fact, Heads, SignedFact, Statement};
@@ -26,6 +26,8 @@ pub(super) struct Beacons {
     last_compatible_at: Option<Time>,
     /// Beacons still to be sent at the plan's period, whatever the fleet's size.
     fast_remaining: u8,
+    /// The last beacon that went to all has announced a pause.
+    has_said_rest: bool,
 }
 
 impl Beacons {
@@ -76,7 +78,9 @@ impl Node {
             return;
         }
         self.freeze.next_at = now + BEACON_IDLE;
-        let Some((_, census)) = self.trust.newest_census() else { return };
+        let Some((_, census)) = self.trust.newest_census().filter(|_| self.check_ins.is_none()) else {
+            return;
+        };
         let long = self.freeze_after();
         let lately = |node: &NodeId| self.freshness.last(node).is_some_and(|at| now < at + long);
         let elector = |node: &NodeId| *node != self.me && census.is_elector(node);
@@ -109,6 +113,7 @@ impl Node {
         let live = || self.rollouts.live(now);
         match live().filter(|rollout| rollout.takes_part()).map(|rollout| self.period_in(rollout, now)).min()
         {
+            Some(_) if self.beacons.has_said_rest && self.is_resting(now) => BEACON_RESTING,
             Some(period) => period,
             None if live().next().is_some() => BEACON_BYSTANDER,
             None => BEACON_IDLE,
@@ -116,7 +121,7 @@ impl Node {
     }
 
     pub(super) fn beacon_if_due(&mut self, now: Time, out: &mut impl Outbox) {
-        if !self.may_sign() {
+        if !self.may_sign() || self.is_device() {
             self.beacons.next_at = None;
             return;
         }
@@ -137,6 +142,13 @@ impl Node {
                 let fact = self.sign_beacon(now, version, out);
                 self.spread_beacon(now, &fact, out);
             }
+            let has_said_rest = self.is_resting(now);
+            // Twice, in case one is lost.
+            let period = if std::mem::replace(&mut self.beacons.has_said_rest, has_said_rest) {
+                self.my_period(now)
+            } else {
+                period
+            };
             // Jitter keeps nodes that started together from sending together.
             let jitter = self.generator.below(period.0 / 8 + 1);
             self.beacons.next_at = Some(now + period - Span(jitter));
@@ -243,6 +255,7 @@ impl Node {
             addresses: self.addresses.clone(),
             needs_agent: agent,
             clock: self.clocks.own(now).filter(|_| self.rollouts.iter().any(has_schedule)),
+            rests: !agent.is_first() && self.is_resting(now),
             behind: behind.map(|rollout| self.why_lacking(rollout, now)).collect(),
         }
     }

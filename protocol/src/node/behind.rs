@@ -51,10 +51,13 @@ impl Node {
         };
         let mut all: Vec<_> = self.lacking().map(own).collect();
         // In a large fleet no machine hears all others.
-        let Some((_, census)) = self.trust.newest_census().filter(|_| !self.is_large()) else { return all };
+        let Some((_, census)) = self.trust.newest_census().filter(|_| !self.is_large() && !self.is_device())
+        else {
+            return all;
+        };
         let mut done: Vec<&Rollout> = self.rollouts.iter().filter(|rollout| rollout.is_done()).collect();
         done.sort_by_key(|rollout| (&rollout.manifest.component, std::cmp::Reverse(rollout.manifest.order)));
-        for member in census.members.iter().filter(|member| member.node != self.me && !done.is_empty()) {
+        for member in census.always_on().filter(|member| member.node != self.me && !done.is_empty()) {
             let heard = self.heard_of(member.node, now);
             let is_for_it = |rollout: &&&Rollout| rollout.manifest.select.includes(census, member);
             for releases in done.chunk_by(|one, next| one.manifest.component == next.manifest.component) {

@@ -29,6 +29,8 @@ pub(super) struct Clocks {
     others: SmallMap<NodeId, Reading>,
     /// Seconds to add to the own clock; 0 within the tolerance.
     correction: i64,
+    /// On a device, from its hub. It overrules the own clock, which may have no battery.
+    told: Option<Reading>,
 }
 
 fn ahead(one: UnixSeconds, of: UnixSeconds) -> i64 {
@@ -68,6 +70,11 @@ impl Clocks {
 
 impl Node {
     pub(super) fn handle_wall_clock(&mut self, now: Time, seconds: UnixSeconds, out: &mut impl Outbox) {
+        // The clock was set, or the device has slept while the monotonic one stood still.
+        if self.clocks.own(now).is_some_and(|before| !is_tolerable(ahead(seconds, before))) {
+            self.clocks.told = None;
+            self.check_in_anyway(now);
+        }
         self.clocks.own = Some(Reading { seconds, at: now });
         self.compare_clocks(now, out);
     }
@@ -92,9 +99,15 @@ impl Node {
         }
     }
 
+    pub(super) fn adopt_clock(&mut self, now: Time, seconds: UnixSeconds, out: &mut impl Outbox) {
+        self.clocks.told = Some(Reading { seconds, at: now });
+        self.compare_clocks(now, out);
+    }
+
     fn compare_clocks(&mut self, now: Time, out: &mut impl Outbox) {
         let median = self.clocks.median(now, |node| self.members.electors.binary_search(node).is_ok());
-        let correction = median.filter(|seconds| !is_tolerable(*seconds)).unwrap_or(0);
+        let told = self.clocks.told.zip(self.clocks.own(now)).map(|(told, own)| ahead(told.at(now), own));
+        let correction = told.or(median).filter(|seconds| !is_tolerable(*seconds)).unwrap_or(0);
         let before = std::mem::replace(&mut self.clocks.correction, correction);
         if (before == 0) != (correction == 0) {
             self.schedule.mark_changed();

@@ -37,6 +37,7 @@ pub enum Effect<Bytes = Vec<u8>> {
     Migrate { rollout: RolloutId, component: ComponentName, tree: Digest },
     EndReplica(ComponentName),
     RunUntil { component: ComponentName, until: Time },
+    CheckIn(Bytes),
 }
 
 /// The effects of one `handle` call.
@@ -69,6 +70,10 @@ impl Outbox for Effects {
     fn broadcast_to(&mut self, agents: AgentVersion, frame: Vec<u8>) {
         self.list.push(Effect::BroadcastTo { agents, frame });
     }
+    fn check_in(&mut self, frame: Vec<u8>) {
+        self.list.push(Effect::CheckIn(frame));
+    }
+
     fn verdict(&mut self, verdict: InputVerdict) {
         self.verdict = Some(verdict);
     }

@@ -342,6 +342,10 @@ pub enum Event {
     Directed {
         directive: Box<Directive>,
     },
+    /// A release came from a file, here or at a neighbour.
+    Imported {
+        rollout: RolloutId,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, SchemaRead, SchemaWrite, Serialize, Deserialize)]

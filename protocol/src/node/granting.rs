@@ -124,7 +124,7 @@ impl Node {
             .unfinished()
             .flat_map(|rollout| rollout.view.trying().filter_map(|rank| rollout.roster.members.get(rank)))
             .collect();
-        let absent = census.members.iter().filter_map(|member| {
+        let absent = census.always_on().filter_map(|member| {
             let is_silent = member.node != self.me
                 && self.freshness.last(&member.node).is_none_or(|at| now >= at + silence);
             let absent = Absent { node: member.node, zone: member.zone, is_silent };

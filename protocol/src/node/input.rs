@@ -2,6 +2,7 @@
 
 use wincode::{SchemaRead, SchemaWrite};
 
+use crate::device::message::{Line, Sighting};
 use crate::digest::Digest;
 use crate::facts::health::HealthReport;
 use crate::facts::{RolloutId, SignedFact};
@@ -133,4 +134,21 @@ pub enum Input<'a> {
     Usage { component: ComponentName, usage: Usage },
     /// An operator wants the component's replica to move to another machine.
     Vacate(ComponentName),
+    /// This machine is a [device](crate::device). It must come before the first input that starts the node, and again
+    /// when the line changes.
+    Device(Line),
+    /// Nobody answered the last `check_in`. An answer is `Received` like any frame.
+    CheckInFailed,
+    /// The device has woken up or has a network again, or somebody has asked for it.
+    CheckInNow,
+    /// The device is about to sleep.
+    Sleeping,
+    /// The members in a device's local network.
+    Neighbours(Vec<NodeId>),
+    /// What [`Node::sightings`](super::Node::sightings) gave before the last end, aged by the time since.
+    Sightings(Vec<Sighting>),
+    /// This release came from a file, whose facts were submitted. It does not start the node.
+    Imported(RolloutId),
+    /// Who asks that nothing be switched now; `None` if nobody does.
+    Busy(Option<String>),
 }

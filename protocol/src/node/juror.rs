@@ -53,6 +53,7 @@ impl Node {
             return;
         }
         rollout.check_policy(&self.trust, &*self.reader);
+        self.review_devices(self.rollouts.at(position).id, now);
         let rollout = self.rollouts.at(position);
         let around = Surroundings {
             blockers: self.gate_blockers(rollout, now),
@@ -79,7 +80,7 @@ impl Node {
         self.rollouts.insert(rollout);
     }
 
-    fn gate_blockers(&self, tracked: &Rollout, now: Time) -> GateBlockers {
+    pub(super) fn gate_blockers(&self, tracked: &Rollout, now: Time) -> GateBlockers {
         let (id, manifest) = (tracked.id, &tracked.manifest);
         let opened = ballot_of(&self.registers, id, self.me, BallotKind::Open).is_some();
         let newer_census = self.trust.newest_census().is_some_and(|(newest, _)| newest != manifest.census);
@@ -137,7 +138,7 @@ impl Node {
 
     fn stop_if_needed(&mut self, rollout: &Rollout, out: &mut impl Outbox) {
         let hold = rollout.manifest.plan.hold_time();
-        let reason = if rollout.tally.failures_stop() {
+        let reason = if rollout.tally.failures_stop() || rollout.devices.failures_stop() {
             StopReason::Evidence
         } else if rollout.panel.as_ref().is_some_and(|panel| panel.says_stop()) {
             StopReason::Comparison
@@ -265,9 +266,15 @@ impl Rollout {
         let open = self.derived.open;
         let deferrals = around.deferrals.as_ref();
         let deferred_by = self.count_members(me, deferrals, now);
+        let devices = self.add_devices_to_tally();
         let ceiling = self.review_rings(around.bundle.as_ref()).or_else(|| self.deferred_ceiling(deferrals?));
-        let blockers =
-            &GateBlockers { numbers: self.weigh_numbers(now, out), ceiling, deferred_by, ..around.blockers };
+        let blockers = &GateBlockers {
+            numbers: self.weigh_numbers(now, out),
+            ceiling,
+            deferred_by,
+            devices,
+            ..around.blockers
+        };
         self.allowed = allowed(&self.roster, &self.derived, &self.tally, blockers);
         let clock = self.view.clock();
         let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
@@ -301,8 +308,8 @@ impl Rollout {
         // Only retries begin while failures hold the rollout, so there is nothing else to wait for.
         let waits = match self.allowed.hold {
             Hold::Failures if awaits_retry => true,
-            Hold::Failures | Hold::Comparison => false,
-            Hold::BudgetUsedUp | Hold::Window | Hold::Pinned => true,
+            Hold::Failures | Hold::Comparison | Hold::DevicesFailed => false,
+            Hold::BudgetUsedUp | Hold::Window | Hold::Pinned | Hold::Devices | Hold::DevicesMissing => true,
             hold if ceiling.is_some_and(|ceiling| ceiling.hold == hold) => is_planned,
             _ if tally.left > tally.good && !blockers.expired => true,
             _ if tally.blocked > 0 && around.used_in_progress && !blockers.expired => true,
@@ -334,7 +341,10 @@ impl Rollout {
     /// Returns why open members are deferred.
     fn count_members(&mut self, me: NodeId, deferrals: Option<&Deferrals>, now: Time) -> Option<Hold> {
         let (roster, open) = (&*self.roster, self.derived.open);
-        let cause = |rank: u32| deferrals?.of_open(roster.members.get(rank as usize)?);
+        // A device keeps to its windows and pins by itself.
+        let cause = |rank: u32| {
+            deferrals.filter(|_| !roster.is_device(rank))?.of_open(roster.members.get(rank as usize)?)
+        };
         let defers = deferrals.is_some() || self.view.has_deferred();
         let strongest = defers.then(|| self.view.defer(open.min(roster.count()), cause)).flatten();
         let context = ViewContext { roster, plan: &self.manifest.plan, me, open, now };

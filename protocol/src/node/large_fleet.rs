@@ -22,7 +22,7 @@ use crate::identity::NodeId;
 use crate::measure::panel::Panel;
 use crate::measure::reading::Standing;
 use crate::mutations::swappable;
-use crate::rollout::gate::wave_capacity;
+use crate::rollout::gate::{jurors_on_trial_max, wave_capacity};
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
@@ -36,7 +36,7 @@ impl Rollout {
     }
 
     pub(super) fn counts_votes(&self) -> bool {
-        self.is_juror || !self.has_drawn_jury()
+        self.is_juror || !self.has_drawn_jury() && !self.is_on_device
     }
 
     /// Whether an open member may begin its trial. It may have been replaced while it was away or busy, and only
@@ -64,7 +64,16 @@ impl Rollout {
             let retrying = if self.view.has_tried(rank) { 0 } else { self.view.retrying() };
             let is_undecided =
                 retrying > 0 && self.tally.bad + self.tally.doubt + retrying >= self.tally.hold_at;
-            !is_undecided && self.view.has_capacity(rank, open, wave)
+            let jurors = &self.roster.juror_ranks;
+            let leaves_quorum =
+                jurors_on_trial_max(&self.roster).filter(|_| jurors.contains(&rank)).is_none_or(|most| {
+                    self.view.has_capacity(
+                        rank,
+                        jurors.iter().copied(),
+                        self.tally.jurors.0.saturating_add(most),
+                    )
+                });
+            !is_undecided && leaves_quorum && self.view.has_capacity(rank, 0..open, wave)
         }
     }
 
@@ -147,19 +156,22 @@ impl Node {
 
     /// Sends one of this node's facts once it is durable.
     pub(super) fn spread(&mut self, fact: &Arc<Fact>, out: &mut impl Outbox) {
-        if let Statement::Vote(vote) = &fact.statement
+        if self.is_device() {
+            // Its next check-in takes it along.
+        } else if let Statement::Vote(vote) = &fact.statement
             && let Some(rollout) = self.rollouts.get(vote.rollout).filter(|rollout| rollout.has_drawn_jury())
         {
             self.send_to_jury(rollout, &[fact], out);
             // New numbers alone decide nothing at once, and the next ones make up for a loss.
-            if vote.readings.is_none() || vote.beat == 0 && vote.state != VoteState::Staged {
+            let is_urgent = vote.readings.is_none() || vote.beat == 0 && vote.state != VoteState::Staged;
+            if is_urgent && vote.node == self.me {
                 self.beacons.speed_up_after_vote();
             }
         } else if self.reaches_all_directly(fact) {
             // Gossip would deliver each several times.
             let frame =
                 Frame::Facts { facts: vec![fact.signed.clone()], confirm: false, last: false }.encode();
-            out.send_all(self.members.nodes.iter().copied().filter(|node| *node != self.me), frame);
+            out.send_all(self.members.always_on().iter().copied().filter(|node| *node != self.me), frame);
         } else {
             self.publish(fact, out);
         }
@@ -169,8 +181,8 @@ impl Node {
     fn reaches_all_directly(&self, fact: &Fact) -> bool {
         let rollout = fact.key.rollout().and_then(|id| self.rollouts.get(id));
         rollout.is_some_and(|rollout| rollout.is_routine_report(fact) && rollout.manifest.left_out.is_empty())
-            && self.members.nodes.len() <= JURY_MAX
-            && self.members.nodes.iter().all(|node| {
+            && self.members.always_on().len() <= JURY_MAX
+            && self.members.always_on().iter().all(|node| {
                 *node == self.me || self.links.contains(node) && self.versions.shared_with(node) >= fact.needs
             })
     }

@@ -77,7 +77,8 @@ impl Node {
     }
 
     fn needs_lease(&self, rollout: &Rollout) -> bool {
-        !rollout.manifest.plan.unavailable.is_empty() && self.enrolled && !self.is_first_install(rollout)
+        let reaches_grantors = self.enrolled && !self.is_device() && !rollout.needs_no_jury();
+        !rollout.manifest.plan.unavailable.is_empty() && reaches_grantors && !self.is_first_install(rollout)
     }
 
     /// Also true after a restart inside a trial, when only the grantors know of the lease.
@@ -126,7 +127,7 @@ impl Node {
         // A share is of the machines with replicas, if the release has them.
         let placed = self.rollouts.get(id).filter(|rollout| rollout.manifest.placement.is_some());
         let counts = |one: &&Member| placed.is_none_or(|rollout| rollout.roster.rank(&one.node).is_some());
-        let counted = || census.members.iter().filter(counts);
+        let counted = || census.always_on().filter(counts);
         let of_zone = |size: Rung| machines(size, counted().filter(|one| one.zone == zone).count());
         let sizes = (budget.zone.map(of_zone), budget.fleet.map(|size| machines(size, counted().count())));
         let spread = if self.is_large() { self.draw(1 << 20) } else { 0 };

@@ -37,7 +37,12 @@ impl Node {
                 });
             }
         }
-        if self.may_sign() && !jurors.is_empty() {
+        if self.is_device() {
+            self.save_progress(now, out);
+            if !self.rollouts.iter().any(|rollout| self.causes_restart(rollout)) {
+                self.check_in(now, true, out);
+            }
+        } else if self.may_sign() && !jurors.is_empty() {
             self.send_last_beacon(&jurors, now, out);
         }
         self.send_last_heartbeat(now, out);

@@ -75,6 +75,13 @@ impl Node {
             }
             rollout.schedule_review(&fact.statement, now, &mut self.schedule);
         }
+        self.keep_device_vote(now, fact, out);
+        if matches!(
+            fact.key,
+            Key::Policy(..) | Key::Manifest(..) | Key::Command(..) | Key::Pin(_) | Key::Kill(_)
+        ) {
+            self.note_news(now, true);
+        }
         match &fact.statement {
             Statement::Policy(policy) => {
                 let before = self.trust.newest_policy().map_or(0, |p| p.version);
@@ -102,6 +109,7 @@ impl Node {
             }
             Statement::Inventory(inventory) => {
                 self.trust.set_inventory(Arc::clone(inventory));
+                self.update_members();
                 self.rollouts.review_all_at(now);
                 out.report(Event::Inventory { version: inventory.version });
             }
@@ -166,13 +174,14 @@ impl Node {
         if is_newest && beacon.is_last() {
             return self.handle_last_beacon(beacon, now);
         }
+        let heard = self.heard_until(beacon, now);
         // With a drawn jury only the views track non-jurors; see `large_fleet`.
         if is_newest && self.tracks_freshness_of(&beacon.node) {
-            self.freshness.record(beacon.node, beacon.rank(), now);
+            self.freshness.record(beacon.node, beacon.rank(), heard);
         }
         if is_newest {
             for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.counts_votes()) {
-                rollout.record_beacon(&beacon.node, last, now);
+                rollout.record_beacon(&beacon.node, last, heard, now);
             }
         }
         if let Some(seconds) = beacon.clock.filter(|_| is_newest) {
@@ -195,6 +204,7 @@ impl Node {
         self.freshness.retain(|node| census.member(node).is_some());
         self.installed_elsewhere.retain(|node| census.member(node).is_some());
         self.forget_versions();
+        self.forget_retired_devices();
         self.update_leases_for_census(out);
         for rollout in self.rollouts.iter_mut() {
             let roster = Arc::clone(&rollout.roster);
@@ -250,7 +260,8 @@ impl Node {
         let id = RolloutId(fact.id);
         let roster = self.reader.roster(id, manifest, self.trust.census(manifest.census)?);
         let mut rollout =
-            Rollout::new(id, Arc::clone(fact), own_build(manifest, &self.platform), roster, &self.me, now);
+            Rollout::new(id, Arc::clone(fact), own_build(manifest, &self.platform), roster, now);
+        rollout.set_role(&self.me, self.is_device());
         rollout.needs = self.registers.document_needs(fact.id);
         if rollout.has_drawn_jury() {
             // Votes go to a drawn jury directly; syncs do not carry them.
@@ -332,6 +343,7 @@ impl Node {
             if after.stop.is_some() != before.stop.is_some() || after.open != before.open {
                 self.rollouts.review_all_at(now);
                 moved.push(position);
+                self.note_news(now, self.rollouts.at(position).ended());
             }
         }
         moved

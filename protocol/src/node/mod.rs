@@ -16,7 +16,8 @@
 //! | `placing`, `replicas` | seats and their messages; this machine's replicas |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
 //! | `measured` | measurements on this machine, and the state of its rules |
-//! | `beacons`, `installed` | heartbeats, and the component lists in them |
+//! | `beacons`, `installed`, `resting` | heartbeats, the component lists in them, and their pace while all wait |
+//! | `devices` | check-ins, on both sides; consents; releases from a file |
 //! | `behind` | which machines lack a done release, and why |
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
 //! | `versions`, `large_fleet` | mixed agent versions; drawn juries |
@@ -32,6 +33,7 @@ mod behind;
 mod bundles;
 mod clocks;
 mod deferring;
+mod devices;
 mod effects;
 pub mod entropy;
 pub mod event;
@@ -53,6 +55,7 @@ pub mod record;
 mod relays;
 mod replicas;
 mod report;
+mod resting;
 mod restore;
 mod retention;
 mod rings;
@@ -79,6 +82,7 @@ use std::sync::Arc;
 
 use self::beacons::{Beacons, FreezeWatch};
 use self::clocks::Clocks;
+use self::devices::{CheckIns, Hub};
 use self::entropy::Generator;
 use self::install::Component;
 use self::installed::InstalledElsewhere;
@@ -180,6 +184,11 @@ pub struct Node {
     /// Empty until the driver says it.
     platform: String,
     installed_elsewhere: InstalledElsewhere,
+    /// Exactly on a device.
+    check_ins: Option<Box<CheckIns>>,
+    hub: Option<Box<Hub>>,
+    /// Who has asked that nothing be switched now.
+    busy: Option<Box<str>>,
 }
 
 impl Node {
@@ -220,6 +229,15 @@ impl Node {
         if let Input::Platform(platform) = input {
             return self.set_platform(platform);
         }
+        if let Input::Device(line) = input {
+            self.set_line(now, line);
+        }
+        if let Input::Imported(rollout) = input {
+            self.import(rollout, out);
+        }
+        if !self.started && matches!(input, Input::Device(_) | Input::Imported(_)) {
+            return;
+        }
         if let Input::AgentComponent(name) = &input
             && let Some(component) = self.components.get_mut(name)
         {
@@ -243,6 +261,13 @@ impl Node {
         }
         match input {
             Input::Wake | Input::AgentComponent(_) | Input::TakesAll | Input::Platform(_) => {}
+            Input::Device(_) | Input::Imported(_) => {}
+            Input::CheckInFailed => self.handle_check_in_failed(now),
+            Input::CheckInNow => self.check_in_anyway(now),
+            Input::Sleeping => self.check_in(now, true, out),
+            Input::Neighbours(all) => self.set_neighbours(all),
+            Input::Sightings(all) => self.record_sightings(now, &all),
+            Input::Busy(who) => self.busy = who.map(|who| crate::trust::names::to_note(&who).into()),
             Input::Guest(labels) => self.guest = Some(Box::new(labels)),
             Input::WallClock(seconds) => self.handle_wall_clock(now, seconds, out),
             Input::Received { from, via, frame } => self.receive(now, from, via, frame, out),
@@ -327,10 +352,13 @@ impl Node {
         for rollout in self.rollouts.iter_mut() {
             (rollout.timers.since, rollout.timers.term_since) = (now, now);
             rollout.panel.iter_mut().for_each(|panel| panel.start(now));
+            rollout.devices.view.restart(now);
         }
         self.book.entries.values_mut().for_each(|entry| entry.asked_at = now);
         self.freeze.start(now);
-        self.syncs.start(now);
+        if !self.is_device() {
+            self.syncs.start(now);
+        }
         self.admit_members(out);
         self.report_restored_newer(out);
         self.resume_components(now, out);
@@ -370,6 +398,10 @@ impl Node {
         out: &mut impl Outbox,
     ) -> InputVerdict {
         match frame {
+            Frame::Device(message) if self.versions.own() >= AgentVersion::DEVICES => {
+                self.handle_device_message(now, from, message, out);
+            }
+            _ if self.is_device() => {}
             Frame::ForAgents { version, frame } if *version <= self.versions.own() => {
                 match Frame::decode(frame) {
                     Ok(Frame::ForAgents { .. }) | Err(_) => return InputVerdict::Refused(Refusal::BadFrame),

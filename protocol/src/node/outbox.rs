@@ -88,6 +88,10 @@ pub trait Outbox {
     fn broadcast_to(&mut self, _agents: AgentVersion, frame: Vec<u8>) {
         self.broadcast(frame);
     }
+    /// Hands a device's frame to any hub, or to a neighbour if none can be reached. What that sends in return comes in as
+    /// `Received`; otherwise the answer is `CheckInFailed`.
+    fn check_in(&mut self, _frame: Vec<u8>) {}
+
     /// The outcome for this input's frame or fact. Called at most once per input.
     fn verdict(&mut self, verdict: InputVerdict);
     /// Makes a record durable, then answers `Persisted(id)`.

@@ -94,6 +94,12 @@ pub enum Record {
         group: GroupId,
         history: Box<History>,
     },
+    /// How long a release had baked on this device, or had been put off, when its agent ended in order.
+    Progress {
+        rollout: RolloutId,
+        baked_ms: u64,
+        put_off_ms: u64,
+    },
 }
 
 impl Record {
@@ -119,6 +125,7 @@ impl Record {
             Self::Installed { component, .. } => [b"installed/", component.as_str().as_bytes()].concat(),
             Self::Tombstone { rollout, .. } => Self::tombstone_key(*rollout),
             Self::Lease { node, .. } => Self::lease_key(node),
+            Self::Progress { rollout, .. } => Self::progress_key(*rollout),
             Self::Usage { group, .. } => Self::usage_key(*group),
         }
     }
@@ -129,6 +136,10 @@ impl Record {
 
     pub fn tombstone_key(rollout: RolloutId) -> Vec<u8> {
         [b"tombstone/", &rollout.0.0[..]].concat()
+    }
+
+    pub fn progress_key(rollout: RolloutId) -> Vec<u8> {
+        [b"progress/", &rollout.0.0[..]].concat()
     }
 
     pub fn lease_key(node: &NodeId) -> Vec<u8> {

@@ -76,6 +76,7 @@ impl Node {
             clock: self.clock_status(now),
             behind: self.behind(now),
             placement: self.placement(now),
+            check_in: self.check_in_status(now),
         }
     }
 
@@ -173,13 +174,20 @@ impl Node {
         let none = || (String::new(), Vec::new());
         let Some((_, census)) = self.trust.newest_census() else { return none() };
         let Some(me) = census.member(&self.me) else { return none() };
+        if let Some(all) = &self.check_ins {
+            let mut neighbours: Vec<NodeId> = all.neighbours.iter().copied().take(SITE_MEMBERS_MAX).collect();
+            neighbours.sort_unstable();
+            return (self.own_labels().0.to_owned(), neighbours);
+        }
         let Some(zone) = census.zones.get(usize::from(me.zone)).filter(|zone| !zone.is_empty()) else {
             return none();
         };
         let lately = self.freshness.heard().filter(|(_, at)| now.since(*at) <= SITE_SILENCE);
         let there = lately.map(|(node, _)| *node).chain(self.links.iter().copied());
         // Starts from the nodes heard from, to avoid scanning a large census for each fetch.
-        let of_site = |node: &NodeId| census.member(node).is_some_and(|other| other.zone == me.zone);
+        let of_site = |node: &NodeId| {
+            census.member(node).is_some_and(|other| other.zone == me.zone && !census.is_device(other))
+        };
         let mut members: Vec<NodeId> = there.filter(|node| *node != self.me && of_site(node)).collect();
         members.sort_unstable();
         members.dedup();
@@ -203,10 +211,32 @@ impl Node {
         scarce.chain(own).map(|rollout| rollout.manifest.tree).chain(of_others).collect()
     }
 
+    /// The releases that a device may still come for, as they were signed. Empty on a device.
+    pub fn releases_for_devices(&self) -> Vec<(RolloutId, &Manifest)> {
+        let Some((_, census)) = self.trust.newest_census().filter(|_| !self.is_device()) else {
+            return Vec::new();
+        };
+        let is_wanted = |one: &&Rollout| {
+            let mut devices = self.members.devices.iter().filter_map(|node| census.member(node));
+            !one.is_stopped()
+                && one.manifest.placement.is_none()
+                && devices.any(|device| one.manifest.select.includes(census, device))
+        };
+        self.rollouts.iter().filter(is_wanted).map(|one| (one.id, &*one.manifest)).collect()
+    }
+
     fn member_statuses(&self, now: Time) -> Vec<MemberStatus> {
         let Some((_, census)) = self.trust.newest_census() else { return Vec::new() };
         let status = |enrolment: crate::trust::census::Enrolment| {
-            let node = enrolment.node;
+            let (node, linked) = (enrolment.node, self.links.contains(&enrolment.node));
+            if let Some((report, ago, device)) =
+                self.last_report(&node, now).filter(|_| enrolment.is_device())
+            {
+                let (silent_ms, installed, agent) =
+                    (Some(ago.0), report.installed.clone(), Some(report.agent));
+                let (addresses, device) = (Vec::new(), Some(device));
+                return MemberStatus { enrolment, silent_ms, linked, installed, addresses, agent, device };
+            }
             let beacon = match self.newest_beacon(&node, |_| true).map(|fact| &fact.statement) {
                 Some(Statement::Beacon(beacon)) => Some(beacon),
                 _ => None,
@@ -218,7 +248,8 @@ impl Node {
                 } else {
                     self.freshness.last(&node).map(|at| now.since(at).0)
                 },
-                linked: self.links.contains(&node),
+                linked,
+                device: None,
                 installed: beacon.map(|b| self.installed_at(b)).unwrap_or_default(),
                 addresses: beacon.map(|b| b.addresses.clone()).unwrap_or_default(),
                 agent: if node == self.me { Some(self.versions.own()) } else { self.versions.of(&node) },

@@ -26,7 +26,7 @@ use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, Statement};
 use crate::lease::book::Book;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::SmallSet;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::trust::names::ComponentName;
 use crate::trust::policy::FleetId;
 use crate::trust::store::Trust;
@@ -80,10 +80,17 @@ pub(super) fn node(
         members: Arc::default(),
         enrolled: false,
         guest: None,
+        check_ins: None,
+        hub: None,
+        busy: None,
         versions: Versions::default(),
     };
+    let (progress, restored) =
+        restored.into_iter().partition(|record| matches!(record, Record::Progress { .. }));
     let facts = node.restore_records(restored);
     node.restore_facts(&facts);
+    // It belongs to rollouts, which facts make.
+    node.restore_records(progress);
     node.schedule.set_deadlines(node.earliest_timer(), Time(0));
     node
 }
@@ -106,6 +113,11 @@ impl Node {
                     }
                 }
                 Record::Lease { node, round, claim } => self.restore_lease(node, round, claim),
+                Record::Progress { rollout, baked_ms, put_off_ms } => {
+                    if let Some(rollout) = self.rollouts.get_mut(rollout) {
+                        rollout.install.restore_progress(Span(baked_ms), Span(put_off_ms));
+                    }
+                }
                 Record::Usage { group, history } => drop(self.placing.histories.insert(group, *history)),
                 Record::Tombstone { component, order, rollout, ending } => {
                     self.tombstones.add(Tombstone { rollout, component, order, ending, manifest: None });
@@ -157,6 +169,9 @@ impl Node {
             statement => {
                 if let Some(rollout) = fact.key.rollout().and_then(|id| self.rollouts.get_mut(id)) {
                     rollout.record(statement);
+                    if let Statement::Vote(vote) = statement {
+                        rollout.restore_device_vote(vote);
+                    }
                 }
             }
         }

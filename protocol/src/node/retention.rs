@@ -162,6 +162,9 @@ impl Node {
         let is_void = self.ruling(rollout) == Some(Ruling::Void);
         let rollout = self.rollouts.remove(position);
         out.cancel(id);
+        if self.is_device() {
+            out.forget(Record::progress_key(id));
+        }
         let ending = rollout.ending().unwrap_or(Ending::Superseded);
         let component = rollout.manifest.component.clone();
         let keeps_manifest = !is_void && !rollout.manifest.select.is_everybody();

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
+use super::devices::DeviceProgress;
 use super::event::{Event, Hold};
 use super::inquiry::Inquiry;
 use super::install::Install;
@@ -46,6 +47,10 @@ pub(super) struct Rollout {
     pub(super) has_lost_members: bool,
     pub(super) my_rank: Option<u32>,
     pub(super) is_juror: bool,
+    pub(super) is_on_device: bool,
+    /// It came from a file.
+    pub(super) is_imported: bool,
+    pub(super) devices: DeviceProgress,
     pub(super) ballots: BallotBox,
     pub(super) derived: Derived,
     /// `derived` must be recomputed.
@@ -109,7 +114,6 @@ impl Rollout {
         fact: Arc<Fact>,
         manifest: Arc<Manifest>,
         roster: Arc<Roster>,
-        me: &NodeId,
         now: Time,
     ) -> Self {
         let plan = &manifest.plan;
@@ -117,8 +121,11 @@ impl Rollout {
             panel: plan
                 .is_measured()
                 .then(|| Box::new(Panel::new(plan.all_rules(), plan.report_period(), now))),
-            my_rank: roster.rank(me),
-            is_juror: roster.is_juror(me),
+            my_rank: None,
+            is_juror: false,
+            is_on_device: false,
+            is_imported: false,
+            devices: DeviceProgress::default(),
             id,
             fact,
             manifest,
@@ -154,6 +161,12 @@ impl Rollout {
             install: Install::default(),
             settled_at: None,
         }
+    }
+
+    /// A machine whose role has changed since the release was built has no rank in it, and takes it when it is done.
+    pub(super) fn set_role(&mut self, me: &NodeId, is_device: bool) {
+        self.my_rank = self.roster.rank(me).filter(|rank| self.roster.is_device(*rank) == is_device);
+        (self.is_juror, self.is_on_device) = (self.roster.is_juror(me) && !is_device, is_device);
     }
 
     /// Whether this node is a juror or open; always true without a drawn jury.
@@ -202,6 +215,7 @@ impl Rollout {
             Hold::CheckFailed => Some("the check of a ring failed".to_owned()),
             Hold::Check => Some("the check of a ring gave no result".to_owned()),
             Hold::NoGoodMachine => Some("no machine of a ring ran it".to_owned()),
+            Hold::DevicesFailed => Some("it failed on devices".to_owned()),
             Hold::Bundle => Some("a part of its bundle was missing".to_owned()),
             Hold::Rule => Some("machines were beyond the limit of a rule".to_owned()),
             Hold::NotKnown if self.tally.not_known > 0 => Some("a rule had no value".to_owned()),
@@ -258,7 +272,8 @@ impl Rollout {
     pub(super) fn record(&mut self, statement: &Statement) {
         match statement {
             Statement::Vote(vote) if self.counts_votes() => {
-                if let Some(rank) = self.roster.rank(&vote.node) {
+                if let Some(rank) = self.roster.rank(&vote.node).filter(|rank| !self.roster.is_device(*rank))
+                {
                     self.view.record_vote(rank, vote.attempt, vote.effective_state(), vote.is_baked());
                     if let Some(check) = &vote.check {
                         self.rings.results.insert(rank, check.passed);
@@ -303,6 +318,7 @@ impl Rollout {
                 mark!(PromoteDuringHold if self.timers.hold == Hold::Failures
                     && _command.kind() == crate::trust::command::CommandKind::Promote);
                 self.stale = true;
+                self.devices.note_change(now);
                 if self.counts_votes() {
                     self.review_at = now;
                 }
@@ -312,11 +328,12 @@ impl Rollout {
     }
 
     /// Notes a beacon from a node whose previous one arrived at `last`. Schedules a review if it had been silent.
-    pub(super) fn record_beacon(&mut self, node: &NodeId, last: Option<Time>, now: Time) {
-        let was_silent = self.roster.rank(node).is_some_and(|rank| self.view.record_beacon(rank, now));
+    /// It counts as heard at `heard`.
+    pub(super) fn record_beacon(&mut self, node: &NodeId, last: Option<Time>, heard: Time, now: Time) {
+        let was_silent = self.roster.rank(node).is_some_and(|rank| self.view.record_beacon(rank, heard));
         let seat = self.roster.seat(node);
         if let Some(seat) = seat {
-            self.view.jurors().record(seat, now);
+            self.view.jurors().record(seat, heard);
         }
         let silent_after = self.roster.juror_period(&self.manifest.plan).times(FRESH_PERIODS);
         let has_returned = self.settled_at.is_none() && last.is_none_or(|at| now >= at + silent_after);
@@ -365,6 +382,7 @@ impl Rollout {
             self.timers.leader_timeout = LEADER_TIMEOUT;
             self.timers.awaiting_leader_since = None;
             self.timers.stalled_for = Span(0);
+            self.devices.note_change(now);
             let count = self.roster.count();
             if after.open.min(count) != before.open.min(count) {
                 out.report(Event::Opened {

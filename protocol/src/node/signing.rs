@@ -153,7 +153,8 @@ impl Node {
 
     fn syncs_needed_to_recover(&self) -> u32 {
         swappable!(syncs_needed_to_recover());
-        self.electors().confirmers()
+        // A device casts no ballots, and must go on without a network.
+        if self.is_device() { 0 } else { self.electors().confirmers() }
     }
 
     /// It comes from this boot, an earlier one, or a clone.
@@ -185,7 +186,7 @@ impl Node {
             .signer
             .synced_versions
             .as_ref()
-            .filter(|_| !rollout.needs.is_first() || self.signer.is_early)
+            .filter(|_| (!rollout.needs.is_first() || self.signer.is_early) && !self.is_device())
         else {
             return true;
         };
@@ -282,6 +283,7 @@ impl Node {
                 }
                 AfterWrite::Switch(rollout) => self.with_installer(rollout, now, out, Installer::activate),
                 AfterWrite::Grant(node) => self.grant_when_durable(now, node, out),
+                AfterWrite::Consent(to) => self.consent_when_durable(to.0, to.1, out),
                 AfterWrite::Publish(fact) => {
                     self.merge(now, &fact, out);
                     self.spread(&fact, out);
@@ -293,14 +295,16 @@ impl Node {
     /// Gossips a fact, if it fits a gossiped frame; larger ones travel by sync.
     pub(crate) fn publish(&mut self, fact: &Fact, out: &mut impl Outbox) {
         let frame = Frame::Gossip(fact.signed.clone()).encode();
-        if frame.len() > crate::bounds::FRAME_MAX {
+        if frame.len() > crate::bounds::FRAME_MAX || self.is_device() {
             return;
         }
         match self.registers.needs(fact) {
             needs if needs.is_first() => out.broadcast(frame),
             // Gossip also reaches agents of 0.2, which do not know its tag, and would blame the sender.
             needs if matches!(fact.statement, Statement::Inventory(_) | Statement::Directive(_)) => {
-                let able = self.links.iter().copied().filter(|peer| self.versions.shared_with(peer) >= needs);
+                let is_able =
+                    |peer: &NodeId| self.versions.shared_with(peer) >= needs && !self.members.is_device(peer);
+                let able = self.links.iter().copied().filter(is_able);
                 out.send_all(
                     able,
                     Frame::Facts { facts: vec![fact.signed.clone()], confirm: false, last: false }.encode(),

@@ -49,19 +49,22 @@ impl SigningSource {
         reader: &dyn Reader,
         out: &mut impl Outbox,
     ) -> Fact {
-        let node = self.node();
-        Fact::sign_as(fleet, statement, node, |message| {
-            let signature = match self {
-                Self::Key(key) => reader.sign(key, message),
-                Self::Recorded { signatures, .. } => {
-                    let next_signature = signatures.pop_front();
-                    next_signature
-                        .filter(|next_signature| node.verify(message, next_signature))
-                        .unwrap_or(INVALID_SIGNATURE)
-                }
-            };
-            out.signed(signature);
-            signature
-        })
+        Fact::sign_as(fleet, statement, self.node(), |message| self.sign_message(message, reader, out))
+    }
+
+    pub(super) fn sign_message(
+        &mut self,
+        message: &[u8],
+        reader: &dyn Reader,
+        out: &mut impl Outbox,
+    ) -> Signature {
+        let signature = match self {
+            Self::Key(key) => reader.sign(key, message),
+            Self::Recorded { node, signatures } => {
+                signatures.pop_front().filter(|next| node.verify(message, next)).unwrap_or(INVALID_SIGNATURE)
+            }
+        };
+        out.signed(signature);
+        signature
     }
 }

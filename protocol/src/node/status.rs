@@ -1,9 +1,11 @@
 //! A node's status as plain data, for screens and tools.
 
+pub mod devices;
 pub mod gates;
 
 use serde::{Deserialize, Serialize};
 
+use self::devices::{CheckInStatus, DeviceStatus};
 use self::gates::{ClockStatus, Gates, PinStatus};
 use super::event::{Hold, Stage};
 use super::record::{Ending, Installed};
@@ -72,6 +74,9 @@ pub struct Status {
     pub behind: Vec<BehindStatus>,
     #[serde(default, skip_serializing_if = "PlacementStatus::is_empty")]
     pub placement: PlacementStatus,
+    /// Exactly on a device.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check_in: Option<CheckInStatus>,
 }
 
 /// A machine that lacks the newest done release that is for it.
@@ -138,6 +143,9 @@ pub struct MemberStatus {
     /// The version of its agent; `None` if this node was not linked with it since it started.
     #[serde(default)]
     pub agent: Option<AgentVersion>,
+    /// Of a device that is known to have checked in. `silent_ms` is since then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device: Option<DeviceStatus>,
 }
 
 /// A component on this node.

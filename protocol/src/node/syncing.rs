@@ -123,7 +123,8 @@ impl Node {
         mark!(SyncGivenUp if sessions.iter().any(|(_, session)| now >= session.began + SYNC_TIMEOUT));
         sessions.retain(|(_, session)| now < session.began + SYNC_TIMEOUT);
         let is_full = sessions.len() >= SYNCS_MAX;
-        if peer == self.me || is_full || sessions.iter().any(|(with, _)| *with == peer) {
+        let is_with_device = self.check_ins.is_some() || self.members.is_device(&peer);
+        if peer == self.me || is_with_device || is_full || sessions.iter().any(|(with, _)| *with == peer) {
             return;
         }
         if sessions.is_empty() {
@@ -175,6 +176,10 @@ impl Node {
     }
 
     pub(super) fn sync_if_due(&mut self, now: Time, out: &mut impl Outbox) {
+        if self.is_device() {
+            self.syncs.next_at = None;
+            return;
+        }
         let every = self.sync_every(now);
         if every == SYNC_EVERY_ACTIVE {
             // This node may just have been opened.
@@ -195,7 +200,9 @@ impl Node {
             return SYNC_EVERY_RECOVERING;
         }
         let live = || self.rollouts.live(now);
-        if live().any(Rollout::takes_part) {
+        if self.is_resting(now) {
+            SYNC_EVERY_IDLE
+        } else if live().any(Rollout::takes_part) {
             SYNC_EVERY_ACTIVE
         } else if live().next().is_some() {
             SYNC_EVERY_BYSTANDER
@@ -232,13 +239,13 @@ impl Node {
                 return able.get(self.draw(able.len())).copied();
             }
         }
-        let index = self.draw(census.members.len());
-        let chosen = census.members.get(index)?.node;
+        let index = self.draw(self.members.always_on().len());
+        let all = self.members.always_on();
         // A node that draws itself takes the next member.
-        if chosen != self.me {
-            return Some(chosen);
-        }
-        census.members.get((index + 1) % census.members.len()).map(|member| member.node)
+        all.get(index)
+            .filter(|node| **node != self.me)
+            .or(all.get((index + 1).checked_rem(all.len())?))
+            .copied()
     }
 
     /// A uniform random number below `count`.
@@ -306,7 +313,7 @@ impl Node {
             }
             Frame::Placement(message) => self.handle_placement_message(now, from, message.clone(), out),
             // Valid ones are handled earlier.
-            Frame::Gossip(_) | Frame::ForAgents { .. } => {
+            Frame::Gossip(_) | Frame::ForAgents { .. } | Frame::Device(_) => {
                 out.report(Event::Refused { from: Some(from), why: Refusal::BadFrame });
             }
         }
@@ -448,6 +455,7 @@ impl Node {
             self.schedule.mark_changed();
             self.record_recovery_sync(peer, session.version);
             self.syncs.record_completed(now, peer);
+            self.offer_imported(peer, out);
             out.report(Event::Synced { with: peer, learned: session.learned });
         }
     }

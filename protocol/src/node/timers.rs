@@ -11,6 +11,8 @@
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
 //! | placement | `HEARTBEAT_*` and others | Seats are renewed, expire and are filled; an exclusive replica stops. |
+//! | check-in | the line's interval, or sooner | A device checks in. |
+//! | news, sightings | `NEWS_PAUSE`, `SHARE_SIGHTINGS_EVERY` | A hub tells linked devices, and other members. |
 //! | rest | up to `PASS_PAUSE_MAX` | With many rollouts, a pass that was put off runs. |
 //! | **Per rollout** | | |
 //! | review | beacon period, or sooner | Votes are recounted, and a juror checks the next four timers. |
@@ -51,6 +53,7 @@ impl Node {
         at(self.syncs.deadline());
         at(self.relays.deadline());
         at(self.leasing.deadline);
+        at(self.devices_deadline());
         at(self.placing.active.as_ref().and_then(|active| active.deadline));
         for component in self.components.values() {
             at(component.restart_at);
@@ -89,5 +92,7 @@ impl Node {
         self.watch_for_freeze(now, out);
         self.sync_if_due(now, out);
         self.relay_if_due(now, out);
+        self.serve_devices_if_due(now, out);
+        self.check_in_if_due(now, out);
     }
 }

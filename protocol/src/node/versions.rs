@@ -148,6 +148,7 @@ impl Node {
             self.begin_sync(now, peer, out);
         }
         self.send_newer_documents(peer, version, out);
+        self.ask_for_sightings(peer, out);
     }
 
     /// Sends a peer the documents that it is too old for, so that it can report them. The first agents cannot.
@@ -310,7 +311,7 @@ impl Node {
         let needs = self.later_versions().max().unwrap_or_default();
         let is_able =
             |node: &&NodeId| **node != self.me && self.versions.of(node).is_none_or(|runs| runs >= needs);
-        self.members.nodes.iter().filter(is_able).copied().collect()
+        self.members.always_on().iter().filter(is_able).copied().collect()
     }
 
     /// Whether a rollout here needs agents of this version.

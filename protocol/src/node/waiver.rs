@@ -47,13 +47,22 @@ impl Node {
         if waiver.is_none() && !rollout.is_done() {
             return usual;
         }
+        Quorum::of(self.other_jurors_left(rollout, waiver) + 1).confirmers().min(usual)
+    }
+
+    /// The size of the jury that a device asks for consent.
+    pub(super) fn jurors_left(&self, rollout: &Rollout) -> u32 {
+        self.other_jurors_left(rollout, rollout.own_waiver())
+    }
+
+    fn other_jurors_left(&self, rollout: &Rollout, waiver: Option<Waiver>) -> u32 {
         let is_left = |(seat, juror): &(usize, &NodeId)| {
             **juror != self.me
                 && waiver.is_none_or(|waiver| !waiver.names(*seat))
                 && (!rollout.is_done() || self.members.electors.binary_search(juror).is_ok())
         };
         let others = rollout.roster.jury.iter().enumerate().filter(is_left).count();
-        Quorum::of(u32::try_from(others + 1).unwrap_or(u32::MAX)).confirmers().min(usual)
+        u32::try_from(others).unwrap_or(0)
     }
 
     /// A machine asks for a lease once, so that one which has just started hears the others first.

@@ -7,6 +7,7 @@ use super::input::WriteId;
 use super::outbox::Outbox;
 use super::record::Record;
 use crate::bounds::{PENDING_MAX, PERSIST_RETRY};
+use crate::device::consent::Announcement;
 use crate::facts::{Fact, Key, RolloutId};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -24,6 +25,8 @@ pub(super) enum AfterWrite {
     Switch(RolloutId),
     /// The lease of this machine would survive a crash, so it may be told.
     Grant(NodeId),
+    /// A device's place would survive a crash, so this hub may be told.
+    Consent(Box<(NodeId, Announcement)>),
 }
 
 /// The queue of writes that are not yet known to be durable; at most `PENDING_MAX`.

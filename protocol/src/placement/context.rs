@@ -119,7 +119,7 @@ impl Context {
     }
 
     pub(crate) fn is_large(&self) -> bool {
-        self.census.members.len() > JURY_MAX
+        self.census.always_on().nth(JURY_MAX).is_some()
     }
 
     /// Between heartbeats.

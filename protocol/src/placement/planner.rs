@@ -108,7 +108,7 @@ impl Pass<'_> {
         let (mut all, mut obstacles) = (Vec::new(), BTreeMap::<Obstacle, u32>::new());
         // One that is leaving is asked, so that it says why.
         let holders: BTreeSet<&NodeId> = self.staying(group.id).collect();
-        for member in census.members.iter().filter(|member| group.is_for(census, member)) {
+        for member in census.always_on().filter(|member| group.is_for(census, member)) {
             match check_labels(group.replicas(), census, member) {
                 Ok(()) if holders.contains(&member.node) => {
                     *obstacles.entry(Obstacle::HasOne).or_default() += 1;

@@ -75,13 +75,7 @@ impl BallotBox {
                 }
             }
         }
-        for kind in [
-            CommandKind::Promote,
-            CommandKind::Flow,
-            CommandKind::Stop,
-            CommandKind::Approve,
-            CommandKind::Waive,
-        ] {
+        for kind in CommandKind::ALL {
             if let Some(instruction) = instruction(registers, rollout, kind) {
                 all.record_command(instruction);
             }

@@ -67,6 +67,12 @@ pub enum Hold {
     NoGoodMachine,
     /// Another part of its bundle is missing, or must get further first.
     Bundle,
+    /// The devices of the current ring take it, as they come.
+    Devices,
+    /// Too many devices that began have not come back, or have failed in doubt.
+    DevicesMissing,
+    /// Failures of devices have reached the hold band.
+    DevicesFailed,
 }
 
 /// Keeps a rollout from opening more than `open` ranks, and from being done.
@@ -105,10 +111,12 @@ pub struct GateBlockers {
     pub ceiling: Option<Ceiling>,
     /// Why open members are deferred.
     pub deferred_by: Option<Hold>,
+    /// Why devices keep their ring from ending.
+    pub devices: Option<Hold>,
 }
 
 impl GateBlockers {
-    fn hold(&self) -> Option<Hold> {
+    pub(crate) fn hold(&self) -> Option<Hold> {
         [
             (self.bound, Hold::Bound),
             (self.superseded, Hold::Superseded),
@@ -179,18 +187,15 @@ pub fn runs_somewhere(roster: &Roster, tally: &Tally) -> bool {
     tally.good > if others_fail_to_get_it { roster.quorum.faulty } else { 0 }
 }
 
-/// When all electors are jurors, a quorum must stay off trial.
-fn on_trial_max(roster: &Roster) -> u32 {
-    if roster.goes_back_at_once || roster.has_whole_waves {
-        return roster.count();
-    }
-    roster.quorum.jurors.saturating_sub(roster.quorum.quorum).max(1)
+/// How many jurors may be on trial. When all electors are jurors, a quorum must stay off it; `None` if that does not apply.
+pub fn jurors_on_trial_max(roster: &Roster) -> Option<u32> {
+    let applies = roster.everybody_judges && !roster.goes_back_at_once && !roster.has_whole_waves;
+    applies.then(|| roster.quorum.jurors.saturating_sub(roster.quorum.quorum).max(1))
 }
 
 /// The limit on members that have begun, not counting failed or lost ones.
 pub fn wave_capacity(roster: &Roster, tally: &Tally) -> u32 {
-    let size = target(roster, tally, tally.earlier_lost);
-    if roster.everybody_judges { size.min(tally.good.saturating_add(on_trial_max(roster))) } else { size }
+    target(roster, tally, tally.earlier_lost)
 }
 
 pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &GateBlockers) -> Allowed {
@@ -210,6 +215,9 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
         mark!(HeldByFailures);
         return closed(Hold::Failures);
     }
+    if let Some(hold) = blockers.devices.filter(|hold| *hold != Hold::Devices) {
+        return closed(hold);
+    }
     let (count, settled) = (roster.count(), tally.good.saturating_add(tally.lost));
     let is_complete = ring_is_complete(roster, derived, tally);
     let mut open = if derived.open >= count {
@@ -219,12 +227,15 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
         let skipped = if is_complete { tally.lost } else { tally.earlier_lost };
         let mut open =
             target(roster, tally, skipped).saturating_add(tally.lost).min(roster.ring_ranks(ring).end);
-        if roster.everybody_judges {
-            let off_trial = on_trial_max(roster);
-            mark!(StepBounded if open > settled.saturating_add(off_trial));
-            open = open.min(settled.saturating_add(off_trial));
+        let first_waiting = jurors_on_trial_max(roster)
+            .and_then(|most| roster.juror_ranks.get(tally.jurors.1.saturating_add(most) as usize));
+        if let Some(rank) = first_waiting {
+            mark!(StepBounded if open > *rank);
+            open = open.min(*rank);
         }
-        open
+        // Devices go after the ring's other members, and stand in for none of them.
+        let devices = roster.device_ranks(ring);
+        if !devices.is_empty() && settled >= devices.start { devices.end } else { open.min(devices.start) }
     };
     if let Some(ceiling) = blockers.ceiling.filter(|ceiling| open > ceiling.open) {
         if ceiling.open <= derived.open {
@@ -247,6 +258,7 @@ fn reason_to_wait(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &
     let has_rings = roster.ring_ranks(0).end < roster.count();
     match blockers.deferred_by {
         Some(hold) if tally.deferred > 0 && tally.good + tally.lost >= derived.open => hold,
+        _ if blockers.devices.is_some() => Hold::Devices,
         _ if lacks_evidence && tally.pinned > tally.earlier_pinned => Hold::Pinned,
         _ if lacks_evidence && has_rings => Hold::NoGoodMachine,
         _ => Hold::WaitingForHealth,

@@ -41,6 +41,10 @@ pub struct Roster {
     pub(crate) has_zones_without_own_time: bool,
     /// Where the ranks of each of the plan's rings end. Without rings, all members are one.
     ring_ends: Vec<u32>,
+    /// Where each ring's devices begin, which have its last ranks.
+    device_starts: Vec<u32>,
+    /// The ranks of the jurors that are members, rising.
+    pub(crate) juror_ranks: Vec<u32>,
     /// By rank, as indexes into the census' zones.
     zones: Vec<u16>,
     ranks: NodeIndex,
@@ -51,11 +55,14 @@ fn order(rollout: RolloutId, purpose: &[u8], node: NodeId) -> Digest {
     Digest::of_parts("groundswell 2026 order", &[&rollout.0.0, purpose, &node.0])
 }
 
-/// The ladder of each ring, after the rings before it.
-fn targets(plan: &Plan, ring_ends: &[u32]) -> Vec<u32> {
+/// The ladder of each ring, after the rings before it. Its devices open in one step.
+fn targets(plan: &Plan, ring_ends: &[u32], device_starts: &[u32]) -> Vec<u32> {
     let mut targets = Vec::new();
-    for (first, end) in [0].iter().chain(ring_ends).zip(ring_ends).filter(|(first, end)| first < end) {
-        targets.extend(plan.targets(end - first).into_iter().map(|target| first + target));
+    for ((first, end), devices) in [0].iter().chain(ring_ends).zip(ring_ends).zip(device_starts) {
+        if first < devices {
+            targets.extend(plan.targets(devices - first).into_iter().map(|target| first + target));
+        }
+        targets.extend((devices < end).then_some(end));
     }
     if targets.is_empty() { vec![0] } else { targets }
 }
@@ -78,29 +85,41 @@ impl Roster {
         let positions: Vec<usize> =
             census.rings.iter().map(|label| rings::position(&plan.rings, label)).collect();
         let ring = |member: &Member| positions.get(usize::from(member.ring)).copied().unwrap_or(0);
+        let is_device = |member: &Member| {
+            let is_listed = || census.index_of(&member.node).is_some_and(|at| manifest.devices.contains(at));
+            !manifest.devices.is_empty() && !member.elector && is_listed()
+        };
         ranked.sort_by_cached_key(|member| {
             let judges_last = !everybody_judges && seats.find(&jury, &member.node).is_some();
             let added = manifest.placement.as_ref().map(|placement| &placement.added);
             let is_added =
                 added.is_some_and(|all| census.index_of(&member.node).is_some_and(|at| all.contains(at)));
-            (ring(member), !is_added, judges_last, order(seed, b"wave", member.node))
+            (ring(member), is_device(member), !is_added, judges_last, order(seed, b"wave", member.node))
         });
         let members: Vec<NodeId> = ranked.iter().map(|member| member.node).collect();
         let end =
             |index| u32::try_from(ranked.partition_point(|member| ring(member) <= index)).unwrap_or(u32::MAX);
         let ring_ends: Vec<u32> = (0..plan.rings.len().max(1)).map(end).collect();
-        let targets = targets(plan, &ring_ends);
+        let start =
+            |index| ranked.partition_point(|member| (ring(member), is_device(member)) <= (index, false));
+        let device_starts: Vec<u32> =
+            (0..ring_ends.len()).map(|index| u32::try_from(start(index)).unwrap_or(u32::MAX)).collect();
+        let targets = targets(plan, &ring_ends, &device_starts);
+        let ranks = NodeIndex::of(&members);
+        let mut juror_ranks: Vec<u32> = jury.iter().filter_map(|juror| ranks.find(&members, juror)).collect();
+        juror_ranks.sort_unstable();
         let has_own_time = |zone: &u16| {
             let label = census.zones.get(usize::from(*zone));
             plan.schedule.zone_times.iter().any(|(listed, _)| Some(listed) == label)
         };
         let zones: BTreeSet<u16> = ranked.iter().map(|member| member.zone).collect();
+        let compared = || ranked.iter().filter(|member| !is_device(member)).map(|member| member.zone);
         Self {
-            has_zones_to_compare: members.len() >= 3 * zones.len(),
+            has_zones_to_compare: compared().count() >= 3 * compared().collect::<BTreeSet<_>>().len(),
             has_zones_without_own_time: !zones.iter().all(has_own_time),
             quorum: Quorum::of(u32::try_from(jury.len()).unwrap_or(u32::MAX)),
             zones: ranked.iter().map(|member| member.zone).collect(),
-            ranks: NodeIndex::of(&members),
+            ranks,
             members,
             jury,
             seats,
@@ -108,10 +127,12 @@ impl Roster {
             goes_back_at_once: manifest.rolls_back
                 && !manifest.reboots()
                 && plan.bake_s == 0
-                && targets.len() == 1,
+                && targets.len() == 1 + usize::from(0 < device_starts[0] && device_starts[0] < ring_ends[0]),
             has_whole_waves: plan.whole_waves,
             targets,
             ring_ends,
+            device_starts,
+            juror_ranks,
         }
     }
 
@@ -131,6 +152,8 @@ impl Roster {
             has_zones_to_compare: false,
             has_zones_without_own_time: true,
             ring_ends: vec![count],
+            device_starts: vec![count],
+            juror_ranks: Vec::new(),
             zones: Vec::new(),
         }
     }
@@ -154,18 +177,52 @@ impl Roster {
         ring.checked_sub(1).map_or(0, end)..end(ring)
     }
 
+    pub fn has_devices(&self) -> bool {
+        self.device_starts != self.ring_ends
+    }
+
+    pub fn device_ranks(&self, ring: usize) -> Range<u32> {
+        let end = self.ring_ranks(ring).end;
+        self.device_starts.get(ring).copied().unwrap_or(end)..end
+    }
+
+    /// The position of each ring that has devices, and their ranks.
+    pub fn device_blocks(&self) -> impl Iterator<Item = (u32, Range<u32>)> {
+        let all = self.device_starts.iter().zip(&self.ring_ends).map(|(start, end)| *start..*end);
+        (0..).zip(all).filter(|(_, ranks)| !ranks.is_empty())
+    }
+
+    pub fn is_device(&self, rank: u32) -> bool {
+        self.has_devices() && self.device_ranks(self.ring_at(rank)).contains(&rank)
+    }
+
+    /// How many of the ranks below `end` are not those of devices.
+    pub fn always_on_below(&self, end: u32) -> u32 {
+        end - self
+            .device_blocks()
+            .map(|(_, ranks)| ranks.end.min(end).saturating_sub(ranks.start))
+            .sum::<u32>()
+    }
+
     pub(crate) fn zone(&self, rank: u32) -> Option<u16> {
         self.zones.get(usize::try_from(rank).ok()?).copied()
     }
 
     /// The ranks whose votes carry numbers: the first become canaries, and the last stay controls until the last wave.
-    pub fn sample(&self) -> impl Iterator<Item = u32> + use<> {
-        let (count, first) = (self.count(), self.count().min(SAMPLE_FIRST));
-        (0..first).chain(count.saturating_sub(SAMPLE_LAST).max(first)..count)
+    pub fn sample(&self) -> impl Iterator<Item = u32> {
+        let (end, first) = (self.sample_end(), self.sample_end().min(SAMPLE_FIRST));
+        (0..first)
+            .chain(end.saturating_sub(SAMPLE_LAST).max(first)..end)
+            .filter(|rank| !self.is_device(*rank))
     }
 
     pub fn is_in_sample(&self, rank: u32) -> bool {
-        rank < SAMPLE_FIRST || rank >= self.count().saturating_sub(SAMPLE_LAST)
+        (rank < SAMPLE_FIRST || rank >= self.sample_end().saturating_sub(SAMPLE_LAST))
+            && !self.is_device(rank)
+    }
+
+    fn sample_end(&self) -> u32 {
+        self.device_starts.last().copied().unwrap_or(0)
     }
 
     pub fn is_juror(&self, node: &NodeId) -> bool {
@@ -187,7 +244,7 @@ impl Roster {
         if self.everybody_judges {
             return plan.beacon_period();
         }
-        let speakers = u64::from(open.min(self.count()));
+        let speakers = u64::from(self.always_on_below(open.min(self.count())));
         let bearable = Span(speakers * 1000 / JURY_BEACONS_PER_SECOND);
         let baking = Span(Span::seconds(u64::from(plan.bake_s)).0 / BAKE_PERIODS).min(BEACON_QUIET);
         plan.beacon_period().max(bearable).max(baking)

@@ -1,5 +1,6 @@
 //! A juror's classification and tally of the open members. Its clock pauses while too few jurors are fresh.
 
+mod capacity;
 mod counts;
 mod deferred;
 mod missed;
@@ -18,7 +19,7 @@ pub use self::deferred::Deferral;
 use super::freshness::LastHeard;
 use super::outage::{Clocks, LastContact, Outages};
 use super::roster::Roster;
-use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, REPROBE, SILENCE, TRIAL_EXTRA, UNHEARD_MAX};
+use crate::bounds::{FRESH_PERIODS, OVERDUE_MAX, SILENCE, TRIAL_EXTRA, UNHEARD_MAX};
 use crate::facts::{Failure, SkipReason, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -225,7 +226,7 @@ impl View {
         self.note_expired_deadlines(context.now);
         for rank in std::mem::take(&mut self.changed) {
             self.is_changed[rank as usize] = false;
-            if let Some(node) = open.get(rank as usize) {
+            if let Some(node) = open.get(rank as usize).filter(|_| !context.roster.is_device(rank)) {
                 self.count(context, rank, node);
             }
         }
@@ -242,6 +243,7 @@ impl View {
             }
         };
         // A large ring that went well must not hide the failures of a small one.
+        let [counted, first] = [counted, first].map(|end| context.roster.always_on_below(end));
         let limit = |permille, earlier: u32| {
             band(permille, counted).min(earlier + band(permille, counted.saturating_sub(first)))
         };
@@ -253,6 +255,7 @@ impl View {
             deferred,
             pinned,
             fresh_jurors,
+            jurors: self.settled_among(&context.roster.juror_ranks),
             left: self.counts.left,
             lost: self.counts.all_lost(),
             by_rules: self.counts.suspect + self.counts.unmeasured,
@@ -302,66 +305,6 @@ impl View {
             .zip(&self.votes)
             .filter(|(_, vote)| matches!(vote, Some((_, VoteState::Trying))))
             .map(|(rank, _)| rank)
-    }
-
-    /// Whether the member of `rank` may begin without exceeding the wave, as far as this view knows.
-    ///
-    /// Replaced members may return or announce at the same time; the one opened last wins. `allowed` limits the members
-    /// that have begun, not counting failed or lost ones.
-    pub fn has_capacity(&self, rank: u32, open: u32, allowed: u32) -> bool {
-        let mut others = 0;
-        for (other, seen) in (0..open).zip(&self.members).filter(|(other, _)| *other != rank) {
-            let Some(seen) = seen else { continue };
-            let state = self.votes.get(other as usize).copied().flatten().map(|(_, state)| state);
-            others += u32::from(match (state, seen.counted) {
-                // Nobody begins while it is not known whether the release is to blame.
-                (Some(VoteState::Failed(Failure::Unknown)), _)
-                    if self.clock.0 < seen.since.0.saturating_add(REPROBE.times(2).0) =>
-                {
-                    return false;
-                }
-                (_, MemberClass::Lost | MemberClass::Bad | MemberClass::Silent | MemberClass::Doubt) => false,
-                (
-                    _,
-                    MemberClass::Suspect
-                    | MemberClass::Unmeasured
-                    | MemberClass::Deferred
-                    | MemberClass::Pinned
-                    | MemberClass::Left,
-                ) => false,
-                // It is about to begin. Retries go first, since others may be waiting for their outcome.
-                (Some(VoteState::Staged), _) => (self.has_tried(other), other) > (self.has_tried(rank), rank),
-                (state, _) => !matches!(state, None | Some(VoteState::Skip(_))),
-            });
-        }
-        others < allowed
-    }
-
-    /// Members that are retrying after a doubtful failure, which is still undecided.
-    pub fn retrying(&self) -> u32 {
-        let members = self.members.iter().zip(&self.votes).filter_map(|(seen, vote)| seen.zip(*vote));
-        let retries = |(seen, (attempt, state)): (MemberView, (u8, VoteState))| {
-            attempt > 1
-                && matches!(state, VoteState::Staged | VoteState::Trying)
-                && matches!(seen.counted, MemberClass::Open | MemberClass::Waiting)
-        };
-        members.map(retries).map(u32::from).sum()
-    }
-
-    /// Whether the member of `rank` has been through a trial.
-    pub fn has_tried(&self, rank: u32) -> bool {
-        self.votes.get(rank as usize).copied().flatten().is_some_and(|(attempt, state)| {
-            attempt > 1 || matches!(state, VoteState::Healthy | VoteState::Failed(_))
-        })
-    }
-
-    /// Whether another member was opened in the place of this one, which has not begun.
-    pub fn is_replaced(&self, rank: u32) -> bool {
-        let seen = self.members.get(rank as usize).copied().flatten();
-        seen.is_some_and(|seen| {
-            phase(seen.vote).0 == 0
-                && matches!(seen.counted, MemberClass::Lost | MemberClass::Overdue | MemberClass::Blocked)
-        })
     }
 
     /// How many of the silent ranks may be silent because their zone is out, and when the clock alone will change that.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
-use super::inventory::{Description, Inventory};
+use super::inventory::{DEVICE_ROLE, Description, Inventory, ROLE_LABEL};
 use super::names::is_label;
 use crate::bounds::{LABELS_MAX, MEMBERS_MAX};
 use crate::digest::Digest;
@@ -52,6 +52,35 @@ pub struct Members {
     pub nodes: Vec<NodeId>,
     /// Those that may sit on juries.
     pub electors: Vec<NodeId>,
+    pub devices: Vec<NodeId>,
+    /// Those that are no devices; empty if there are none of those.
+    beside_devices: Vec<NodeId>,
+    pub(crate) electors_digest: [u8; 32],
+}
+
+impl Members {
+    pub fn is_device(&self, node: &NodeId) -> bool {
+        self.devices.binary_search(node).is_ok()
+    }
+
+    pub fn always_on(&self) -> &[NodeId] {
+        if self.devices.is_empty() { &self.nodes } else { &self.beside_devices }
+    }
+}
+
+impl Enrolment {
+    pub fn is_device(&self) -> bool {
+        !self.elector && self.description.labels.get(ROLE_LABEL).is_some_and(|role| role == DEVICE_ROLE)
+    }
+
+    /// A device is no elector.
+    pub fn set_device(&mut self, is_device: bool) {
+        self.description.labels.remove(ROLE_LABEL);
+        if is_device {
+            self.description.labels.insert(ROLE_LABEL.to_owned(), DEVICE_ROLE.to_owned());
+            self.elector = false;
+        }
+    }
 }
 
 /// A node with its labels spelled out, as people write and read it.
@@ -146,10 +175,26 @@ impl Census {
     }
 
     pub fn member_ids(&self) -> Members {
+        let ids = |is_device: bool| -> Vec<NodeId> {
+            self.members.iter().filter(|one| self.is_device(one) == is_device).map(|one| one.node).collect()
+        };
+        let (electors, devices): (Vec<NodeId>, _) = (self.electors().collect(), ids(true));
         Members {
             nodes: self.members.iter().map(|member| member.node).collect(),
-            electors: self.electors().collect(),
+            beside_devices: if devices.is_empty() { Vec::new() } else { ids(false) },
+            electors_digest: Digest::of(&crate::wire::codec::encode(&electors)).0,
+            electors,
+            devices,
         }
+    }
+
+    /// As far as the census is joined with an inventory.
+    pub fn is_device(&self, member: &Member) -> bool {
+        !member.elector && self.inventory.as_ref().is_some_and(|all| all.is_device(&member.node))
+    }
+
+    pub fn always_on(&self) -> impl Iterator<Item = &Member> + Clone {
+        self.members.iter().filter(|member| !self.is_device(member))
     }
 
     pub fn is_elector(&self, node: &NodeId) -> bool {

@@ -63,6 +63,10 @@ pub struct Command {
     pub note: String,
 }
 
+impl CommandKind {
+    pub const ALL: [Self; 5] = [Self::Promote, Self::Flow, Self::Stop, Self::Approve, Self::Waive];
+}
+
 impl Instruction {
     pub fn kind(self) -> CommandKind {
         match self {

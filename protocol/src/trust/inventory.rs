@@ -11,6 +11,10 @@ use super::names::is_label;
 use crate::bounds::{CENSUS_MAX, LABELS_MAX, MEMBERS_MAX, OWN_LABELS_MAX};
 use crate::identity::NodeId;
 
+/// The own label, and its value, that make a member which is no elector a [device](crate::device).
+pub const ROLE_LABEL: &str = "swell/role";
+pub const DEVICE_ROLE: &str = "device";
+
 /// What the inventory says of one machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
@@ -132,6 +136,19 @@ impl Inventory {
     pub fn labels(&self, node: &NodeId) -> &[(String, String)] {
         let set = self.index_of(node).and_then(|index| self.sets.get(usize::from(self.machines[index].set)));
         set.map_or(&[], Vec::as_slice)
+    }
+
+    pub fn is_device(&self, node: &NodeId) -> bool {
+        self.labels(node).iter().any(|(key, value)| key == ROLE_LABEL && value == DEVICE_ROLE)
+    }
+
+    /// With the half of each id that it keeps.
+    pub(crate) fn descriptions(&self) -> impl Iterator<Item = ([u8; 16], Description)> {
+        self.machines.iter().map(|one| {
+            let mut node = [0; 32];
+            node[..16].copy_from_slice(&one.node);
+            (one.node, self.describe(&crate::identity::PublicKey(node)))
+        })
     }
 
     pub fn describe(&self, node: &NodeId) -> Description {

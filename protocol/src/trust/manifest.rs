@@ -10,7 +10,7 @@ use super::audience::{Labelled, names_in};
 use super::builds::Builds;
 use super::bundle::Bundle;
 use super::census::{Census, Member};
-use super::left_out::LeftOut;
+use super::left_out::{LeftOut, MemberSet};
 use super::names::{ComponentName, is_label, is_note};
 use super::placement::Placement;
 use super::plan::{BadPlan, Plan};
@@ -164,6 +164,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub removes: bool,
+    /// Those of its members that were [devices](crate::device) when it was built, as indexes in its census.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "MemberSet::is_empty")]
+    pub devices: MemberSet,
     /// Exactly if its audience has own labels.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -214,6 +218,17 @@ impl Manifest {
         census.members.iter().enumerate().filter(is_member).map(|(_, member)| member)
     }
 
+    /// Fills [`Self::devices`]. `census` is the one that it pins, joined with the inventory.
+    #[must_use]
+    pub fn with_devices_of(mut self, census: &Census) -> Self {
+        let devices = self.members(census).filter(|member| census.is_device(member));
+        self.devices = devices.filter_map(|member| census.index_of(&member.node)).collect();
+        if !self.devices.is_empty() {
+            self.needs_agent = self.needs_agent.max(AgentVersion::DEVICES);
+        }
+        self
+    }
+
     /// Checks bounds only, not signatures or the documents that it refers to.
     pub fn check(&self) -> Result<(), BadManifest> {
         if !self.component.is_valid() || !is_label(&self.version) || !is_note(&self.note) {
@@ -230,6 +245,7 @@ impl Manifest {
             || self.uses.len() > MANIFEST_LIST_MAX
             || !self.uses.iter().all(ComponentName::is_valid)
             || !self.left_out.is_valid()
+            || !self.devices.is_valid()
         {
             return Err(BadManifest::List);
         }

@@ -14,8 +14,8 @@ use super::schedule::Schedule;
 use super::traffic::{BLUE_GREEN, BLUE_GREEN_KEEP_OLD_S, TrafficBy, are_valid_shares};
 use super::unavailable::Unavailable;
 use crate::bounds::{
-    BLACKOUTS_MAX, JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, PLAN_SECONDS_MAX, REPORT_EVERY, REQUESTS_ENOUGH,
-    RINGS_MAX, RULES_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX,
+    BLACKOUTS_MAX, BUSY_CRITICAL, BUSY_DEFAULT, JURY_MAX, LADDER_MAX, MEASURE_EVERY_MIN, PLAN_SECONDS_MAX,
+    REPORT_EVERY, REQUESTS_ENOUGH, RINGS_MAX, RULES_MAX, TIME_ZONES_MAX, WINDOWS_MAX, ZONE_TIMES_MAX,
 };
 use crate::measure::rule::usual_rules;
 use crate::measure::{Metric, Objective, Rule};
@@ -100,6 +100,10 @@ pub struct Plan {
     #[wincode(skip)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub whole_waves: bool,
+    /// See [`Plan::busy_time`].
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub busy_s: Option<u32>,
 }
 
 /// When a trial ends before its time.
@@ -153,6 +157,7 @@ impl Default for Plan {
             lane: Lane::Normal,
             enough: None,
             whole_waves: false,
+            busy_s: None,
         }
     }
 }
@@ -162,7 +167,7 @@ pub enum BadPlan {
     #[error("the ladder needs 1 to 32 rungs, none of them zero or above 1000 permille")]
     Ladder,
     #[error(
-        "trial_s, stage_s and hold_s must lie between 1 second and 30 days, bake_s and revert_spread_s below 30 days, beacon_ms between 200 and 60000"
+        "trial_s, stage_s and hold_s must lie between 1 second and 30 days, bake_s, revert_spread_s and busy_s below 30 days, beacon_ms between 200 and 60000"
     )]
     Times,
     /// A rollout must be able to wait for a trial and its bake.
@@ -219,6 +224,7 @@ impl Plan {
         if ![self.trial_s, self.stage_s, self.hold_s].iter().all(|t| some_time.contains(t))
             || self.bake_s > PLAN_SECONDS_MAX
             || self.revert_spread_s > PLAN_SECONDS_MAX
+            || self.busy_s > Some(PLAN_SECONDS_MAX)
             || !(200..=60_000).contains(&self.beacon_ms)
         {
             return Err(BadPlan::Times);
@@ -324,6 +330,12 @@ impl Plan {
     pub fn keep_old_time(&self) -> Span {
         let default = if self.traffic == BLUE_GREEN { BLUE_GREEN_KEEP_OLD_S } else { 0 };
         Span::seconds(u64::from(self.keep_old_s.unwrap_or(default)))
+    }
+
+    /// How long a machine that is busy may put its switch off.
+    pub fn busy_time(&self) -> Span {
+        let default = if self.lane == Lane::Critical { BUSY_CRITICAL } else { BUSY_DEFAULT };
+        self.busy_s.map_or(default, |seconds| Span::seconds(seconds.into()))
     }
 
     /// Cumulative wave sizes: strictly increasing, and ending with `members`.

@@ -103,6 +103,7 @@ pub enum Frame {
         rollout: RolloutId,
     },
     Placement(Message),
+    Device(crate::device::message::Message),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -156,6 +157,7 @@ impl Frame {
             Self::Gossip(_) | Self::Digest { .. } => true,
             Self::LeaseRequest { .. } | Self::LeaseAnswer { .. } | Self::CheckRequest { .. } => true,
             Self::Placement(message) => message.is_bounded(),
+            Self::Device(message) => message.is_bounded(),
             Self::ForAgents { version, .. } => !version.is_first(),
             Self::Summary { first, last, entries, .. } => {
                 first <= last

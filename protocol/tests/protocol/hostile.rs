@@ -200,6 +200,7 @@ fn invalid_facts_are_refused_with_the_right_reason_and_blame() {
     let nobody = fixtures.sign_as_node(1, vote(RolloutId(Digest([5; 32])), id)).signed;
     assert_eq!(refusal(&mut fleet, nobody), Refusal::MissingParent);
     let beacon = Beacon {
+        rests: false,
         node: outsider.public(),
         boot: 1,
         incarnation: 1,

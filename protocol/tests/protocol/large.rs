@@ -161,6 +161,7 @@ fn non_jurors_sync_rarely_until_they_are_open() {
 
 fn beacon(node: NodeId, count: u32) -> Beacon {
     Beacon {
+        rests: false,
         node,
         boot: 1,
         incarnation: 7,

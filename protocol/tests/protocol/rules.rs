@@ -334,7 +334,7 @@ fn extreme_numbers_break_nothing() {
                 let reading =
                     Reading { state: RuleState::Ok, value: pick(1), count: u32::MAX, before: Some(pick(3)) };
                 let state = if node <= period as usize / 6 { VoteState::Healthy } else { VoteState::Staged };
-                let readings = Readings { period, rules: vec![reading], served: None };
+                let readings = Readings { build: 0, period, rules: vec![reading], served: None };
                 let fact = vote(&fleet, rollout, node, state, 2 * period, readings);
                 assert_eq!(fleet.submit(0, fact.signed), InputVerdict::Accepted);
             }
@@ -358,7 +358,7 @@ fn votes_with_numbers_stay_within_a_kibibyte_a_minute() {
             before: has_before.then_some(1),
         };
         let rules = manifest.plan.all_rules().iter().map(|rule| reading(rule.then != Action::Warn)).collect();
-        let readings = Readings { period: 1, rules, served: Some(Served::default()) };
+        let readings = Readings { build: 0, period: 1, rules, served: Some(Served::default()) };
         let fact = vote(&fleet, RolloutId(Digest::of(b"")), 0, VoteState::Healthy, 0, readings);
         let bytes = crate::fleet::gossip(&fact).len() as u64;
         assert!(bytes * 60_000 / manifest.plan.report_period().0 <= 1_024, "{bytes} bytes with {own} rules");

@@ -81,6 +81,7 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
         check: None,
     };
     let beacon = Beacon {
+        rests: false,
         node,
         boot: 4,
         incarnation: 0x0102_0304_0506_0708,
@@ -104,8 +105,12 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     let skip = Vote { state: VoteState::Skip(SkipReason::NoSpace), ..vote.clone() };
     let reading =
         Reading { state: RuleState::NotKnown(Missing::NotExposed), value: -7, count: 8, before: Some(9) };
-    let readings =
-        Readings { period: 5, rules: vec![reading], served: Some(Served { over_s: 60, bad: 1, total: 2 }) };
+    let readings = Readings {
+        build: 0,
+        period: 5,
+        rules: vec![reading],
+        served: Some(Served { over_s: 60, bad: 1, total: 2 }),
+    };
     let with_readings = Vote { readings: Some(Box::new(readings)), ..vote.clone() };
     let propose = Propose { rollout, term: 3, leader: node, open: 4 };
     let of_gates = gates::statements(fixtures, &vote, &beacon);

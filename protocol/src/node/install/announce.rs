@@ -35,6 +35,7 @@ impl<O: Outbox> Installer<'_, O> {
 
     pub(super) fn may_still_switch(&self) -> bool {
         self.node.may_switch(self.rollout(), self.now)
+            && self.node.busy_time_left(self.rollout(), self.now).is_none()
     }
 
     /// Jurors must not wait for a machine on which an earlier part of the bundle cannot run.
@@ -79,6 +80,9 @@ impl<O: Outbox> Installer<'_, O> {
         if self.stand_aside() || self.skip_without_place() {
             return;
         }
+        if self.is_put_off() {
+            return;
+        }
         let reboots = self.rollout().manifest.reboots();
         if self.state().is_waiting(self.now) && !self.state().drains || !self.may_activate() {
             return;
@@ -116,6 +120,12 @@ impl<O: Outbox> Installer<'_, O> {
         if !self.may_activate() || !self.node.has_lease_for(self.rollout(), self.now) {
             mark!(NewsComesTooLate);
             return self.enter(Stage::Staged, None, "may not go on now");
+        }
+        if self.rollout().needs_no_jury() {
+            return self.begin_announcing();
+        }
+        if self.goes_by_hub() {
+            return self.freshen_by_hub();
         }
         self.record_first_beacons();
         let (now, rollout) = (self.now, self.rollout());
@@ -163,7 +173,7 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    fn begin_announcing(&mut self) {
+    pub(super) fn begin_announcing(&mut self) {
         let (now, slot, attempt) = (self.now, self.rollout().slot(), self.state().attempt);
         self.save_slots(|slots| (slots.trial, slots.trial_boots, slots.attempts) = (Some(slot), 0, attempt));
         self.forget_failed_rule();
@@ -183,11 +193,17 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn announce(&mut self) {
         let timed_out = self.state().announced_at.is_some_and(|since| self.now >= since + ANNOUNCE_TIMEOUT);
         if !self.may_still_switch() || self.successor_is_done() || timed_out {
-            return self.abandon_trial();
+            self.abandon_trial();
+            return if timed_out {
+                self.pause_after_refusal();
+            };
         }
         let beat = self.announced_beat().map_or(0, |beat| beat.next_multiple_of(2));
         if !self.ensure_vote_with(VoteState::Trying, beat) {
             return;
+        }
+        if self.goes_by_hub() {
+            return self.await_consents();
         }
         let (me, rollout) = (self.node.me, self.node.rollouts.at(self.position));
         if rollout.is_acknowledged(self.node.excused_jurors(rollout)) {
@@ -274,6 +290,7 @@ impl Rollout {
     fn is_acknowledged(&self, excused: u32) -> bool {
         swappable!(is_acknowledged());
         self.my_rank.is_none()
+            || self.needs_no_jury()
             || self.install.acknowledged.len() + excused as usize >= self.roster.quorum.confirmers() as usize
     }
 
@@ -298,6 +315,10 @@ impl Rollout {
 impl Node {
     /// The conditions for a trial that do not depend on other trials here.
     pub(super) fn is_ready(&self, rollout: &Rollout, now: Time) -> bool {
+        self.is_ready_but_for_busy(rollout, now) && self.busy_time_left(rollout, now).is_none()
+    }
+
+    pub(super) fn is_ready_but_for_busy(&self, rollout: &Rollout, now: Time) -> bool {
         let manifest = &rollout.manifest;
         let Some(component) = self.components.get(&manifest.component) else { return false };
         self.is_open_for_me(rollout)
@@ -315,7 +336,7 @@ impl Node {
 
     /// Checked until the last moment before the switch.
     fn may_switch(&self, rollout: &Rollout, now: Time) -> bool {
-        (self.may_sign() || self.guest_labels().is_some())
+        (self.may_sign() || self.guest_labels().is_some() || rollout.needs_no_jury())
             && !rollout.stop_blocks_switch()
             && !rollout.pause_blocks_switch()
             && !self.is_outside_own_window(rollout, now)

@@ -8,11 +8,13 @@
 //! | `revert` | `Reverting → Reprobing → Failed`, or `Reverted` or `Stuck` |
 //!
 //! `resume` restores the stage after a restart, `readings` applies rules and reports numbers, `check` runs a ring's
-//! check, `migration` waits for a release's migration, `sharing` decides which trials may run at once, `pairing` ties a service to its settings, and `retry` times
+//! check, `migration` waits for a release's migration, `sharing` decides which trials may run at once, `pairing` ties a service to its settings, `busy` puts a switch off, `device` has what differs on one, and `retry` times
 //! further trials.
 
 mod announce;
+mod busy;
 mod check;
+mod device;
 mod migration;
 mod pairing;
 mod readings;
@@ -25,6 +27,7 @@ mod staging;
 mod trial;
 
 use self::check::CheckRun;
+use self::device::OnDevice;
 use self::readings::Reported;
 use super::Node;
 use super::event::{Event, Stage};
@@ -44,7 +47,7 @@ use crate::marks::mark;
 use crate::mutations::swappable;
 use crate::small_map::SmallSet;
 use crate::sorted::SortedMultimap;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::trust::names::{ComponentName, to_note};
 use crate::trust::plan::Plan;
 
@@ -125,8 +128,11 @@ pub(super) struct Install {
     reported: Option<Box<Reported>>,
     check: Option<Box<CheckRun>>,
     is_migrated: bool,
-    /// `deadline` ends its wait for the machine's replicas to leave.
+    /// `deadline` only limits a wait that may end sooner: for the machine's replicas to leave, or while it is busy.
     drains: bool,
+    put_off_since: Option<Time>,
+    put_off_before: Span,
+    device: Option<Box<OnDevice>>,
     /// Set while it waits for a lease: whether the last request was refused, rather than unanswered.
     pub(super) lease_refused: Option<bool>,
 }
@@ -165,6 +171,9 @@ impl Default for Install {
             check: None,
             is_migrated: false,
             drains: false,
+            put_off_since: None,
+            put_off_before: Span(0),
+            device: None,
             lease_refused: None,
         }
     }
@@ -197,6 +206,10 @@ impl Install {
         ) {
             *self = Self { attempt: self.attempt, voted: self.voted, ..Self::default() };
         }
+    }
+
+    pub(super) fn end_staging_pause(&mut self) {
+        self.deadline.take_if(|_| matches!(self.stage, Stage::Known | Stage::Skipped | Stage::Staged));
     }
 
     pub(super) fn cannot_revert(&self) -> bool {
@@ -392,7 +405,10 @@ impl<O: Outbox> Installer<'_, O> {
         // that must not be replaced while it waits for a lease.
         let is_needed =
             rollout.panel.is_some() && rollout.is_in_sample() || rollout.install.lease_refused.is_some();
-        if rollout.my_rank.is_none() || state == VoteState::Staged && rollout.has_drawn_jury() && !is_needed {
+        let is_unheard = rollout.has_drawn_jury() && !is_needed || rollout.is_on_device;
+        let is_cut_off =
+            rollout.needs_no_jury() && !(self.node.may_sign() && self.node.has_recovered_for(rollout));
+        if rollout.my_rank.is_none() || state == VoteState::Staged && is_unheard || is_cut_off {
             return true;
         }
         let Install { voted, numbers, .. } = rollout.install;
@@ -459,13 +475,16 @@ impl Node {
 
     pub(super) fn is_open_for_me(&self, rollout: &Rollout) -> bool {
         match self.participation(rollout) {
+            Participation::None => false,
+            _ if self.is_device() && !rollout.needs_no_jury() && !rollout.install.has_turn() => false,
+            // It is sent no ballots until the end, and goes by the jurors' consents.
+            Participation::Member(_) if self.is_device() => true,
             Participation::Member(rank) => {
                 let is_moved =
                     !rollout.manifest.plan.rings.is_empty() && rollout.is_ring_ahead(self.own_labels().1);
                 rank < rollout.derived.open && !rollout.is_limited_at(rank) && !is_moved
             }
             Participation::Late => rollout.admits_late_joiners(),
-            Participation::None => false,
         }
     }
 

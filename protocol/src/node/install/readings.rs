@@ -1,7 +1,7 @@
 //! Under `judge = 2`: fails a release whose rule fires here, and keeps the numbers in this node's vote current.
 
 use super::Installer;
-use crate::facts::{Vote, VoteState};
+use crate::facts::{Statement, Vote, VoteState};
 use crate::measure::alarm::{blames_release, is_no_worse_than};
 use crate::measure::reading::Standing;
 use crate::measure::words::{amount, breach};
@@ -142,6 +142,12 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
+    fn own_build(&self) -> u8 {
+        let Statement::Manifest(signed) = &self.rollout().fact.statement else { return 0 };
+        let mut platforms = signed.builds.iter().flat_map(crate::trust::builds::Builds::platforms);
+        platforms.position(|one| *one == self.node.platform).and_then(|at| u8::try_from(at).ok()).unwrap_or(0)
+    }
+
     /// The numbers for a vote of this state. `None` under `judge = 1`.
     pub(super) fn readings(&self, state: VoteState) -> Option<Box<Readings>> {
         self.rollout().panel.as_ref()?;
@@ -189,6 +195,7 @@ impl<O: Outbox> Installer<'_, O> {
             Reading { state, value, count, before }
         };
         Some(Box::new(Readings {
+            build: self.own_build(),
             period: reported.period,
             rules: self.rules().iter().enumerate().map(reading).collect(),
             served: measured.served.filter(|served| !is_canary && over_s == Some(served.over_s)),
@@ -201,7 +208,9 @@ impl<O: Outbox> Installer<'_, O> {
         let Some(period) = rollout.panel.as_ref().map(|panel| panel.period()) else { return };
         let is_sampled = rollout.is_in_sample();
         let state = match self.state().stage {
-            _ if rollout.ended() || rollout.my_rank.is_none() => return,
+            _ if rollout.ended() || rollout.my_rank.is_none() || rollout.is_on_device => return,
+            // Days may pass before the start, and each vote is a write.
+            Stage::Staged if rollout.derived.open == 0 && self.node.only_waits(rollout, self.now) => return,
             Stage::Staged if is_sampled => VoteState::Staged,
             Stage::Trial => VoteState::Trying,
             // Once a later release runs here, the numbers are of that one.

@@ -109,6 +109,7 @@ mod tests {
             rolls_back: false,
             migrates: false,
             removes: false,
+            devices: crate::trust::left_out::MemberSet::default(),
             labelled: None,
             placement: None,
             builds: None,

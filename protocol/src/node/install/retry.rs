@@ -105,6 +105,12 @@ impl Node {
             _ if self.is_outside_own_window(rollout, now) => (BehindReason::Window, ""),
             _ => match awaited() {
                 Some(other) => (BehindReason::Waiting, other.as_str()),
+                None if self.busy_time_left(rollout, now).is_some() => {
+                    (BehindReason::Waiting, "the machine to be no longer busy")
+                }
+                None if self.is_device() && !self.is_open_for_me(rollout) => {
+                    (BehindReason::Waiting, "its turn among the devices")
+                }
                 None if install.lease_refused.is_some() => {
                     (BehindReason::Waiting, "a place in the plan's budget")
                 }

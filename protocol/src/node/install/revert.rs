@@ -168,18 +168,21 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// Uses the old version as a control: the release is blamed only if that is healthy.
     pub(super) fn watch_reprobe(&mut self) {
+        let by_silence = self.is_blamed_for_silence();
         let report = self.component().and_then(|component| component.report.as_ref());
         match report.map_or(Health::Unknown, |report| report.health) {
             // Whatever kept the old version from starting at first may have hit the release too.
-            Health::Healthy if !self.state().old_version_failed => match self.is_blamed_by_numbers() {
-                Some(true) => {
-                    self.conclude(Failure::Recovered, "the old version is well: the release is bad");
+            Health::Healthy if !self.state().old_version_failed => {
+                match self.is_blamed_by_numbers().zip(by_silence).map(|(one, other)| one && other) {
+                    Some(true) => {
+                        self.conclude(Failure::Recovered, "the old version is well: the release is bad");
+                    }
+                    Some(false) => self.doubt(OLD_FAILS_TOO),
+                    None => {
+                        self.ensure_vote(VoteState::Failed(Failure::Unknown));
+                    }
                 }
-                Some(false) => self.doubt(OLD_FAILS_TOO),
-                None => {
-                    self.ensure_vote(VoteState::Failed(Failure::Unknown));
-                }
-            },
+            }
             Health::Unknown if !self.state().is_due(self.now) => {
                 self.ensure_vote(VoteState::Failed(Failure::Unknown));
             }

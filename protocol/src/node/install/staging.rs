@@ -65,6 +65,9 @@ impl<O: Outbox> Installer<'_, O> {
             let why = format!("it has no build for {}, only for {}", self.node.platform, all.join(", "));
             return self.retry_staging_later(&DriverError::Refused(why));
         }
+        if self.fetches_later() {
+            return self.enter(Stage::Known, None, "it is fetched when its turn has come");
+        }
         let slots: Vec<Digest> = component.slots().map(|slot| slot.tree).collect();
         // The deltas of other audiences are not with this release's holders.
         let earlier: Vec<&Manifest> =
@@ -156,7 +159,8 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let mut holders = self.node.holders(self.rollout());
         if holders.is_empty() && timed_out {
-            holders = self.node.links.iter().take(HOLDERS_MAX).copied().collect();
+            let linked = self.node.links.iter().filter(|peer| !self.node.members.is_device(peer));
+            holders = linked.take(HOLDERS_MAX).copied().collect();
             self.state_mut().deadline = Some(self.now + NO_HOLDER_TIMEOUT);
         }
         if let Some(work) = self.state().work.clone().filter(|_| grew || !holders.is_empty()) {
@@ -237,8 +241,12 @@ impl Node {
     /// all be out of reach, so after a failure the linked peers follow them: the publisher may be among those.
     /// With several builds they follow at once, since a vote does not say which one its author has.
     pub(in crate::node) fn holders(&self, rollout: &Rollout) -> Vec<NodeId> {
+        if let Some(check_ins) = &self.check_ins {
+            return check_ins.holders();
+        }
+        let linked = || self.links.iter().filter(|peer| !self.members.is_device(peer));
         if rollout.has_drawn_jury() {
-            return self.links.iter().take(HOLDERS_MAX).copied().collect();
+            return linked().take(HOLDERS_MAX).copied().collect();
         }
         let mut holders: Vec<NodeId> = self
             .registers
@@ -248,13 +256,12 @@ impl Node {
                 Statement::Vote(vote) if !matches!(vote.state, VoteState::Skip(_)) => Some(vote.node),
                 _ => None,
             })
-            .filter(|node| *node != self.me)
+            .filter(|node| *node != self.me && !self.members.is_device(node))
             .take(HOLDERS_MAX)
             .collect();
         let has_failed = rollout.install.retries > 0 && !rollout.manifest.select.is_everybody();
         if has_failed || !rollout.manifest.other_builds().is_empty() {
-            let others: Vec<NodeId> =
-                self.links.iter().filter(|peer| !holders.contains(peer)).copied().collect();
+            let others: Vec<NodeId> = linked().filter(|peer| !holders.contains(peer)).copied().collect();
             holders.extend(others);
             holders.truncate(HOLDERS_MAX);
         }

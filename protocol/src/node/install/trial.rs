@@ -82,6 +82,7 @@ impl<O: Outbox> Installer<'_, O> {
         {
             return self.revert(false, "makes way for a critical release");
         }
+        self.vote_that_it_runs();
         match self.health_report() {
             Some(report) if report.health == Health::Unhealthy => self.fail(Some(report), ""),
             Some(report) if report.health == Health::Healthy && self.has_served_enough() => self.pass(report),
@@ -103,6 +104,9 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     fn pass(&mut self, report: HealthReport) {
+        if !self.has_checked_in_on_trial() {
+            return;
+        }
         self.save_slots(|slots| {
             if let Some(passed) = slots.trial.take() {
                 slots.previous = slots.active.replace(passed);
@@ -139,7 +143,7 @@ impl<O: Outbox> Installer<'_, O> {
         if !self.ensure_vote(VoteState::Healthy) || self.state().stage == Stage::Confirmed {
             return;
         }
-        if done {
+        if done && !self.bakes_on_device() {
             return self.confirm();
         }
         if let Some(report) = self.health_report().filter(|report| report.health == Health::Unhealthy) {
@@ -154,6 +158,9 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// For jurors that start later and missed the bake. With a drawn jury it is not worth another vote from every node.
     fn vote_when_baked(&mut self) {
+        if self.node.is_device() {
+            return self.bake_on_device();
+        }
         if self.rollout().has_drawn_jury() {
             return;
         }
@@ -174,6 +181,9 @@ impl<O: Outbox> Installer<'_, O> {
         }
         self.save_slots(|slots| slots.anchor = slots.active.clone());
         self.enter(Stage::Confirmed, None, "done fleet-wide");
+        if self.rollout().is_imported {
+            self.node.pass_on_imported(self.now, self.out);
+        }
     }
 
     fn trees_to_keep(&self, slots: &Installed) -> Vec<Digest> {

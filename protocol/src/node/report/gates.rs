@@ -69,8 +69,10 @@ impl Node {
             pins: pins.map(|pin| pin.register).collect(),
             pause: self.pause_of(rollout),
             waiver: rollout.ballots.waiver(),
-            lacks_news: rollout.install.lacks_news && rollout.install.stage == Stage::Freshening,
+            lacks_news: rollout.install.lacks_news
+                && (rollout.install.stage == Stage::Freshening || self.is_device()),
             my_wait: self.own_wait(rollout, now),
+            devices: rollout.count_devices(now),
         }
     }
 
@@ -135,7 +137,7 @@ impl Node {
         all.extend(holders.map(|(node, entry)| Absent { node: *node, zone: entry.zone, is_silent: false }));
         let mut zones: BTreeMap<u16, (usize, Vec<Absent>)> = BTreeMap::new();
         all.iter().for_each(|one| zones.entry(one.zone).or_default().1.push(*one));
-        for member in &census.members {
+        for member in census.always_on() {
             zones.entry(member.zone).and_modify(|(size, _)| *size += 1);
         }
         let full = |zone: Option<&String>, budget: Option<Rung>, size: usize, absent: &[Absent]| {
@@ -158,7 +160,7 @@ impl Node {
         let of_zones = zones.iter().filter_map(|(zone, (size, absent))| {
             full(census.zones.get(usize::from(*zone)), budget.zone, *size, absent)
         });
-        full(None, budget.fleet, census.members.len(), &all).into_iter().chain(of_zones).collect()
+        full(None, budget.fleet, census.always_on().count(), &all).into_iter().chain(of_zones).collect()
     }
 
     fn part_statuses(&self, rollout: &Rollout) -> Vec<PartStatus> {
@@ -175,6 +177,10 @@ impl Node {
     }
 
     fn own_wait(&self, rollout: &Rollout, now: Time) -> Option<Wait> {
+        let has_yet_to_begin = matches!(rollout.install.stage, Stage::Known | Stage::Staged);
+        if self.is_device() && has_yet_to_begin && !rollout.is_stopped() && !self.is_open_for_me(rollout) {
+            return Some(Wait::Turn);
+        }
         if rollout.install.stage != Stage::Staged || rollout.is_stopped() || !self.is_open_for_me(rollout) {
             return None;
         }
@@ -201,7 +207,11 @@ impl Node {
                 .lease_refused
                 .map(|refused| Wait::Lease { refused, needed: self.electors().quorum })
         };
-        part.or_else(lane).or_else(lease)
+        let busy = || {
+            let left_ms = self.busy_time_left(rollout, now)?.0;
+            Some(Wait::Busy { by: self.busy.as_deref()?.to_owned(), left_ms })
+        };
+        part.or_else(lane).or_else(busy).or_else(lease)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::device::waves::DeviceTally;
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
 use crate::node::signers::SignedBy;
@@ -54,6 +55,9 @@ pub struct Gates {
     /// Why this machine does not begin although it has the release and its rank is open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub my_wait: Option<Wait>,
+    /// For each ring that has devices. Known only where votes are counted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<DeviceTally>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,6 +141,13 @@ pub enum Wait {
     Lease {
         refused: bool,
         needed: u32,
+    },
+    /// This device's hub has not said that there is room for it.
+    Turn,
+    /// A program on this machine has asked for no switch now, and may do so for this much longer.
+    Busy {
+        by: String,
+        left_ms: u64,
     },
 }
 

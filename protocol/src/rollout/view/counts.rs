@@ -51,6 +51,9 @@ pub struct Tally {
     /// The same of the pinned.
     #[serde(skip)]
     pub earlier_pinned: u32,
+    /// Of the jurors that are members: how many are good, and how many are good or lost.
+    #[serde(skip)]
+    pub jurors: (u32, u32),
     /// Bad and doubtful nodes at which nothing more opens.
     pub hold_at: u32,
     /// Bad nodes at which it ends.

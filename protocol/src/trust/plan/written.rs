@@ -68,6 +68,7 @@ pub struct WrittenPlan {
     hold: Option<Item>,
     revert_spread: Option<Item>,
     keep_old: Option<Item>,
+    busy: Option<Item>,
     window: Option<Item>,
     start: Option<Item>,
     blackout: Option<Item>,
@@ -88,6 +89,7 @@ pub struct WrittenPlan {
     hold_s: Option<u32>,
     revert_spread_s: Option<u32>,
     keep_old_s: Option<u32>,
+    busy_s: Option<u32>,
     hold_permille: Option<u16>,
     stop_permille: Option<u16>,
     beacon_ms: Option<u32>,
@@ -177,6 +179,7 @@ impl WrittenPlan {
         plan.revert_spread_s = time("revert_spread", &self.revert_spread, self.revert_spread_s, 0)?
             .unwrap_or(plan.revert_spread_s);
         plan.keep_old_s = time("keep_old", &self.keep_old, self.keep_old_s, 0)?;
+        plan.busy_s = time("busy", &self.busy, self.busy_s, 0)?;
         let has_new_words = [&self.preset, &self.waves, &self.trial, &self.bake, &self.stage]
             .iter()
             .any(|field| field.is_some())

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use groundswell_protocol::device::message::Message;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BallotValue, Fact, Key, RolloutId, SignedFact, Statement, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -36,6 +37,8 @@ pub(crate) struct Checker {
     leaders: BTreeMap<(RolloutId, u32), NodeId>,
     promoted: BTreeMap<RolloutId, u32>,
     activated: BTreeMap<(ComponentName, ReleaseOrder), BTreeSet<RolloutId>>,
+    /// Releases from a file: a machine that is cut off cannot vote on them.
+    pub(crate) imported: BTreeSet<RolloutId>,
     /// Activations that changed a slot.
     pub(crate) switches: u64,
     /// Number of `Frame::Missed` requests sent.
@@ -50,7 +53,10 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
             beacon.into_iter().chain(yours).collect()
         }
         Frame::ForAgents { frame, .. } => facts_of(Frame::decode(&frame).expect("a frame in a frame")),
+        Frame::Device(Message::CheckIn(check_in)) => check_in.votes,
+        Frame::Device(Message::Answer(answer)) => answer.facts,
         Frame::Want { .. }
+        | Frame::Device(_)
         | Frame::Placement(_)
         | Frame::Seen { .. }
         | Frame::Missed { .. }
@@ -137,6 +143,8 @@ impl Checker {
         }
         let roster = &published.roster;
         let rank = roster.rank(&by.id).unwrap_or(roster.count());
+        let rank =
+            if roster.is_device(rank) { roster.device_ranks(roster.ring_at(rank)).start } else { rank };
         let promoted = self.promoted.get(rollout).copied().unwrap_or(0);
         let openers = self.openers(*rollout, rank, fleet);
         assert!(
@@ -145,7 +153,10 @@ impl Checker {
             published.version,
             roster.quorum.quorum
         );
-        if roster.rank(&by.id).is_some() && active != Some(published.order) {
+        if roster.rank(&by.id).is_some()
+            && !self.imported.contains(rollout)
+            && active != Some(published.order)
+        {
             let key = Record::fact_key(&Key::Vote(*rollout, by.id));
             let tried = match by.disk.durable.get(&key) {
                 Some(Record::Fact(signed)) => match Fact::read_body(&signed.body, Some(fleet)) {

@@ -12,9 +12,14 @@ impl Fleet {
                     // Cloned machines share a key, so both receive the frame.
                     for other in (0..self.machines.len()).filter(|other| *other != node) {
                         if self.machines[other].id == to {
+                            self.check_in_bytes += self.machines[other].line.map_or(0, |_| frame.len());
                             self.transmit(node, other, Via::Direct, &frame);
                         }
                     }
+                }
+                Effect::CheckIn(frame) => {
+                    self.checker.check_frame(fleet, &self.machines[node], &frame);
+                    self.check_in(node, &frame);
                 }
                 Effect::Broadcast(frame) => {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
@@ -84,12 +89,74 @@ impl Fleet {
         }
     }
 
+    pub(super) fn check_free_space(&self, node: usize) -> Result<(), DriverError> {
+        if self.disk_full.contains(&node) {
+            Err(DriverError::NoSpace("the disk is full".into()))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn flush(&mut self, node: usize, id: WriteId) {
+        let fleet = self.fixtures.fleet;
+        let disk = &mut self.machines[node].disk;
+        let waits = disk.queue.iter().any(|w| matches!(w, DiskOp::Write(number, _) if *number <= id));
+        match disk.mode {
+            DiskMode::Healthy if waits => {
+                disk.flush(id, fleet);
+                self.input(node, Input::Persisted(id));
+            }
+            DiskMode::Failing if waits => {
+                disk.fail(id);
+                self.input(node, Input::PersistFailed(id));
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn finish_activation(&mut self, node: usize, component: ComponentName, tree: Option<Digest>) {
+        let machine = &mut self.machines[node];
+        let outcome = match tree {
+            Some(tree) if self.unstartable.contains(&(node, tree)) => {
+                Err(DriverError::Local("it does not start".into()))
+            }
+            Some(tree) => {
+                machine.slot.insert(component.clone(), tree);
+                machine.runs.insert(component.clone(), tree);
+                Ok(())
+            }
+            None => {
+                machine.slot.remove(&component);
+                machine.runs.remove(&component);
+                Ok(())
+            }
+        };
+        if tree.is_some_and(|tree| self.crashing.contains(&(node, tree))) {
+            self.crash(node);
+            return self.schedule(node, 500, MachineEvent::Restart);
+        }
+        self.input(node, Input::Activated { component, tree, outcome });
+    }
+
+    pub(super) fn finish_probe(&mut self, node: usize, component: ComponentName, tree: Digest) {
+        let health = if self.health_unknown.contains(&(node, tree)) {
+            Health::Unknown
+        } else if self.unhealthy.contains(&(node, tree)) {
+            Health::Unhealthy
+        } else {
+            Health::Healthy
+        };
+        let note = if health == Health::Unhealthy { "the probe failed" } else { "" }.to_owned();
+        let report = HealthReport { health, numbers: HealthNumbers::default(), note };
+        self.input(node, Input::Probed { component, tree, report });
+    }
+
     /// Gossips a frame to all agents, or only to those that understand extensions if `agents` requires it.
     fn gossip(&mut self, from: usize, agents: AgentVersion, frame: &[u8]) {
         let least = agents.min(AgentVersion::EXTENSIBLE);
         let reached = if self.network.gossip { self.machines.len() } else { 0 };
         for to in (0..reached).filter(|to| *to != from) {
-            if self.machines[to].version >= least {
+            if self.machines[to].version >= least && self.machines[to].line.is_none() {
                 self.transmit(from, to, Via::Gossip, frame);
             }
         }

@@ -13,6 +13,7 @@ use groundswell_protocol::version::AgentVersion;
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
     Send(NodeId, Vec<u8>),
+    CheckIn(Vec<u8>),
     Broadcast(Vec<u8>),
     BroadcastTo(AgentVersion, Vec<u8>),
     Verdict(InputVerdict),
@@ -69,6 +70,10 @@ impl Outbox for CollectedEffects {
     fn broadcast_to(&mut self, agents: AgentVersion, frame: Vec<u8>) {
         self.0.push(Effect::BroadcastTo(agents, frame));
     }
+    fn check_in(&mut self, frame: Vec<u8>) {
+        self.0.push(Effect::CheckIn(frame));
+    }
+
     fn verdict(&mut self, verdict: InputVerdict) {
         assert!(self.has_no_verdict(), "at most one verdict per input");
         self.0.push(Effect::Verdict(verdict));

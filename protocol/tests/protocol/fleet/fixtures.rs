@@ -166,6 +166,7 @@ impl Fixtures {
             rolls_back: false,
             migrates: false,
             removes: false,
+            devices: LeftOut::default(),
             labelled: None,
             placement: None,
             builds: None,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use groundswell_protocol::device::message::Line;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::{KeyPair, NodeId};
@@ -80,6 +81,8 @@ pub(crate) struct Machine {
     pub(crate) reader: Arc<CachingReader>,
     pub(crate) version: AgentVersion,
     pub(crate) platform: Option<&'static str>,
+    /// Exactly on a device.
+    pub(crate) line: Option<Line>,
     /// Absent while the agent is down.
     pub(crate) node: Option<Node>,
     /// Incremented on each boot and crash, to discard callbacks scheduled earlier.
@@ -104,6 +107,7 @@ impl Machine {
             reader,
             version: AgentVersion::OWN,
             platform: None,
+            line: None,
             node: None,
             generation: 0,
             disk: Disk {
@@ -130,6 +134,9 @@ impl Machine {
         let mut node = Node::reading(config, records, entropy, self.reader.clone());
         if let Some(platform) = self.platform {
             node.handle(Time(0), Input::Platform(platform.to_owned()), &mut CollectedEffects::default());
+        }
+        if let Some(line) = self.line {
+            node.handle(Time(0), Input::Device(line), &mut CollectedEffects::default());
         }
         self.node = Some(node.as_version(self.version));
     }

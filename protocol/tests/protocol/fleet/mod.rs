@@ -2,6 +2,7 @@
 //! invariant checker runs on every step.
 
 pub(crate) mod checker;
+pub(crate) mod devices;
 mod driver;
 pub(crate) mod effects;
 pub(crate) mod fixtures;
@@ -61,6 +62,7 @@ enum MachineEvent {
     Activated { component: ComponentName, tree: Option<Digest> },
     Probed { component: ComponentName, tree: Digest },
     Restart,
+    CheckInFailed,
 }
 
 pub(crate) struct Fleet {
@@ -88,6 +90,12 @@ pub(crate) struct Fleet {
     pub(crate) wall_clocks: BTreeMap<usize, u64>,
     /// The checks that nodes were asked to run.
     pub(crate) checks: Vec<(usize, RolloutId)>,
+    /// The newest census with its inventory, in a fleet with devices.
+    pub(crate) joined: Option<Arc<Census>>,
+    /// A device that runs one of these trees cannot check in.
+    pub(crate) cuts_off: BTreeSet<Digest>,
+    /// Of check-ins and their answers.
+    pub(crate) check_in_bytes: usize,
     pub(crate) checker: Checker,
     pub(crate) events: Vec<(Time, usize, Event)>,
     queue: BTreeMap<(Time, u64), (usize, u64, MachineEvent)>,
@@ -172,6 +180,9 @@ impl Fleet {
             start_ms: 10,
             wall_clocks: BTreeMap::new(),
             checks: Vec::new(),
+            joined: None,
+            cuts_off: BTreeSet::new(),
+            check_in_bytes: 0,
             checker: Checker::default(),
             events: Vec::new(),
             queue: BTreeMap::new(),
@@ -226,8 +237,10 @@ impl Fleet {
     }
 
     fn relink(&mut self, nodes: &[usize]) {
-        for &a in nodes {
-            for b in (0..self.machines.len()).filter(|b| *b != a) {
+        let linking: Vec<usize> =
+            (0..self.machines.len()).filter(|node| self.machines[*node].line.is_none()).collect();
+        for &a in nodes.iter().filter(|a| linking.contains(a)) {
+            for &b in linking.iter().filter(|b| **b != a) {
                 let (id_a, id_b) = (self.machines[a].id, self.machines[b].id);
                 let up = self.reaches(a, b) && self.is_linked(a, b);
                 for (node, peer) in [(a, id_b), (b, id_a)] {
@@ -465,6 +478,7 @@ impl Fleet {
             return;
         }
         match event {
+            MachineEvent::CheckInFailed => drop(self.input(to, Input::CheckInFailed)),
             MachineEvent::Flush(id) => self.flush(to, id),
             MachineEvent::Stored(rollout) => {
                 let outcome = self.check_needs(to, rollout).and(self.check_free_space(to));
@@ -478,68 +492,6 @@ impl Fleet {
             MachineEvent::Probed { component, tree } => self.finish_probe(to, component, tree),
             MachineEvent::Frame { .. } | MachineEvent::Restart => {}
         }
-    }
-
-    fn check_free_space(&self, node: usize) -> Result<(), DriverError> {
-        if self.disk_full.contains(&node) {
-            Err(DriverError::NoSpace("the disk is full".into()))
-        } else {
-            Ok(())
-        }
-    }
-
-    fn flush(&mut self, node: usize, id: WriteId) {
-        let fleet = self.fixtures.fleet;
-        let disk = &mut self.machines[node].disk;
-        let waits = disk.queue.iter().any(|w| matches!(w, DiskOp::Write(number, _) if *number <= id));
-        match disk.mode {
-            DiskMode::Healthy if waits => {
-                disk.flush(id, fleet);
-                self.input(node, Input::Persisted(id));
-            }
-            DiskMode::Failing if waits => {
-                disk.fail(id);
-                self.input(node, Input::PersistFailed(id));
-            }
-            _ => {}
-        }
-    }
-
-    fn finish_activation(&mut self, node: usize, component: ComponentName, tree: Option<Digest>) {
-        let machine = &mut self.machines[node];
-        let outcome = match tree {
-            Some(tree) if self.unstartable.contains(&(node, tree)) => {
-                Err(DriverError::Local("it does not start".into()))
-            }
-            Some(tree) => {
-                machine.slot.insert(component.clone(), tree);
-                machine.runs.insert(component.clone(), tree);
-                Ok(())
-            }
-            None => {
-                machine.slot.remove(&component);
-                machine.runs.remove(&component);
-                Ok(())
-            }
-        };
-        if tree.is_some_and(|tree| self.crashing.contains(&(node, tree))) {
-            self.crash(node);
-            return self.schedule(node, 500, MachineEvent::Restart);
-        }
-        self.input(node, Input::Activated { component, tree, outcome });
-    }
-
-    fn finish_probe(&mut self, node: usize, component: ComponentName, tree: Digest) {
-        let health = if self.health_unknown.contains(&(node, tree)) {
-            Health::Unknown
-        } else if self.unhealthy.contains(&(node, tree)) {
-            Health::Unhealthy
-        } else {
-            Health::Healthy
-        };
-        let note = if health == Health::Unhealthy { "the probe failed" } else { "" }.to_owned();
-        let report = HealthReport { health, numbers: HealthNumbers::default(), note };
-        self.input(node, Input::Probed { component, tree, report });
     }
 
     /// Passes an input to a node and performs its effects. `None` if the node is down.
