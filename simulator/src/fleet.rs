@@ -18,7 +18,7 @@ use groundswell_protocol::trust::bundle::{Bundle, Part};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::directive::{Directive, GroupId};
-use groundswell_protocol::trust::inventory::Description;
+use groundswell_protocol::trust::inventory::{Description, Inventory};
 use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::left_out::{LeftOut, MemberSet};
@@ -213,6 +213,22 @@ impl Fleet {
         fact.signed
     }
 
+    /// Makes every member that is no elector a device, for the releases that follow. Returns the inventory that says so.
+    pub fn mark_devices(&mut self) -> SignedFact {
+        let describe = |mut one: Enrolment| {
+            one.set_device(!one.elector);
+            (one.node, one.description)
+        };
+        let inventory = Arc::new(Inventory::new(
+            1,
+            1,
+            &self.census_document.enrolments().into_iter().map(describe).collect(),
+        ));
+        self.census_document =
+            Census::clone(&Arc::new(self.census_document.clone()).joined(Some(&inventory)));
+        Fact::sign(self.id, Statement::Inventory(inventory), &[&self.enrol_key]).signed
+    }
+
     pub fn config(&self, index: u32) -> Config {
         Config { fleet: self.id, key: self.keys[index as usize].clone(), components: self.components.clone() }
     }
@@ -288,12 +304,14 @@ impl Fleet {
             rolls_back: false,
             migrates: false,
             removes: false,
+            devices: LeftOut::default(),
             labelled: None,
             placement: self.placement(spec, earlier).map(Arc::new),
             builds: None,
             uses: spec.uses.clone(),
             bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
-        };
+        }
+        .with_devices_of(&self.census_document);
         let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec, plan.lane);
         let rollout = RolloutId(fact.id);
         let ignores_windows = plan.lane == Lane::Critical

@@ -12,7 +12,7 @@
 //! - `world` holds the event queue, links and gossip overlay.
 //! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.
 //! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
-//! - `health` measures how well rules judge releases.
+//! - `health` measures how well rules judge releases; `devices` plays a rollout to machines that come and go.
 //!
 //! A run uses no threads, real clocks, sockets, files or hash maps. Only the checkers reimplement protocol rules. Only
 //! `report::page` writes a file, after the run.
@@ -20,6 +20,7 @@
 pub mod bench;
 pub mod checkers;
 pub mod determinism;
+pub mod devices;
 #[cfg(feature = "exam")]
 pub mod exam;
 pub mod fleet;

@@ -41,6 +41,8 @@ enum Verb {
     Shrink(cli::shrink::Shrink),
     /// Simulates distributing a release and compares the time with the physical limit.
     Spread(cli::spread::Spread),
+    /// Plays a rollout to devices that are on for part of each day.
+    Devices(cli::devices::Devices),
     /// Measures the simulator's speed against its targets.
     Bench(cli::bench::Bench),
     /// Measures how well rules tell good releases from worse ones.
@@ -62,6 +64,7 @@ fn main() -> ExitCode {
         Verb::Report(report) => report.write(),
         Verb::Shrink(shrink) => shrink.shrink(),
         Verb::Spread(spread) => spread.play(),
+        Verb::Devices(devices) => Ok(devices.play()),
         Verb::Bench(fixture) => fixture.measure(),
         Verb::Health(health) => health.measure(),
         Verb::WhatIf(question) => question.answer(),

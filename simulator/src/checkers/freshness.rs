@@ -78,6 +78,7 @@ impl JurorContact {
             Frame::Want { .. }
             | Frame::Missed { .. }
             | Frame::Placement(_)
+            | Frame::Device(_)
             | Frame::ForAgents { .. }
             | Frame::LeaseRequest { .. }
             | Frame::LeaseAnswer { .. }

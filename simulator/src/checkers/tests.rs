@@ -107,6 +107,7 @@ impl Fixture {
         self.checkers.on_event(NOW, machine, &Event::Opened { rollout, from: 0, to: 4 });
         for other in (0..4).filter(|other| *other != machine) {
             let beacon = Statement::Beacon(Beacon {
+                rests: false,
                 node: self.fleet.nodes[other as usize],
                 boot: 1,
                 incarnation: 1,

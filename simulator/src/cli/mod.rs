@@ -1,6 +1,7 @@
 //! The `swell-sim` subcommands, one per file, and their shared helpers.
 
 pub(crate) mod bench;
+pub(crate) mod devices;
 mod extras;
 pub(crate) mod health;
 pub(crate) mod list;
@@ -42,6 +43,7 @@ EXAMPLES
   swell-sim report split-brain -o out.html
   swell-sim shrink 17 --out small.toml             # a seed that breaks one
   swell-sim spread --nodes 1000 --bytes 64MiB --upload 4MiB --sites 10
+  swell-sim devices --devices 1000 --on 30 --release bricks
   swell-sim bench --only queue
   swell-sim health --only slower --seeds 20
   swell-sim what-if --plan plan.toml --fleet roster.json";

@@ -87,7 +87,7 @@ impl Reporter {
             }
         };
         let rules = rules.iter().zip(&mut self.before).map(read).collect();
-        Readings { period: u32::try_from(now / period).unwrap_or(u32::MAX), rules, served: None }
+        Readings { build: 0, period: u32::try_from(now / period).unwrap_or(u32::MAX), rules, served: None }
     }
 
     /// Of all faults, only a zone's slowdown at a fixed time applies here.

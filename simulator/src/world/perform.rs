@@ -45,7 +45,7 @@ impl World {
                     self.broadcast(node, written.as_ref().unwrap_or(&frame));
                 }
             }
-            Effect::Admit(_) | Effect::Learn { .. } => {}
+            Effect::Admit(_) | Effect::Learn { .. } | Effect::CheckIn(_) => {}
             Effect::Persist { id, record } => {
                 if self.hit_crash_point(node, CrashPoint::BeforePersist) {
                     return;

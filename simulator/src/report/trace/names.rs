@@ -117,6 +117,7 @@ impl Names {
             Event::StopTakenBack { rollout } => {
                 format!("{}: takes its stop back", self.version(*rollout))
             }
+            Event::Imported { rollout } => format!("{}: came from a file", self.version(*rollout)),
             Event::Done { rollout } => format!("{}: knows it is done", self.version(*rollout)),
             Event::Commanded { rollout, instruction, .. } => {
                 format!("{}: an operator says {}", self.version(*rollout), describe_instruction(*instruction))
