@@ -40,7 +40,7 @@ const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "co
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up", &["demo", "join", "agent", "identity", "default-config"]),
     ("Steer", &["release", "pin", "unpin", "pins", "flag", "secret", "console", "web"]),
-    ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload"]),
+    ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload", "busy"]),
     ("Look back", &["history", "incident"]),
     ("Tools", &["delta", "bench", "completions", "manual"]),
 ];

@@ -2,6 +2,7 @@
 
 mod calls;
 mod components;
+mod devices;
 mod history;
 mod maintenance;
 mod stored;

@@ -21,6 +21,8 @@
 //! | `PUT /v1/blobs/{64 hex digits}` with `Content-Length` | 204; 422 if the digest differs, 507 if the disk is full |
 //! | `POST /v1/blobs` with up to 8,192 blobs in 16 MiB, as `batch.rs` writes them | the same, for all together |
 //! | `PUT /v1/egress` with an [`EgressRequest`] | 204; 422 if the budget is out of bounds |
+//! | `POST /v1/imports` with facts and their rollouts in the codec's form | 204; 409 if they do not prove each done |
+//! | `POST /v1/busy` with a [`BusyRequest`] | `null` |
 //! | `POST /v1/reload` | [`ReloadOutcome`]; 422 if the configuration has mistakes |
 //! | `POST /v1/maintenance/{job}/run` with a [`RunRequest`](crate::maintenance::RunRequest) | [`RunAnswer`](crate::maintenance::RunAnswer), when the run has ended; 409 during a trial or another run |
 //! | `GET /metrics` | OpenMetrics text |
@@ -203,6 +205,27 @@ pub struct MembershipView {
     /// How many other machines have asked here to be admitted.
     pub waiting: usize,
     pub copies: Vec<CopyView>,
+    /// Who asks that nothing be switched now.
+    pub busy: Option<String>,
+    /// The files in watched folders.
+    pub imports: Vec<ImportView>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportView {
+    pub file: String,
+    /// `None` while it is being read.
+    pub outcome: Option<Result<String, String>>,
+}
+
+/// Puts switches off on this machine, in the place of any earlier request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BusyRequest {
+    /// 0 ends it.
+    pub seconds: u32,
+    #[serde(default)]
+    pub reason: String,
 }
 
 /// State of piece transfer on this node.

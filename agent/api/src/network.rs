@@ -26,6 +26,7 @@ impl fmt::Display for Route {
         match self.kind {
             RouteKind::Quic => write!(f, "quic {direction}"),
             RouteKind::Tcp => write!(f, "tcp {direction}"),
+            RouteKind::Websocket => write!(f, "websocket {direction}"),
             RouteKind::Relay { via } => write!(f, "via {}", via.short()),
         }
     }
@@ -36,6 +37,7 @@ impl fmt::Display for Route {
 pub enum RouteKind {
     Quic,
     Tcp,
+    Websocket,
     Relay { via: NodeId },
 }
 
@@ -61,6 +63,10 @@ pub enum NoticeKind {
     Stranger,
     /// A peer has the bundle of another fleet.
     OtherFleet,
+    /// A device reaches no hub, or is not yet running as its role says.
+    Device,
+    /// `HTTPS_PROXY` cannot be used.
+    Proxy,
     /// A kind added by a newer agent.
     #[serde(other)]
     Other,

@@ -1,5 +1,6 @@
 //! What `promote` signs: how far it opens, and the waiver that it needs while too few jurors are heard.
 
+use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
@@ -56,12 +57,33 @@ pub fn ready(rollout: &RolloutStatus) -> impl Iterator<Item = &VoteStatus> {
     waiting.filter(move |vote| !absent.contains(&vote.node))
 }
 
+/// The devices whose ranks are open, and that still wait for their wave: those of a ring that is held come first.
+pub fn waiting_devices(rollout: &RolloutStatus) -> Option<&DeviceTally> {
+    let mut open = rollout
+        .gates
+        .devices
+        .iter()
+        .filter(|one| one.is_open && one.promoted < one.devices && !one.is_through());
+    let is_current = |one: &&DeviceTally| one.first_rank + one.devices == rollout.open && !one.is_last_wave();
+    open.clone().find(|one| one.is_held()).or_else(|| open.find(is_current))
+}
+
+/// The devices that a promotion to `open` ranks lets begin, if it opens nothing else.
+pub fn promoted_devices(rollout: &RolloutStatus, open: u32) -> Option<u32> {
+    let mut all = rollout.gates.devices.iter().filter(|one| one.is_open && open <= rollout.open);
+    let of_rank = all.rfind(|one| one.first_rank < open)?;
+    Some((open - of_rank.first_rank).min(of_rank.devices)).filter(|devices| *devices > of_rank.promoted)
+}
+
 /// The next wave. It ends with its ring, and enters no ring that lacks an approval. Without a quorum it is the first
 /// that has a machine to move, which may be open already.
 pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Problem> {
     let (open, rings) = (rollout.open, &rollout.gates.rings);
     if waiver(status, rollout, open).is_some() && ready(rollout).any(|vote| vote.rank < open) {
         return Ok(open);
+    }
+    if let Some(one) = waiting_devices(rollout) {
+        return Ok(one.first_rank + (2 * one.wave.max(one.begun()).max(one.promoted)).min(one.devices));
     }
     let ring_end = rings.iter().map(|ring| ring.end).find(|end| *end > open).unwrap_or(rollout.members);
     let first = match absent_jurors(rollout).is_empty() {

@@ -6,16 +6,17 @@ use groundswell_protocol::node::status::{MemberStatus, Status};
 /// Two beacons of an idle machine.
 pub const SILENT_AFTER_MS: u64 = 2 * BEACON_IDLE.0;
 
-/// False with a drawn jury, where a machine may be neither heard nor linked, and yet at work.
+/// False on a device, and with a drawn jury, where a machine may be neither heard nor linked, and yet at work.
 pub fn hears_all(status: &Status) -> bool {
     let mut electors = status.members.iter().filter(|member| member.enrolment.elector);
-    (status.quorum.jurors as usize) < JURY_MAX || electors.nth(JURY_MAX).is_none()
+    status.check_in.is_none()
+        && ((status.quorum.jurors as usize) < JURY_MAX || electors.nth(JURY_MAX).is_none())
 }
 
 /// For how long a member has been silent: not at all while it is linked, and for the `running_ms` of the agent if it was
-/// never heard. `None` if the agent cannot tell.
+/// never heard. A device may be off, and is never silent. `None` if the agent cannot tell.
 pub fn silent_for_ms(status: &Status, member: &MemberStatus, running_ms: u64) -> Option<u64> {
-    let is_here = member.linked || member.enrolment.node == status.node;
+    let is_here = member.linked || member.enrolment.is_device() || member.enrolment.node == status.node;
     hears_all(status).then(|| if is_here { 0 } else { member.silent_ms.unwrap_or(running_ms) })
 }
 

@@ -21,7 +21,7 @@ impl OutdatedAgents {
     pub(crate) fn of(status: &Status, needs: AgentVersion) -> Self {
         let mut agents = Self::default();
         for member in &status.members {
-            match member.agent {
+            match member.agent.or(member.enrolment.is_device().then_some(AgentVersion::DEVICES)) {
                 Some(version) if version < needs => agents.older.push(member.enrolment.node),
                 Some(_) => {}
                 None => agents.unknown.push(member.enrolment.node),

@@ -4,6 +4,7 @@
 //! [`CliError`].
 
 mod agents;
+mod busy;
 pub mod clock;
 mod component;
 mod component_notes;
@@ -74,6 +75,7 @@ pub enum Verb {
     Flag(settings::flag::FlagVerb),
     Logs(component::logs::LogsArgs),
     Reload(reload::ReloadArgs),
+    Busy(busy::BusyArgs),
     #[command(subcommand)]
     Maintenance(maintenance::MaintenanceVerb),
     #[command(subcommand)]
@@ -103,6 +105,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
         Verb::Secret(verb) => settings::secret::run(verb, context)?,
         Verb::Flag(verb) => settings::flag::run(verb, context)?,
         Verb::Identity(args) => identity::run(&args, context)?,
+        Verb::Busy(args) => busy::run(&args, context)?,
         Verb::Reload(_) => reload::run(context)?,
         Verb::Maintenance(verb) => maintenance::run(verb, context)?,
         Verb::Release(verb) => release::run(verb, context)?,

@@ -44,7 +44,7 @@ pub fn fingerprint(node: &NodeId) -> String {
 pub(crate) fn is_heard(member: &MemberStatus, status: &Status) -> bool {
     member.enrolment.node == status.node
         || member.linked
-        || member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS)
+        || member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS) && !member.enrolment.is_device()
 }
 
 pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_release::joining::peer::parse_peer;
 use multiaddr::Protocol;
 pub use multiaddr::{Multiaddr, PeerId};
 
@@ -58,6 +59,9 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
         Some((prefix, id)) => (prefix, id.trim_end_matches('/').parse::<NodeId>().ok()),
         None => (text, None),
     };
+    if let Some(address) = prefix.contains("://").then(|| address_of_peer(prefix)).flatten() {
+        return parse_address(&format!("{address}{}", &text[prefix.len()..]));
+    }
     if let (Some(node), Ok(address)) = (node, prefix.parse::<Multiaddr>()) {
         return Ok(address.with(Protocol::P2p(peer_of(node))));
     }
@@ -75,6 +79,71 @@ pub fn peer_addresses(address: SocketAddr) -> [Multiaddr; 2] {
         host.clone().with(Protocol::Udp(address.port())).with(Protocol::QuicV1),
         host.with(Protocol::Tcp(address.port())),
     ]
+}
+
+/// The TCP or WebSocket address of a peer as a join token names it.
+pub fn address_of_peer(text: &str) -> Option<Multiaddr> {
+    let text = parse_peer(text).ok()?;
+    let (scheme, rest) = text.split_once("://").unwrap_or(("", &text));
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (host, port) = authority.rsplit_once(':')?;
+    let host = host
+        .trim_matches(['[', ']'])
+        .parse::<IpAddr>()
+        .map_or_else(|_| Protocol::Dns(host.into()), Protocol::from);
+    let tcp = Multiaddr::empty().with(host).with(Protocol::Tcp(port.parse().ok()?));
+    let socket = Protocol::Ws(if path.is_empty() { "/" } else { path }.into());
+    Some(match scheme {
+        "wss" => tcp.with(Protocol::Tls).with(socket),
+        "ws" => tcp.with(socket),
+        _ => tcp,
+    })
+}
+
+/// The parts of a TCP or WebSocket address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamAddress {
+    /// As in a URL.
+    pub host: String,
+    pub port: u16,
+    pub has_tls: bool,
+    /// Of a WebSocket.
+    pub path: Option<String>,
+}
+
+impl StreamAddress {
+    pub fn of(address: &Multiaddr) -> Option<Self> {
+        let parts: Vec<_> = address.iter().collect();
+        let [host, Protocol::Tcp(port), rest @ ..] = &parts[..] else { return None };
+        let host = match host {
+            Protocol::Ip4(ip) => ip.to_string(),
+            Protocol::Ip6(ip) => format!("[{ip}]"),
+            Protocol::Dns(name) | Protocol::Dns4(name) | Protocol::Dns6(name) => name.to_string(),
+            _ => return None,
+        };
+        let (has_tls, path) = match rest {
+            [] => (false, None),
+            [Protocol::Ws(path)] => (false, Some(path.to_string())),
+            [Protocol::Tls, Protocol::Ws(path)] | [Protocol::Wss(path)] => (true, Some(path.to_string())),
+            _ => return None,
+        };
+        Some(Self { host, port: *port, has_tls, path })
+    }
+}
+
+impl std::fmt::Display for StreamAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { host, port, has_tls, path } = self;
+        match path {
+            Some(path) => write!(
+                f,
+                "{}://{host}:{port}{}",
+                if *has_tls { "wss" } else { "ws" },
+                path.trim_end_matches('/')
+            ),
+            None => write!(f, "{host}:{port}"),
+        }
+    }
 }
 
 /// Suggests a correction for text that does not parse.
@@ -107,22 +176,23 @@ pub enum Transport {
     Quic,
     /// TCP with noise and yamux: where UDP is blocked.
     Tcp,
+    /// The same inside a WebSocket: where only HTTP passes.
+    WebSocket,
 }
 
-/// The transport of a dialable address (host, then `tcp/PORT` or `udp/PORT/quic-v1`, nothing more);
+/// The transport of a dialable address (host, then `udp/PORT/quic-v1`, or `tcp/PORT` with or without a WebSocket);
 /// `None` for any other.
 pub fn transport_of(address: &Multiaddr) -> Option<Transport> {
+    if let Some(stream) = StreamAddress::of(address) {
+        return Some(if stream.path.is_some() { Transport::WebSocket } else { Transport::Tcp });
+    }
     let mut parts = address.iter();
     match parts.next()? {
         Protocol::Ip4(_) | Protocol::Ip6(_) | Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) => {}
         _ => return None,
     }
-    let transport = match (parts.next()?, parts.next()) {
-        (Protocol::Tcp(_), None) => Transport::Tcp,
-        (Protocol::Udp(_), Some(Protocol::QuicV1)) => Transport::Quic,
-        _ => return None,
-    };
-    parts.next().is_none().then_some(transport)
+    matches!((parts.next()?, parts.next()?, parts.next()), (Protocol::Udp(_), Protocol::QuicV1, None))
+        .then_some(Transport::Quic)
 }
 
 /// Splits `ADDRESS/p2p/ID` into the node and the dialable address before it.

@@ -5,6 +5,7 @@
 
 pub mod addresses;
 mod component;
+mod device;
 mod dns;
 mod hints;
 mod keys;
@@ -33,6 +34,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 pub use component::{Allow, ComponentConfig, ReadyConfig, own_user};
+pub use device::DeviceConfig;
 pub use dns::Dns;
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
@@ -97,6 +99,10 @@ pub struct Config {
     pub prometheus: Option<PrometheusServer>,
     /// Bandwidth caps and their schedule.
     pub transfer: TransferConfig,
+    /// With it the machine is a device, unless the census says that it is an elector.
+    pub device: Option<DeviceConfig>,
+    /// Folders that are watched for exported releases.
+    pub import_from: Vec<PathBuf>,
     /// Limit on blobs kept for peers and for fetches in progress.
     pub store_bytes_max: u64,
     /// How many components may be on trial at once.
@@ -164,6 +170,9 @@ struct ConfigFile {
     upload_bytes_per_second: Option<Spanned<u64>>,
     download_bytes_per_second: Option<Spanned<u64>>,
     transfer: Option<Spanned<transfer::TransferFile>>,
+    device: Option<DeviceConfig>,
+    #[serde(default)]
+    import_from: Vec<Spanned<PathBuf>>,
     #[serde(default = "default_store_bytes_max")]
     store_bytes_max: u64,
     #[serde(default = "default_trials_at_once")]
@@ -285,6 +294,7 @@ impl Config {
             }
             base.join(path.into_inner())
         };
+        let import_from = file.import_from.into_iter().map(&mut path).collect();
         let (data, fleet, socket) = (path(file.data), path(file.fleet), file.socket.map(path));
         let mut components: Vec<ComponentConfig> =
             file.component.into_iter().map(Spanned::into_inner).collect();
@@ -340,6 +350,8 @@ impl Config {
                 file.transfer,
                 diagnostics,
             ),
+            device: file.device,
+ import_from,
             store_bytes_max: file.store_bytes_max,
             trials_at_once: file.trials_at_once,
             log: check_log(file.log, diagnostics),

@@ -25,7 +25,7 @@ pub struct TransferConfig {
     schedule: Vec<(Range<u32>, Caps)>,
     zone: Option<TimeZone>,
     yields: Option<YieldConfig>,
-    metered: bool,
+    metered: Option<bool>,
 }
 
 /// Gives priority to other programs' traffic.
@@ -43,7 +43,7 @@ pub(super) struct TransferFile {
     download: Option<Rate>,
     link_upload: Option<Rate>,
     yield_to_others: bool,
-    metered: bool,
+    metered: Option<bool>,
     interface: Option<String>,
     clock: ScheduleClock,
     schedule: Vec<ScheduleEntry>,
@@ -92,7 +92,13 @@ impl TransferConfig {
 
     /// Whether traffic is billed, so extra bytes are never spent to save time.
     pub fn is_metered(&self) -> bool {
-        self.metered
+        self.metered == Some(true)
+    }
+
+    /// For a file that does not say.
+    #[must_use]
+    pub fn or_metered(self, is_metered: bool) -> Self {
+        Self { metered: self.metered.or(Some(is_metered)), ..self }
     }
 
     pub(super) fn check(file: &TransferFile) -> Result<Self, String> {

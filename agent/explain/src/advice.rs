@@ -35,6 +35,7 @@ impl Gates<'_> {
             | Hold::Check
             | Hold::CheckFailed
             | Hold::NoGoodMachine
+            | Hold::Devices | Hold::DevicesMissing | Hold::DevicesFailed
             | Hold::Bundle => "ask again in a moment".to_owned(),
             Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader => {
                 "wait, pause it, abort it, or promote it past the jury".to_owned()

@@ -12,6 +12,12 @@ pub const PAUSE: &str =
 pub const RESUME: &str = "jurors open the next nodes as soon as the evidence allows";
 
 pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
+    if let Some(devices) = groundswell_api::promotion::promoted_devices(rollout, open) {
+        return format!(
+            "{} in all may begin as they check in, whatever the others have reported",
+            count(devices, "device")
+        );
+    }
     let mut next = if open > rollout.members {
         "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
     } else if open == rollout.open {

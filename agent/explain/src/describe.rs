@@ -64,6 +64,9 @@ pub fn describe_hold(hold: Hold) -> &'static str {
         Hold::CheckFailed => "held: a ring's check failed",
         Hold::NoGoodMachine => "held: no machine of a ring runs it",
         Hold::Bundle => "waits for another part of its bundle",
+        Hold::Devices => "waits for devices to check in",
+        Hold::DevicesMissing => "held: devices that began have not come back",
+        Hold::DevicesFailed => "held: it has failed on devices",
         Hold::TooFewJurors => "held: too few jurors can be heard",
         Hold::Failures => "held: too many open nodes failed",
         Hold::Paused => "paused by an operator",
@@ -122,7 +125,7 @@ pub fn describe_rollout_state(rollout: &RolloutStatus) -> &'static str {
 /// Whether it waits as its plan or a pin says, so that nothing is wrong and no timer stops it.
 pub fn is_planned_wait(rollout: &RolloutStatus) -> bool {
     match rollout.hold {
-        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check => true,
+        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::Devices => true,
         Hold::Bundle => rollout.gates.bundle.iter().all(|part| part.rollout.is_some()),
         _ => false,
     }
@@ -290,6 +293,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
         | Event::Stopped { rollout, .. }
         | Event::StopTakenBack { rollout }
         | Event::Done { rollout }
+        | Event::Imported { rollout }
         | Event::Commanded { rollout, .. }
         | Event::Holding { rollout, .. }
         | Event::Stage { rollout, .. }
@@ -397,6 +401,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::StopTakenBack { .. } => {
             "Its stop no longer applies: the fleet's policy removed the keys that had caused it.".to_owned()
         }
+        Event::Imported { .. } => "It came from a file, so this machine waits for no juror.".to_owned(),
         Event::Done { .. } => "Done: the release is complete on the fleet.".to_owned(),
         Event::Commanded { instruction, note, .. } => {
             format!("An operator ordered: {}{}.", describe_instruction(*instruction), note_suffix(note))

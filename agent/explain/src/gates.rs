@@ -51,6 +51,7 @@ impl Gates<'_> {
             Hold::NoGoodMachine => self.unproven_ring(),
             Hold::Pinned => self.pinned(),
             Hold::Bundle => Some(self.bundle()),
+            Hold::Devices | Hold::DevicesMissing | Hold::DevicesFailed => self.devices(),
             Hold::WaitingForHealth if waits_for_budget(self.rollout) => Some(self.budget()),
             _ => None,
         }
@@ -333,6 +334,8 @@ impl Gates<'_> {
                 ),
                 None => "a pin to end".to_owned(),
             },
+            Wait::Turn => "its turn, of which a check-in will tell".to_owned(),
+            Wait::Busy { by, left_ms } => format!("the end of its work ({by}), but at most {} more", span(*left_ms)),
             Wait::Part { component } => {
                 format!("{component}, an earlier part of its bundle, to run here: see `swell rollout explain {component}`")
             }

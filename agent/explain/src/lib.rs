@@ -10,6 +10,7 @@ pub mod behind;
 mod causes;
 pub mod commands;
 pub mod describe;
+pub mod devices;
 pub mod gates;
 mod measured;
 pub mod member_health;
@@ -50,6 +51,14 @@ pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
 
 pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let gates = Gates { status, rollout, wording };
+    if status.check_in.is_some() && rollout.ending.is_none() {
+        let start = format!("{} is under way; only an always-on member knows how far.", name(rollout));
+        let errors = rollout.local_error.iter().map(|error| format!("It {}", describe_error(error)));
+        return Vec::from_iter(
+            [start, describe_this_node(status, rollout)].into_iter().chain(gates.own_wait()).chain(errors),
+        )
+        .join("\n");
+    }
     let reason = gates.reason().filter(|_| rollout.ending.is_none());
     let mut lines =
         vec![if rollout.ending.is_some() { describe_ending(rollout) } else { describe_progress(rollout) }];
@@ -69,6 +78,7 @@ pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording)
             describe_ballots(rollout, wording)
         )),
     }
+    lines.extend(gates.device_lines());
     lines.extend(gates.background(reason.as_ref()));
     lines.extend(causes::requirements(status, rollout));
     lines.extend(measured::findings(rollout, wording));
@@ -234,6 +244,9 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
         }
         return "This node is not among its members.".to_owned();
     };
+    if status.check_in.is_some() {
+        return format!("This device takes it when its hub has room: {}.", describe_stage(rollout.my_stage));
+    }
     let wave = wave_of(rollout, rank);
     let target = wave.checked_sub(1).and_then(|index| rollout.targets.get(index)).copied();
     let target = target.unwrap_or(rollout.members);
@@ -269,7 +282,8 @@ fn good_needed(status: &Status, rollout: &RolloutStatus) -> u32 {
     // While members are jurors, a step never puts more of them on trial than the quorum can spare.
     let spare = rollout.quorum.jurors.saturating_sub(rollout.quorum.quorum).max(1);
     let electors = status.members.iter().filter(|member| member.enrolment.elector).count();
-    let all_electors_are_jurors = electors <= JURY_MAX;
+    let is_juror = |vote: &VoteStatus| rollout.ballots.iter().any(|ballot| ballot.juror == vote.node);
+    let all_electors_are_jurors = electors <= JURY_MAX && rollout.votes.iter().all(is_juror);
     let by_step =
         if all_electors_are_jurors { (open + 1).saturating_sub(lost).saturating_sub(spare) } else { 0 };
     by_target.max(by_step)
@@ -349,7 +363,7 @@ fn describe_hold(status: &Status, rollout: &RolloutStatus, wording: &Wording) ->
         Hold::WaitingForLeader => describe_leader_wait(status, rollout, wording),
         Hold::Ended => "It has ended.".to_owned(),
         // `Gates::reason` explains these, unless what held it has only just ended.
-        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::CheckFailed | Hold::NoGoodMachine | Hold::Bundle => {
+        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::CheckFailed | Hold::NoGoodMachine | Hold::Bundle | Hold::Devices | Hold::DevicesMissing | Hold::DevicesFailed => {
             format!("At the last review: {}.", describe::describe_hold(rollout.hold))
         }
     }
@@ -520,6 +534,7 @@ fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
         }
         Some(Ending::Superseded) => "Nodes go on to the later release.",
+        _ if devices::is_held(rollout) => "Devices that have it keep it.",
         _ if rollout.gates.my_wait.is_some() => "It is done in the fleet, and this node takes it when its wait ends.",
         _ if rollout.gates.lacks_news => {
             "This node takes it once silent nodes are back, or those that are gone are removed with `swell fleet retire`."

@@ -5,6 +5,7 @@
 //! | [`client`] | one request over any stream |
 //! | [`connection`] | many requests over one, in HTTP/1 or HTTP/2, for a proxy |
 //! | [`post`], [`tls`], [`secret`] | a request to a configured URL, with its proxy, authorities and secrets |
+//! | [`proxy`] | a tunnel through an HTTP proxy |
 //! | [`server`] | accepts connections, answers them within limits, and ends them in order |
 //! | [`budget`] | the memory that a listener may give to requests and answers |
 //!
@@ -15,6 +16,7 @@ pub mod budget;
 pub mod client;
 pub mod connection;
 pub mod post;
+pub mod proxy;
 pub mod secret;
 pub mod server;
 pub mod tls;

@@ -7,8 +7,10 @@
 //! | [`streams`] | gives the transfer the link's streams |
 //! | [`courtesy`] | limits uploads to the bandwidth that other programs leave |
 //! | [`joining`] | asks to be admitted, and hears who else does |
+//! | [`hubs`] | finds a device the member to check in with |
 
 pub mod courtesy;
+pub mod hubs;
 pub mod joining;
 pub mod link;
 pub mod streams;

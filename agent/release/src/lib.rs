@@ -23,6 +23,7 @@ pub mod diagnostics;
 pub mod directory;
 pub mod disk;
 pub mod encryption;
+pub mod export;
 pub mod exposure;
 mod fields;
 pub mod files;

@@ -34,7 +34,7 @@ pub use fleet::{
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
-const PLAN_FIELDS: [&str; 31] = [
+const PLAN_FIELDS: [&str; 32] = [
     "preset",
     "waves",
     "trial",
@@ -43,6 +43,7 @@ const PLAN_FIELDS: [&str; 31] = [
     "bake",
     "stage",
     "hold",
+    "busy",
     "revert_spread",
     "window",
     "start",
@@ -68,12 +69,13 @@ const PLAN_FIELDS: [&str; 31] = [
     "objective",
 ];
 /// As a plan is serialised. They are read too, and only suggested for a near miss.
-const SERIALISED_FIELDS: [&str; 9] = [
+const SERIALISED_FIELDS: [&str; 10] = [
     "ladder",
     "trial_s",
     "bake_s",
     "stage_s",
     "hold_s",
+    "busy_s",
     "revert_spread_s",
     "keep_old_s",
     "order",

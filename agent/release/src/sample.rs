@@ -124,6 +124,7 @@ pub fn component(name: &str, version: &str) -> ComponentStatus {
 /// Node 5's view of the fleet.
 pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
     let member = |number: u8| MemberStatus {
+        device: None,
         enrolment: Enrolment {
             node: node(number),
             zone: "a".to_owned(),
@@ -139,6 +140,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
         agent: Some(AgentVersion::OWN),
     };
     Status {
+        check_in: None,
         fleet: FleetId(Digest::of(b"fleet")),
         fleet_name: "shop".to_owned(),
         node: node(5),

@@ -124,6 +124,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         rolls_back: false,
         migrates: false,
         removes: false,
+        devices: Default::default(),
         labelled: None,
         placement: None,
         builds: None,

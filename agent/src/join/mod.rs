@@ -24,6 +24,7 @@ use groundswell_cli::progress::spinner;
 use groundswell_cli::screen::{CommandOutput, Screen};
 use groundswell_cli::status::membership::before_admission;
 use groundswell_config::Config;
+use groundswell_http::proxy::{self, Proxy};
 use groundswell_network::joining::identity::{set_aside_if_cloned, set_key_aside};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
@@ -54,6 +55,7 @@ EXAMPLES:
   swell join TOKEN
   swell join TOKEN --component web,db
   swell join TOKEN --allow containers
+  HTTPS_PROXY=http://user:pass@proxy:3128 swell join TOKEN --device
   swell join TOKEN --labels zone=rack-7,ring=production --peer web-1
   swell join --token-file token --no-start         # in an image to be cloned
   swell join TOKEN --config a/agent.toml --listen 127.0.0.1:7001 --run"
@@ -77,10 +79,13 @@ pub(crate) struct JoinArgs {
     /// What operators call this machine [default: its host name]
     #[arg(long, value_parser = parse_label)]
     name: Option<String>,
-    /// Ask not to sit on juries: a machine that is often off
+    /// A machine that is often off or on mobile data: it only checks in
+    #[arg(long)]
+    device: bool,
+    /// Ask not to sit on juries
     #[arg(long)]
     no_elector: bool,
-    /// Machines to ask, besides those in the token and in the local network
+    /// Machines to ask, or their wss:// URLs, besides those in the token and in the local network
     #[arg(long, value_name = "HOST[:PORT]", value_parser = |text: &str| parse_list(text, parse_peer))]
     peer: Vec<List<String>>,
     /// The agent's configuration; made if it is missing
@@ -237,11 +242,15 @@ impl JoinArgs {
         }
         check_fleet(&token, config, running)?;
         let record = self.record(token, before.as_ref());
+        if let Some(Err(why)) = record.proxy.as_ref().map(|(url, exceptions)| Proxy::new(url, exceptions)) {
+            groundswell_cli::prompt::print_note(&format!("note: HTTPS_PROXY is not used, since {why}"));
+        }
         if is_member
             && !self.new_key
-            && before
-                .as_ref()
-                .is_some_and(|before| (&before.labels, before.elector) != (&record.labels, record.elector))
+            && before.as_ref().is_some_and(|before| {
+                (&before.labels, before.elector, before.device)
+                    != (&record.labels, record.elector, record.device)
+            })
         {
             groundswell_cli::prompt::print_note(
                 "note: a member keeps the labels of the census: change them with `swell fleet enrol`",
@@ -272,6 +281,9 @@ impl JoinArgs {
             token,
             labels,
             name: self.name.clone().or_else(|| before?.name.clone()),
+            device: self.device || before.is_some_and(|before| before.device),
+            proxy: proxy::of_environment()
+                .or_else(|| before?.proxy.clone().filter(|_| std::env::var_os("HTTPS_PROXY").is_none())),
             elector: !self.no_elector && before.is_none_or(|before| before.elector),
             peers: before
                 .filter(|_| self.peer.is_empty())
@@ -337,7 +349,13 @@ impl JoinArgs {
                 "join with a new token from `swell fleet token`",
             ));
         }
-        let role = if report.join.is_some() { "guest" } else { "member" };
+        let role = if report.join.is_some() {
+            "guest"
+        } else if status.node.check_in.is_some() {
+            "device"
+        } else {
+            "member"
+        };
         let text = if report.admitted {
             format!("this machine is a {role} of {}\n", status.node.fleet_name)
         } else {

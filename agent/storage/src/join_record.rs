@@ -18,8 +18,13 @@ pub struct JoinRecord {
     pub name: Option<String>,
     pub labels: Labels,
     pub elector: bool,
+    #[serde(default)]
+    pub device: bool,
     /// Besides those in the token.
     pub peers: Vec<String>,
+    /// `HTTPS_PROXY` and `NO_PROXY` as they were set, since a unit does not inherit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<(String, String)>,
 }
 
 impl JoinRecord {
@@ -30,6 +35,10 @@ impl JoinRecord {
     pub fn write(&self, data: &Path) -> Result<(), Problem> {
         crate::access::ensure_data_folder(data).map_err(|error| Problem::writing(data, &error))?;
         write_json(&data.join(FILE), self, 0o600)
+    }
+
+    pub fn is_device(&self) -> bool {
+        self.device || self.token.invitation.device
     }
 
     pub fn name(&self) -> String {

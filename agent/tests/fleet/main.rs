@@ -2,9 +2,12 @@
 
 mod absent_machines;
 mod approvals_and_pins;
+mod devices;
+mod exports;
 mod fixture;
 mod joining;
 mod moving_state;
+mod proxies;
 mod recovery;
 mod relays;
 mod remembered_agent;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use groundswell_api::calls::{Call, Caller, message};
 use groundswell_config::addresses::Multiaddr;
-use groundswell_network::link::send_join_request;
+use groundswell_network::link::{Dialer, send_join_request};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use serde_json::json;
 
@@ -97,7 +97,8 @@ async fn no_listener_lets_an_agent_outgrow_its_memory() {
     drop(crowd(web, 300, &unfinished("POST /login", 1 << 20)));
     let (peers, request) =
         (machine.peer_address().parse::<Multiaddr>().expect("an address"), vec![0; 4 << 20]);
-    let joins = (0..24).map(|seed| send_join_request(peers.clone(), [seed; 32], &request));
+    let dialer = Dialer::default();
+    let joins = (0..24).map(|seed| send_join_request(&dialer, peers.clone(), [seed; 32], &request));
     assert!(futures::future::join_all(joins).await.iter().all(Result::is_err));
     report("metrics, page and strangers");
 

@@ -142,6 +142,7 @@ async fn an_unenrolled_peer_gets_no_link_and_no_facts() {
         .await;
     let key = cluster.fleet.machines()[stranger].key().clone();
     let beacon = Beacon {
+        rests: false,
         node: key.public(),
         boot: 1,
         incarnation: 1,

@@ -72,6 +72,7 @@ impl SampleFleet {
             condition: None,
         };
         let status = Status {
+            check_in: None,
             fleet: FleetId(Digest::of(b"acme")),
             fleet_name: "acme".into(),
             node: node(0),
@@ -237,6 +238,7 @@ impl SampleFleet {
 
 fn member(number: u32, active: &SlotRecord) -> MemberStatus {
     MemberStatus {
+        device: None,
         enrolment: Enrolment {
             node: node(number),
             zone: format!("z{}", number % 3),

@@ -45,6 +45,9 @@ pub struct AdmitArgs {
     /// They may not sit on juries
     #[arg(long)]
     no_elector: bool,
+    /// They are devices, even if they did not say so
+    #[arg(long)]
+    device: bool,
 }
 
 #[derive(Serialize)]
@@ -67,7 +70,8 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
     for applicant in &mut chosen {
         editor.use_token(applicant)?;
         args.labels.iter().for_each(|changes| changes.apply(&mut applicant.request.machine.labels));
-        applicant.request.machine.elector &= !args.no_elector;
+        applicant.request.machine.elector &= !args.no_elector && !args.device;
+        applicant.request.machine.device |= args.device;
     }
     let mut coming: Vec<_> = chosen.iter().map(|one| one.request.machine.enrolment()).collect();
     for changes in &args.labels {
@@ -122,7 +126,7 @@ fn listed(all: &[Applicant]) -> Vec<Listed<'_>> {
 
 fn rows(chosen: &[Applicant], left: &[Applicant], screen: Screen) -> String {
     let row = |Listed { machine, fingerprint, from, problem }: Listed<'_>, state: &str| {
-        let Machine { name, labels, elector, .. } = machine.clone();
+        let Machine { name, labels, elector, device, .. } = machine.clone();
         let from = from.map_or("-".to_owned(), |ip| ip.to_string());
         [
             name,
@@ -131,7 +135,14 @@ fn rows(chosen: &[Applicant], left: &[Applicant], screen: Screen) -> String {
             labels.zone,
             labels.ring,
             labels.class,
-            if elector { "yes" } else { "no" }.to_owned(),
+            if device {
+                "no: a device"
+            } else if elector {
+                "yes"
+            } else {
+                "no"
+            }
+            .to_owned(),
             problem.unwrap_or(state.to_owned()),
         ]
     };

@@ -29,7 +29,7 @@ const MACHINES_SHOWN: usize = 20;
   swell fleet enrol 3b1f...                        # as swell identity prints it
   swell fleet enrol 12D3KooW... --labels zone=rack-7,ring=production
   swell fleet enrol web-1 --labels team=shop,gpu=  # your own; takes gpu off
-  swell fleet enrol web-4 --no-elector
+  swell fleet enrol kiosk-4 --device
 
 The change goes to the fleet's agent. If none answers, the last line says how to send it.")]
 pub struct EnrolArgs {
@@ -53,9 +53,12 @@ pub struct EnrolArgs {
     /// May sit on juries: a machine that is always on [default: as before, else yes]
     #[arg(long, conflicts_with = "no_elector")]
     elector: bool,
-    /// May not sit on juries: a machine that is often off
+    /// May not sit on juries
     #[arg(long)]
     no_elector: bool,
+    /// A machine that is often off or on mobile data: it only checks in. --elector undoes it
+    #[arg(long, conflicts_with = "elector")]
+    device: bool,
     #[command(flatten)]
     least_agent: MinAgentArgs,
 }
@@ -104,7 +107,7 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
 
 /// So that a misspelt `zone` is seen.
 pub(super) fn describe_own_labels(machines: &[Enrolment], names: &Admitted) -> String {
-    let labelled = machines.iter().filter(|one| !one.description.labels.is_empty());
+    let labelled = machines.iter().filter(|one| one.description.labels.len() > usize::from(one.is_device()));
     let line = |one: &Enrolment| {
         [&names.name_or_id(&one.node), " has the own labels ", &own_labels(one), "\n"].concat()
     };
@@ -174,6 +177,9 @@ impl EnrolArgs {
             elector: self.elector || (!self.no_elector && before.is_none_or(|before| before.elector)),
             description: before.map(|before| before.description.clone()).unwrap_or_default(),
         };
+        if self.device || self.elector {
+            after.set_device(self.device);
+        }
         after.description.name = self.name.clone().or(after.description.name);
         self.labels.iter().for_each(|changes| changes.apply_to_member(&mut after));
         after

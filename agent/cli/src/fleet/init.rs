@@ -92,8 +92,8 @@ pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     let (bundle, keys) = directory.create(&args.name, &roles, expires, &choices.storage)?;
     let passphrases = Rc::new(Passphrases::new(choices.storage.passphrase.into_iter().collect(), None));
     let signers: Result<Vec<_>, _> = keys.iter().map(|path| open(path, &passphrases)).collect();
-    let token =
-        signers.and_then(|signers| args.terms.sign(directory, &bundle, &signers, clock::in_days(1), false));
+    let token = signers
+        .and_then(|signers| args.terms.sign(directory, &bundle, &signers, clock::in_days(1), (false, false)));
     let report = InitReport {
         fleet: bundle.fleet(),
         name: args.name.clone(),

@@ -30,6 +30,7 @@ releases at once, so keep that secret. Replacing the enrol key ends all tokens.
 EXAMPLES:
   swell fleet token --peer web-1
   swell fleet token --machines 1 --expires 15m
+  swell fleet token --device --machines 500 --peer wss://fleet.example
   swell fleet token --guest --machines 30 --expires 90d --peer fleet.example"
 )]
 pub struct TokenArgs {
@@ -41,6 +42,9 @@ pub struct TokenArgs {
     /// For short-lived machines: they take completed releases without being admitted, and have no vote
     #[arg(long)]
     guest: bool,
+    /// For machines that are often off or on mobile data: they only check in
+    #[arg(long, conflicts_with = "guest")]
+    device: bool,
 }
 
 #[derive(Args, Debug)]
@@ -48,7 +52,7 @@ pub(super) struct Terms {
     /// How many machines the token is good for; guests: at one time
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = value_parser!(u32).range(1..))]
     pub(super) machines: u32,
-    /// A machine that the others can reach. Without one, they look only in their local network
+    /// A machine that the others can reach, or its wss:// URL. Without one, they look only in their local network
     #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',', value_parser = parse_peer)]
     pub(super) peer: Vec<String>,
 }
@@ -60,7 +64,7 @@ impl Terms {
         bundle: &FleetBundle,
         keys: &[AnySigner],
         expires: u64,
-        guest: bool,
+        (guest, device): (bool, bool),
     ) -> Result<Token, Problem> {
         let what = "cannot make a token";
         if self.peer.len() > PEERS_MAX {
@@ -81,6 +85,7 @@ impl Terms {
             expires,
             machines: self.machines,
             guest,
+            device,
             peers: self.peer.clone(),
             recovery_key,
         };
@@ -92,7 +97,7 @@ pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, 
     let directory = &context.directory;
     let (bundle, keys) = (directory.read_bundle()?, context.keys(RoleName::Enrol)?);
     let expires = unix_seconds().saturating_add(args.expires.as_secs());
-    let token = args.terms.sign(directory, &bundle, &keys, expires, args.guest)?;
+    let token = args.terms.sign(directory, &bundle, &keys, expires, (args.guest, args.device))?;
     if !context.screen.json {
         print_note(&describe(&token));
     }
@@ -107,12 +112,21 @@ pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, 
     }
     Ok(CommandOutput::new(
         format!("swell join {token}\n"),
-        &json!({ "token": token, "expires": expires, "machines": args.terms.machines, "guest": args.guest }),
+        &json!({ "token": token, "expires": expires, "machines": args.terms.machines, "guest": args.guest, "device": args.device }),
     ))
 }
 
 pub(super) fn describe(Token { invitation, .. }: &Token) -> String {
-    let machines = count(invitation.machines, if invitation.guest { "guest" } else { "machine" });
+    let machines = count(
+        invitation.machines,
+        if invitation.guest {
+            "guest"
+        } else if invitation.device {
+            "device"
+        } else {
+            "machine"
+        },
+    );
     format!(
         "Paste this as root on each machine. It is good for {machines}, and expires {}.",
         when(invitation.expires, unix_seconds())

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use groundswell_api::calls::permit::Order;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::describe_hold;
+use groundswell_explain::devices;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::rules::unwatched_in;
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
@@ -124,8 +125,8 @@ pub(crate) fn follow(
             (Ok(status), Some(parts)) => {
                 seen_at = Instant::now();
                 progress.show(&parts, status, names.get_or_insert_with(|| context.wording(status).names));
-                let found =
-                    judge(&parts).filter(|(outcome, _)| *outcome != Outcome::Waiting || until == Until::Wait);
+                let found = judge(&parts, status)
+                    .filter(|(outcome, _)| *outcome != Outcome::Waiting || until == Until::Wait);
                 held_since = found.map(|_| held_since.unwrap_or(seen_at));
                 let may_stop = |(outcome, part): (Outcome, &RolloutStatus)| {
                     outcome == Outcome::Failed
@@ -186,13 +187,14 @@ pub(crate) fn is_failing(part: &RolloutStatus) -> bool {
 }
 
 /// With the part that decides it. `None` while it goes on.
-fn judge<'a>(parts: &[&'a RolloutStatus]) -> Option<(Outcome, &'a RolloutStatus)> {
+fn judge<'a>(parts: &[&'a RolloutStatus], status: &Status) -> Option<(Outcome, &'a RolloutStatus)> {
     let outcome = |part: &RolloutStatus| match part.ending {
         _ if part.stopped_why.is_some() => Some(Outcome::Stopped),
         Some(Ending::Stopped) => Some(Outcome::Stopped),
         Some(Ending::Superseded) => Some(Outcome::Superseded),
         _ if is_failing(part) => Some(Outcome::Failed),
         Some(Ending::Done) => None,
+        None if devices::is_held(part) || devices::waits_for_absent(status, part) => Some(Outcome::Waiting),
         None => matches!(part.hold, Hold::Approval | Hold::Window | Hold::Pinned | Hold::Paused)
             .then_some(Outcome::Waiting),
     };

@@ -127,11 +127,9 @@ impl Progress {
         let is_awaited = |node| {
             part.votes.iter().any(|vote| vote.node == node && vote.rank < part.open && vote.state.is_none())
         };
-        for member in status
-            .members
-            .iter()
-            .filter(|member| member.silent_ms.is_none_or(|ms| ms >= SILENT_NOTE_AFTER_MS))
-        {
+        for member in status.members.iter().filter(|member| {
+            !member.enrolment.is_device() && member.silent_ms.is_none_or(|ms| ms >= SILENT_NOTE_AFTER_MS)
+        }) {
             let node = member.enrolment.node;
             if is_awaited(node) && self.silent.insert(node) {
                 let most = span(u64::from(part.plan.stage_s) * 1000);
@@ -168,8 +166,10 @@ impl Progress {
         let is_due = since.elapsed() >= HELD_NOTE_AFTER;
         if is_due && !is_said {
             let (why, id) = (describe_hold(held.hold), held.rollout.0.short());
+            let state =
+                if held.hold == Hold::Devices { format!("it {why}") } else { format!("it is held ({why})") };
             self.say(&format!(
-                "it is held ({why}): `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
+                "{state}: `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
             ));
         }
         self.hold = Some((held.hold, since, is_due));

@@ -6,6 +6,8 @@ pub(crate) mod build;
 pub(crate) mod build_args;
 pub(crate) mod bundle;
 mod component_checks;
+mod export;
+mod import;
 pub(crate) mod obstacles;
 pub(crate) mod overlays;
 mod plan;
@@ -48,6 +50,8 @@ pub enum ReleaseVerb {
     Sign(sign::SignArgs),
     Publish(publish::PublishArgs),
     Plan(plan::PlanArgs),
+    Export(export::ExportArgs),
+    Import(import::ImportArgs),
 }
 
 pub(crate) fn run(verb: ReleaseVerb, context: &Context) -> Result<CommandOutput, CliError> {
@@ -57,6 +61,8 @@ pub(crate) fn run(verb: ReleaseVerb, context: &Context) -> Result<CommandOutput,
         ReleaseVerb::Show(args) => show::run(&args, context),
         ReleaseVerb::Sign(args) => sign::run(&args, context),
         ReleaseVerb::Publish(args) => publish::run(&args, context),
+        ReleaseVerb::Export(args) => export::run(&args, context),
+        ReleaseVerb::Import(args) => import::run(&args, context),
         ReleaseVerb::Plan(args) => plan::run(&args, context),
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct ReleasedFiles<'a> {
     blobs: Blobs<'a>,
 }
 
-struct Blobs<'a> {
+pub(super) struct Blobs<'a> {
     local: Option<&'a ReleaseDirectory>,
     daemon: Option<&'a Daemon>,
     members: Vec<NodeId>,
@@ -64,15 +64,19 @@ impl<'a> Holders<'a> {
         } else {
             release.manifest.for_platform(platform)?.tree
         };
-        let blobs = Blobs {
+        let blobs = self.blobs(release, tree);
+        Some(ReleasedFiles { tree: Tree::decode(&blobs.join(&[tree])?).ok()?, blobs })
+    }
+
+    pub(super) fn blobs(self, release: &PastRelease, tree: Digest) -> Blobs<'a> {
+        Blobs {
             local: self
                 .local
                 .iter()
                 .find(|one| one.manifest().trees().any(|own| own == tree) && !one.is_rollback()),
             daemon: self.agent.map(|(daemon, _)| daemon),
             members: self.agent.map(|(_, node)| likely_holders(node, release)).unwrap_or_default(),
-        };
-        Some(ReleasedFiles { tree: Tree::decode(&blobs.join(&[tree])?).ok()?, blobs })
+        }
     }
 
     /// `None` if that cannot be found out. A manifest does not say it.
@@ -95,7 +99,8 @@ fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
     let may_have = |member: &&MemberStatus| {
         member.enrolment.node != node.node
             && is_heard(member, node)
-            && release.manifest.select.selects(&member.enrolment)
+            && (release.manifest.select.selects(&member.enrolment)
+                || member.enrolment.elector && !release.manifest.devices.is_empty())
     };
     let mut members: Vec<_> = node.members.iter().filter(may_have).collect();
     members.sort_by_key(|one| {
@@ -115,7 +120,7 @@ fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
 
 impl Blobs<'_> {
     /// These blobs, one after the other.
-    fn join(&self, digests: &[Digest]) -> Option<Vec<u8>> {
+    pub(super) fn join(&self, digests: &[Digest]) -> Option<Vec<u8>> {
         let here = |digest| read_bounded(&self.local?.blob_path(digest), TREE_ENCODING_BYTES_MAX).ok();
         let named = |bytes: Vec<u8>| (Digest::of(&bytes), bytes);
         let mut found: BTreeMap<Digest, Vec<u8>> = digests.iter().filter_map(here).map(named).collect();

@@ -119,20 +119,20 @@ fn parse_target(text: &str) -> Result<PromoteTarget, String> {
 }
 
 pub(super) fn pause(args: &PauseArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, true, context, |_, rollout| {
+    send_command(&args.order, (true, false), context, |_, rollout| {
         Ok((vec![command::pause(rollout)], commands::PAUSE.to_owned()))
     })
 }
 
 pub(super) fn resume(args: &ResumeArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, true, context, |_, rollout| {
+    send_command(&args.order, (true, false), context, |_, rollout| {
         Ok((vec![command::resume(rollout)], commands::RESUME.to_owned()))
     })
 }
 
 pub(super) fn promote(args: &PromoteArgs, context: &Context) -> Result<CommandOutput, CliError> {
     listen_for_jurors(&args.order.which, context)?;
-    send_command(&args.order, args.yes, context, |status, rollout| {
+    send_command(&args.order, (args.yes, true), context, |status, rollout| {
         let open = ranks_to_open(status, rollout, args.to)?;
         Ok((promotion::instructions(status, rollout, open), commands::promote(status, rollout, open)))
     })
@@ -151,7 +151,7 @@ fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<(), C
 }
 
 pub(super) fn abort(args: &AbortArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, args.yes, context, |_, rollout| {
+    send_command(&args.order, (args.yes, false), context, |_, rollout| {
         Ok((vec![Instruction::Stop], commands::abort(rollout)))
     })
 }
@@ -179,7 +179,9 @@ fn ranks_to_open(
         }
         Some(PromoteTarget::Nodes(number)) => number,
     };
-    if open < rollout.open || open == rollout.open && promotion::waiver(status, rollout, open).is_none() {
+    let is_open =
+        open < rollout.open || open == rollout.open && promotion::waiver(status, rollout, open).is_none();
+    if is_open && promotion::promoted_devices(rollout, open).is_none() {
         return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
     }
     Ok(open)
@@ -201,16 +203,19 @@ struct CommandReport {
 }
 
 /// `choose` returns the instructions, the one that was asked for last, and their effect. `confirmed` skips the prompt.
+/// Devices may need a promotion after the rollout is done.
 fn send_command(
     args: &CommandArgs,
-    confirmed: bool,
+    (confirmed, is_promotion): (bool, bool),
     context: &Context,
     choose: impl FnOnce(&Status, &RolloutStatus) -> Result<(Vec<Instruction>, String), CliError>,
 ) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
     let status = daemon.status()?.node;
     let claimed = args.which.find_for_command(&status, || past::records(context))?;
-    check_live(claimed)?;
+    if !(is_promotion && groundswell_explain::devices::is_held(claimed)) {
+        check_live(claimed)?;
+    }
     let (keys, own) = operator::keys_and_bundle(&args.own, status.fleet, context)?;
     let subject = daemon.subject(claimed, own.as_ref().map(|own| &own.bundle))?;
     let rollout = &subject.rollout;

@@ -35,6 +35,10 @@ pub(super) fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u
 }
 
 impl RolloutSelector {
+    pub(crate) fn named(id: &str) -> Self {
+        Self { id: Some(id.to_owned()) }
+    }
+
     /// Fails if it is a version that several components have had, tracked or not.
     pub(crate) fn check_unique(&self, records: &[RolloutRecord]) -> Result<(), CliError> {
         let id = self.id.as_deref().unwrap_or_default().trim();

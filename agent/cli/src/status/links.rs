@@ -27,8 +27,11 @@ pub(super) fn run(
     screen: Screen,
 ) -> Result<CommandOutput, CliError> {
     let _spinner = spinner("asking the members", screen);
-    let members = members_of(&daemon.status()?.node);
-    let answers = daemon.call_each(&members[..most.min(members.len())], &Call::Routes).into_iter();
+    let status = daemon.status()?.node;
+    let reached = status.members.iter().filter(|one| one.linked || !one.enrolment.is_device());
+    let (members, asked): (_, Vec<NodeId>) =
+        (members_of(&status), reached.map(|one| one.enrolment.node).collect());
+    let answers = daemon.call_each(&asked[..most.min(asked.len())], &Call::Routes).into_iter();
     let all: Vec<_> = answers
         .map(|(node, routes)| MemberLinks {
             node,
@@ -41,7 +44,7 @@ pub(super) fn run(
         ["MEMBER", "LINK", "WITH"],
         &all.iter().flat_map(|member| rows(member, &members, names)).collect::<Vec<_>>(),
     );
-    let more = members.len() - all.len();
+    let more = asked.len() - all.len();
     if more > 0 {
         text += &screen.faint(&format!("and {more} more: --all asks them\n"));
     }

@@ -4,13 +4,14 @@ use std::fmt::Write;
 
 use groundswell_api::messages::SwarmView;
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::Wording;
+use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
 use groundswell_explain::behind::{by_machine, by_urgency, describe};
 use groundswell_explain::member_health::MemberHealth;
 use groundswell_explain::past::release_names;
+use groundswell_explain::{Wording, devices};
 use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_release::joining::admitted::Admitted;
-use groundswell_units::formatting::{span, truncated_list};
+use groundswell_units::formatting::{count, span, truncated_list};
 
 use super::MEMBERS_SHOWN;
 use crate::members::Named;
@@ -23,6 +24,20 @@ const RUNS_SHOWN: usize = 4;
 pub(super) fn needs_history(status: &Status) -> bool {
     let names = release_names(status, &[]);
     status.members.iter().flat_map(|member| &member.installed).any(|one| !names.contains_key(&one.rollout))
+}
+
+/// `2 of 3 members heard, `. Devices have a line of their own, and hear nobody.
+pub(super) fn heard(status: &Status) -> String {
+    let all = status.members.iter().filter(|member| !member.enrolment.is_device());
+    let heard = all
+        .clone()
+        .filter(|member| member.silent_ms.is_some() && !is_silent(status, member, SILENT_AFTER_MS))
+        .count();
+    if status.check_in.is_some() {
+        String::new()
+    } else {
+        format!("{heard} of {} heard, ", count(all.count() as u64, "member"))
+    }
 }
 
 pub(super) fn behind(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
@@ -58,7 +73,11 @@ pub(super) fn render(
         };
         let link = match swarm.routes.iter().find(|route| route.node == member.enrolment.node) {
             Some(route) => format!("up, {route}"),
-            None => if member.linked { "up" } else { "-" }.to_owned(),
+            None if member.linked => "up".to_owned(),
+            None if member.enrolment.is_device() && !me => {
+                if devices::is_on(member) { "checks in" } else { "off" }.to_owned()
+            }
+            None => "-".to_owned(),
         };
         let mut runs: Vec<(bool, String)> = member
             .installed
@@ -90,9 +109,18 @@ pub(super) fn render(
             runs,
         ]
     };
-    let rows: Vec<[String; 7]> = status.members.iter().take(most).map(row).collect();
+    // A device knows nothing of the others. Elsewhere devices come last, the longest unseen first.
+    let mut members: Vec<&MemberStatus> = status
+        .members
+        .iter()
+        .filter(|one| status.check_in.is_none() || one.linked || one.enrolment.node == status.node)
+        .collect();
+    members.sort_by_key(|one| {
+        one.enrolment.is_device().then(|| std::cmp::Reverse(one.silent_ms.unwrap_or(u64::MAX)))
+    });
+    let rows: Vec<[String; 7]> = members.iter().take(most).map(|member| row(member)).collect();
     let mut text = table(screen, ["MEMBER", "ZONE", "RING", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
-    let more = status.members.len().saturating_sub(most);
+    let more = members.len().saturating_sub(most);
     if more > 0 {
         let _ = writeln!(text, "{}", screen.faint(&format!("and {more} more: --all shows them")));
     }

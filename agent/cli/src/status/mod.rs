@@ -1,21 +1,22 @@
 //! `swell status`: one agent's view of itself and the fleet, on one screen.
 
 mod conditions;
+mod devices;
 mod links;
 mod members;
 pub mod membership;
 mod pins;
 mod replicas;
 pub mod rollouts;
+mod swarm;
 
 use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::components::{ComponentState, ComponentView};
-use groundswell_api::messages::{AgentStatus, FetchMethod, SwarmView, WrittenView};
-use groundswell_api::network::{Caps, NoticeKind};
+use groundswell_api::messages::{AgentStatus, WrittenView};
+use groundswell_api::network::NoticeKind;
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
 use groundswell_explain::describe::describe_waiting;
 use groundswell_explain::gates::wrong_clocks;
 use groundswell_explain::{Wording, describe_error, missing_lines};
@@ -24,7 +25,7 @@ use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
 use groundswell_protocol::node::status::{ComponentStatus, RolloutStatus, Signing, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
-use groundswell_units::formatting::{bar, bytes, count, thousandths, truncated_list, when};
+use groundswell_units::formatting::{bar, bytes, count, truncated_list, when};
 use groundswell_web::feed::Snapshot;
 use groundswell_web::page::status_file;
 
@@ -32,9 +33,6 @@ use crate::component_notes::notes;
 use crate::context::Context;
 use crate::failure::CliError;
 use crate::screen::{CommandOutput, Screen, table};
-
-/// Most `built` lines shown; `--json` has all.
-const CHOICES_SHOWN: usize = 3;
 
 /// Members shown without --all.
 const MEMBERS_SHOWN: usize = 32;
@@ -178,11 +176,6 @@ fn notable_components(all: &[ComponentStatus], views: &[ComponentView], most: us
 fn header(agent: &AgentStatus, screen: Screen, wording: &Wording, most: usize) -> String {
     let (status, now) = (&agent.node, wording.now);
     let mut text = String::new();
-    let heard = status
-        .members
-        .iter()
-        .filter(|member| member.silent_ms.is_some() && !is_silent(status, member, SILENT_AFTER_MS))
-        .count();
     let linked = status.members.iter().filter(|member| member.linked).count();
     let policy = when(status.policy_expires, now);
     let policy = if status.policy_expires <= now {
@@ -216,8 +209,8 @@ fn header(agent: &AgentStatus, screen: Screen, wording: &Wording, most: usize) -
     );
     let _ = writeln!(
         text,
-        "peers   {heard} of {} heard, {linked} linked   sent {}, received {}",
-        count(status.members.len() as u64, "member"),
+        "peers   {}{linked} linked   sent {}, received {}",
+        members::heard(status),
         bytes(agent.counters.link_sent_bytes),
         bytes(agent.counters.link_received_bytes),
     );
@@ -244,7 +237,8 @@ fn header(agent: &AgentStatus, screen: Screen, wording: &Wording, most: usize) -
             screen.faint(&format!("and {} more: --all shows them", hidden.len()))
         );
     }
-    text.push_str(&swarm_lines(&agent.swarm, screen));
+    text.push_str(&swarm::lines(&agent.swarm, screen));
+    text.push_str(&devices::lines(agent, wording, most, screen));
     text.push_str(&membership::lines(agent, screen));
     text.push_str(&crate::maintenance::problems(&agent.maintenance, now, screen));
     text.extend(agent.output_warnings().iter().map(|warning| format!("alarm   {}\n", screen.bad(warning))));
@@ -257,69 +251,6 @@ fn header(agent: &AgentStatus, screen: Screen, wording: &Wording, most: usize) -
             text,
             "{}",
             screen.bad("alarm   two policies or censuses of one version are signed: a key is misused")
-        );
-    }
-    text
-}
-
-/// Transfer state: build methods, limits, site traffic, offences and egress budgets.
-fn swarm_lines(swarm: &SwarmView, screen: Screen) -> String {
-    let mut text = String::new();
-    for choice in swarm.choices.iter().rev().take(CHOICES_SHOWN) {
-        let method = if choice.method == FetchMethod::Delta { "a delta" } else { "chunks" };
-        let _ = writeln!(text, "built   {} from {method}: {}", choice.component, choice.why);
-    }
-    let more = swarm.choices.len().saturating_sub(CHOICES_SHOWN);
-    if more > 0 {
-        let _ = writeln!(text, "built   {}", screen.faint(&format!("and {more} more: --json shows them")));
-    }
-    if swarm.caps != Caps::default() {
-        let _ = writeln!(text, "caps    {}", swarm.caps.describe());
-    }
-    if let Some(courtesy) = &swarm.courtesy {
-        let others = if courtesy.others_send { "other programs send" } else { "no other program sends" };
-        let left = match courtesy.bytes_per_second {
-            Some(rate) => format!("{} a second left for transfers", bytes(rate)),
-            None => screen
-                .warn("the uplink is unknown, so transfers do not yield: name it with transfer.interface"),
-        };
-        let _ = writeln!(text, "yields  {others}   {left}");
-    }
-    for notice in &swarm.notices {
-        let _ = writeln!(text, "network {}", screen.warn(&format!("{}: {}", notice.what, notice.todo)));
-    }
-    let site = &swarm.site;
-    if !site.zone.is_empty() && site.inside_bytes + site.outside_bytes > 0 {
-        let _ = writeln!(
-            text,
-            "site    {}, {} there   received {} from inside, {} from outside",
-            site.zone,
-            count(site.members, "other member"),
-            bytes(site.inside_bytes),
-            bytes(site.outside_bytes)
-        );
-    }
-    if !swarm.offences.is_empty() {
-        let kinds: Vec<String> =
-            swarm.offences.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
-        let _ =
-            writeln!(text, "refused {}", screen.warn(&format!("offences by peers: {}", kinds.join(", "))));
-    }
-    for budget in &swarm.egress {
-        let (copies, permille) = (budget.copies_permille(), budget.permille);
-        let left = match budget.beyond_bytes {
-            0 => format!("{} left", bytes(budget.left_bytes)),
-            beyond => screen
-                .warn(&format!("{} beyond it, because nobody else could be asked for them", bytes(beyond))),
-        };
-        let _ = writeln!(
-            text,
-            "egress  {}   sent {} of {}, {} copies   budget {}x, {left}",
-            budget.release.short(),
-            bytes(budget.sent_bytes),
-            bytes(budget.payload_bytes),
-            thousandths(copies),
-            thousandths(permille),
         );
     }
     text
@@ -470,6 +401,7 @@ pub(crate) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
 #[cfg(test)]
 mod tests {
     use groundswell_api::messages::{BackgroundLimitView, FetchChoiceView};
+    use groundswell_api::messages::{FetchMethod, SwarmView};
     use groundswell_protocol::digest::Digest;
     use groundswell_protocol::node::status::LocalError;
     use groundswell_protocol::transfer::egress::EgressReport;
@@ -490,7 +422,7 @@ mod tests {
             referred: 3,
         };
         let spent = EgressReport { sent_bytes: 2_110_000, left_bytes: 0, beyond_bytes: 10_000, ..budget };
-        let rendered = swarm_lines(
+        let rendered = swarm::lines(
             &SwarmView { egress: vec![budget, spent], ..SwarmView::default() },
             Screen::new(true),
         );
@@ -525,7 +457,7 @@ mod tests {
     fn background_limit_is_shown_when_enabled() {
         let describe = |others_send, bytes_per_second| {
             let courtesy = Some(BackgroundLimitView { others_send, bytes_per_second });
-            swarm_lines(&SwarmView { courtesy, ..SwarmView::default() }, Screen::new(true))
+            swarm::lines(&SwarmView { courtesy, ..SwarmView::default() }, Screen::new(true))
         };
         assert_eq!(
             describe(true, Some(209_000)),
@@ -536,7 +468,7 @@ mod tests {
             "yields  no other program sends   3.90 MB a second left for transfers\n"
         );
         assert!(describe(false, None).contains("name it with transfer.interface"));
-        assert_eq!(swarm_lines(&SwarmView::default(), Screen::new(true)), "");
+        assert_eq!(swarm::lines(&SwarmView::default(), Screen::new(true)), "");
     }
 
     #[test]
@@ -583,7 +515,7 @@ mod tests {
         let RolloutStatus { component, rollout, .. } = sample::rollout("py", 1);
         let choices =
             vec![FetchChoiceView { component, rollout, method: FetchMethod::Chunks, why: String::new() }; 5];
-        let lines = swarm_lines(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
+        let lines = swarm::lines(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
         assert!(lines.ends_with("and 2 more: --json shows them\n"), "{lines}");
     }
 }

@@ -48,6 +48,18 @@ pub trait Backend: Send + Sync {
     ) -> Result<(), ImportError>;
     /// Stores a batch of small blobs.
     async fn import_many(&self, blobs: Vec<(Digest, Bytes)>) -> Result<(), ImportError>;
+    /// Takes the facts of an exported file. The error says why its rollouts are not done by them.
+    async fn import_releases(&self, _: Vec<SignedFact>, _: Vec<RolloutId>) -> Result<(), String> {
+        Err("this agent installs nothing".to_owned())
+    }
+
+    async fn set_busy(&self, _: groundswell_api::messages::BusyRequest) {}
+
+    /// A device passes nothing on to the fleet.
+    fn is_device(&self) -> bool {
+        false
+    }
+
     /// Sets a release's budget.
     async fn set_egress(&self, request: EgressRequest) -> Result<(), String>;
     /// Reloads the configuration; nothing changes if it is invalid.

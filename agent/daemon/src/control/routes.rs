@@ -1,6 +1,7 @@
 //! The control API's routes and request handlers.
 
 mod components;
+mod devices;
 mod history;
 mod instances;
 mod maintenance;
@@ -72,6 +73,7 @@ pub(super) fn control(backend: Arc<dyn Backend>, stop: CancellationToken) -> Rou
         .route("/v1/calls/{node}", post(call))
         .merge(components::routes())
         .merge(settings::routes())
+        .merge(devices::routes())
         .merge(history::routes())
         .merge(instances::routes())
         .merge(maintenance::routes())
@@ -145,6 +147,7 @@ async fn submit(State(shared): State<RouterState>, request: Request) -> Result<J
         let todo = "send the file that `swell release sign` or `swell fleet` wrote, unchanged";
         ApiError::bad_request("the body is not a signed fact", error.to_string(), todo)
     })?;
+    devices::check_submission(&shared, &fact)?;
     match shared.backend.submit(fact).await {
         InputVerdict::Accepted => Ok(Json(Submission { verdict: SubmitOutcome::Accepted })),
         InputVerdict::Known => Ok(Json(Submission { verdict: SubmitOutcome::Known })),

@@ -76,6 +76,7 @@ pub fn key() -> KeyPair {
 
 pub fn status() -> Status {
     Status {
+        check_in: None,
         fleet: fleet(),
         fleet_name: "test".into(),
         node: key().public(),

@@ -10,7 +10,7 @@ use groundswell_api::calls::{Answers, Caller};
 use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView};
 use groundswell_api::discovery::Instances;
 use groundswell_api::maintenance::RunRequest;
-use groundswell_api::messages::{AgentStatus, EgressRequest, ReloadOutcome};
+use groundswell_api::messages::{AgentStatus, BusyRequest, EgressRequest, ReloadOutcome};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::settings::FlagList;
 use groundswell_api::timeline::{Step, Timelines};
@@ -86,6 +86,9 @@ pub(super) enum Request {
     Clean(CleanRequest, oneshot::Sender<CleanReport>),
     /// Answered after the run.
     RunJob(String, RunRequest, oneshot::Sender<RunResult>),
+    /// Answered with whether they are done.
+    Import(Vec<RolloutId>, oneshot::Sender<bool>),
+    Busy(BusyRequest, oneshot::Sender<()>),
     /// The configuration was read again.
     Reload(Box<Config>, oneshot::Sender<ReloadOutcome>),
 }
@@ -224,6 +227,18 @@ impl Backend for AgentBackend {
             .await
             .map_err(|panic| panic_error(&panic))?;
         self.after_import(digests, imported.map_err(|error| import_error(&error))).await
+    }
+
+    async fn import_releases(&self, facts: Vec<SignedFact>, rollouts: Vec<RolloutId>) -> Result<(), String> {
+        self.import_facts(facts, rollouts).await
+    }
+
+    async fn set_busy(&self, request: BusyRequest) {
+        self.ask(|done| Request::Busy(request, done)).await;
+    }
+
+    fn is_device(&self) -> bool {
+        self.membership.is_device
     }
 
     async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {

@@ -29,11 +29,12 @@ impl Agent {
             // The rollout ended during the build, so its clean-up missed this slot.
             self.fetcher.clean_up.schedule();
         }
+        self.update_busy();
         self.feed(Input::Staged { rollout, outcome });
     }
 
     /// New clients wait for the next agent, while those that are connected get their answers.
-    fn begin_handover(&mut self) {
+    pub(super) fn begin_handover(&mut self) {
         // If this fails, clients get an error instead.
         let _ = fs::write(switch_mark(&self.config.socket), [])
             .and_then(|()| fs::remove_file(&self.config.socket));

@@ -262,6 +262,15 @@ impl Fetcher {
         self.jobs.values().map(view).collect()
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// As far as is known. `None` if it is not being fetched.
+    pub(super) fn bytes_left(&self, rollout: RolloutId) -> Option<u64> {
+        self.jobs.get(&rollout).map(|job| job.bytes - job.done_bytes(&self.transfer.progress()))
+    }
+
     /// Blobs that jobs still need.
     pub(super) fn needed(&self) -> BTreeSet<Digest> {
         let trees = self.jobs.values().map(|job| job.work.tree);

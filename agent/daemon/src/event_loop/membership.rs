@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use groundswell_api::calls::permit::Challenges;
 use groundswell_api::calls::{Call, Caller, CopyView};
-use groundswell_api::messages::MembershipView;
-use groundswell_api::network::JoinView;
+use groundswell_api::messages::{ImportView, MembershipView};
+use groundswell_api::network::{JoinView, Notice, NoticeKind};
 use groundswell_config::Config;
 use groundswell_network::joining::asking::Asking;
 use groundswell_network::joining::collectors;
@@ -42,6 +42,9 @@ pub(super) struct Membership {
     pub(super) fetching: tokio::sync::Mutex<()>,
     pub(super) copies: watch::Sender<BTreeMap<ComponentName, CopyView>>,
     join: watch::Sender<JoinView>,
+    pub(super) imports: watch::Sender<Vec<ImportView>>,
+    /// Fixed at the start.
+    pub(super) is_device: bool,
 }
 
 impl Membership {
@@ -52,7 +55,7 @@ impl Membership {
             .as_ref()
             .filter(|record| record.token.invitation.guest)
             .map(|record| record.labels.clone());
-        let membership = Self {
+        let mut membership = Self {
             keyring: Arc::new(Keyring::new(identity.clone(), documents.subscribe(), guest, &config.data)),
             recovery_key: config
                 .recovery_key
@@ -73,9 +76,25 @@ impl Membership {
             fetching: tokio::sync::Mutex::default(),
             copies: watch::Sender::default(),
             join: watch::Sender::default(),
+            imports: watch::Sender::default(),
+            is_device: false,
         };
         membership.update(node);
+        membership.is_device = membership.should_be_device(config);
         membership
+    }
+
+    /// A device may lack the inventory that calls it one, so what it was told counts unless it has become an elector.
+    fn should_be_device(&self, config: &Config) -> bool {
+        let own = |bundle: Arc<FleetBundle>| {
+            bundle.census()?.enrolment(bundle.census()?.member(&self.identity.public())?)
+        };
+        let was_told =
+            config.device.is_some() || self.hearing.record.as_ref().is_some_and(JoinRecord::is_device);
+        let is_guest = self.guest_record().is_some();
+        self.bundle()
+            .and_then(own)
+            .map_or(was_told && !is_guest, |own| own.is_device() || was_told && !own.elector)
     }
 
     /// Conflicting policies make no bundle. The core reports them.
@@ -104,6 +123,8 @@ impl Membership {
         MembershipView {
             join: (self.hearing.record.is_some() && !self.hearing.is_enrolled())
                 .then(|| self.join.borrow().clone()),
+            busy: None,
+            imports: self.imports.borrow().clone(),
             waiting: self.hearing.waiting_count(),
             copies: self.copies.borrow().values().cloned().collect(),
         }
@@ -114,9 +135,12 @@ impl Agent {
     /// The tasks end when the set is dropped.
     pub(super) fn start_member_tasks(&self, backend: &AgentBackend) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
-        if let Some(asking) =
-            Asking::new(Arc::clone(&self.membership.hearing), self.link.clone(), self.membership.join.clone())
-        {
+        if let Some(asking) = Asking::new(
+            Arc::clone(&self.membership.hearing),
+            self.link.clone(),
+            self.membership.is_device,
+            self.membership.join.clone(),
+        ) {
             let backend = backend.clone();
             tasks.spawn(async move { asking.run(|fact| backend.submit(fact)).await });
         }
@@ -130,6 +154,9 @@ impl Agent {
         tasks.spawn(backend.clone().accept_calls());
         tasks.spawn(self.reporting.notifier.clone().run(backend.clone()));
         tasks.spawn(self.reporting.tracer.clone().run(backend.clone()));
+        tasks.spawn(
+            backend.clone().watch_folders(self.config.import_from.clone(), self.config.socket.clone()),
+        );
         tasks.spawn(pass_on_requests(backend.clone()));
         tasks.spawn(copying::remove_retired(Arc::clone(&self.membership)));
         tasks.spawn(copying::keep_all_copied(backend.clone(), self.config.data.clone()));
@@ -140,14 +167,39 @@ impl Agent {
         match event {
             Event::Policy { .. } | Event::Census { .. } | Event::Inventory { .. } => {
                 self.membership.update(&self.node);
+                self.link.set_devices(self.node.devices().iter().copied().collect());
             }
+            Event::Imported { .. } => self.save_imported(),
             Event::Synced { .. } => self.has_synced = true,
             _ => {}
         }
     }
 
+    /// A change of role needs a new agent. Its services go on running.
+    pub(super) fn follow_role(&mut self) {
+        let is_supervised = self.launched.is_some() || std::env::var_os("NOTIFY_SOCKET").is_some();
+        if is_supervised && self.hand_over_at.is_none() && self.role_notice().is_some() {
+            tracing::info!("The agent starts again, since this machine's role has changed.");
+            self.begin_handover();
+        }
+    }
+
+    pub(super) fn role_notice(&self) -> Option<Notice> {
+        let should = self.membership.should_be_device(&self.config);
+        (should != self.membership.is_device).then(|| Notice {
+            kind: NoticeKind::Device,
+            node: None,
+            what: format!("this machine is {} a device", if should { "now" } else { "no longer" }),
+            todo: "end its agent with SIGHUP, and start it again".to_owned(),
+        })
+    }
+
     /// Whether this agent could learn of a stop, and as a member also vote.
     pub(super) fn is_connected(&self) -> bool {
+        if let Some(status) = self.node.check_in_status(self.clock.now()) {
+            // The core ends a trial that has no check-in, unless it came from a file.
+            return status.answered_ms_ago.is_some() || !self.node.imported().is_empty();
+        }
         let (own, hearing) = (self.link.own_node(), &self.membership.hearing);
         let is_alone = self
             .membership

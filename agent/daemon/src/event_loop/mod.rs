@@ -6,7 +6,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `start` | start-up and shutdown |
+//! | `start`, `linking` | start-up and shutdown; the link's settings |
 //! | `feedback` | results of background work |
 //! | `recorder` | records inputs and effects for replay |
 //! | `perform` | dispatches effects |
@@ -25,20 +25,28 @@
 //! | `migrating` | a release's migration, under its lease |
 //! | `replicas` | this machine's capacity, leases of exclusive replicas, asking grantors |
 //! | `discovering` | connects lookups of instances to the agent |
+//! | `device`, `hub` | check-ins, the line and the budget of a device; answers and files for devices |
+//! | `busy`, `importing` | programs that put a switch off; releases from files |
+//! | `views` | the status and the counters |
 //! | `backend` | serves the control API's requests |
 //! | `clock` | monotonic time and wall clock |
 
 mod acting;
 mod backend;
+mod busy;
 mod calls;
 mod choice;
 mod clock;
 mod components;
 mod copying;
+mod device;
 mod discovering;
 mod feedback;
 mod fetch;
+mod hub;
+mod importing;
 mod ledger;
+mod linking;
 mod maintaining;
 mod membership;
 mod migrating;
@@ -52,6 +60,7 @@ mod reporting;
 mod retention;
 mod snapshot;
 mod start;
+mod views;
 mod wanted;
 
 use std::collections::VecDeque;
@@ -59,8 +68,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use groundswell_api::messages::{AgentStatus, BackgroundLimitView, Counters, SiteView, SwarmView};
-use groundswell_api::network::{Caps, Offence};
+use groundswell_api::network::{Caps, Notice};
 use groundswell_components::jobs::Report;
 use groundswell_config::{Config, TransferConfig};
 use groundswell_network::courtesy::BackgroundLimit;
@@ -75,21 +83,23 @@ use groundswell_protocol::recording::{Effect, Effects};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_reporting::telemetry::metrics::Metrics;
-use groundswell_running::own_usage;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::BlobStore;
 use groundswell_storage::store::journal::{Outcomes, WriteOutcome, Writer};
 use groundswell_units::clock::unix_seconds;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, interval, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use self::backend::Request;
+use self::busy::Busy;
 use self::choice::Choices;
 use self::clock::Clock;
 use self::components::Components;
+use self::device::Device;
 use self::feedback::Staged;
 use self::fetch::{FetchResult, Fetcher};
+use self::hub::Stock;
 use self::ledger::Ledger;
 use self::membership::Membership;
 use self::recorder::Recorder;
@@ -103,6 +113,8 @@ use crate::maintenance::{self, Maintenance};
 pub use start::{AgentError, AgentOptions, run};
 
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(10);
+/// Of looks at what changes without an event, while a switch is near or a device fetches.
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 /// Of reports to the launcher.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// For the last beacon to leave before the links are closed.
@@ -129,6 +141,11 @@ struct Agent {
     recorder: Option<Recorder>,
     link: Link,
     membership: Arc<Membership>,
+    device: Option<Device>,
+    stock: Stock,
+    busy: Busy,
+    /// Why `HTTPS_PROXY` is not used.
+    proxy_notice: Option<Notice>,
     launched: Option<Arc<Launched>>,
     /// A sync has completed since the start.
     has_synced: bool,
@@ -170,6 +187,7 @@ struct Agent {
 /// The channels that the loop receives from.
 struct Inboxes {
     link: mpsc::Receiver<LinkEvent>,
+    check_ins: mpsc::Receiver<link::CheckIn>,
     journal: Outcomes,
     transfer: mpsc::Receiver<TransferEvent>,
     feedback: mpsc::Receiver<Staged>,
@@ -187,6 +205,8 @@ impl Agent {
             self.feed(Input::TakesAll);
         }
         self.feed(Input::Platform(groundswell_release::platforms::own()));
+        self.update_device();
+        self.restore_imported();
         if let Some(component) = self.config.components.iter().find(|component| component.agent) {
             self.feed(Input::AgentComponent(component.name.clone()));
         }
@@ -196,11 +216,17 @@ impl Agent {
         self.feed(Input::WallClock(unix_seconds()));
         self.feed(Input::TrialsAtOnce(self.config.trials_at_once.get()));
         self.update_capacity(true);
+        self.link.set_devices(self.node.devices().iter().copied().collect());
+        self.restore_sightings();
+        self.update_busy();
+        let mut watch = interval(WATCH_INTERVAL);
+        watch.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut withdrawal = None;
         loop {
             let wake = self.node.next_deadline().map(|at| self.clock.instant(at));
             let wake = wake.unwrap_or_else(|| Instant::now() + IDLE_SLEEP);
             let snapshot_at = self.history.deferred_until().map(Instant::from_std);
+            let is_watching = self.node.may_switch_soon() || self.device.is_some() && !self.fetcher.is_idle();
             tokio::select! {
                 Some(keep_running) = stop.recv() => {
                     if keep_running {
@@ -214,6 +240,12 @@ impl Agent {
                 Some(staged) = inboxes.feedback.recv() => self.handle_staged(staged),
                 Some((component, report)) = inboxes.reports.recv() => self.handle_report(component, report),
                 Some(event) = inboxes.link.recv() => self.handle_link_event(event),
+                Some(check_in) = inboxes.check_ins.recv() => self.answer_check_in(check_in),
+                Some(event) = OptionFuture::from(self.device.as_mut().map(Device::next)) => self.handle_device_event(event),
+                _ = watch.tick(), if is_watching => {
+                    self.update_busy();
+                    self.update_device();
+                }
                 Some(event) = inboxes.transfer.recv() => self.handle_transfer_event(event),
                 Some(request) = inboxes.requests.recv() => self.handle_request(request),
                 Some(request) = inboxes.maintenance.recv() => self.handle_maintenance(request),
@@ -233,6 +265,10 @@ impl Agent {
         let effects = self.handle(Input::Leaving);
         let sends = effects.list.iter().any(|effect| matches!(effect, Effect::Send { .. }));
         drop(self.perform(effects));
+        self.save_sightings();
+        if let Some(device) = self.device.take() {
+            device.close().await;
+        }
         if sends {
             tokio::time::sleep(LAST_BEACON_TIME).await;
         }
@@ -294,6 +330,7 @@ impl Agent {
             LinkEvent::PeerVersion { node, version } => self.feed(Input::PeerRuns { peer: node, version }),
             LinkEvent::Down { node } => self.feed(Input::LinkDown(node)),
             LinkEvent::Frame { from, via: link::Via::Direct, bytes } => {
+                self.device.iter().for_each(|device| device.hubs.prefer_neighbour(from));
                 self.feed(Input::Received { from, via: Via::Direct, frame: &bytes });
             }
             LinkEvent::Frame { from, via: link::Via::Gossip(token), bytes } => {
@@ -328,6 +365,7 @@ impl Agent {
             }
         };
         self.report_fetches(ended);
+        self.end_fetches_beyond_budget();
     }
 
     fn handle_request(&mut self, request: Request) {
@@ -374,6 +412,11 @@ impl Agent {
             Request::Migrated(rollout, outcome) => self.feed(Input::Migrated { rollout, outcome }),
             Request::Note(component, what, done) => {
                 self.report(Event::Service { component, step: ServiceStep::Command, what });
+                let _ = done.send(());
+            }
+            Request::Import(rollouts, answer) => drop(answer.send(self.import(&rollouts))),
+            Request::Busy(request, done) => {
+                self.set_busy(&request);
                 let _ = done.send(());
             }
             Request::Clean(request, answer) => self.clean_now(request, answer),
@@ -431,6 +474,10 @@ impl Agent {
         self.metrics.outputs().set(&self.reporting.audit.view(), &self.reporting.notifier.views());
         self.review_maintenance();
         self.ledger.save_if_changed();
+        self.follow_role();
+        self.update_device();
+        self.watch_routes();
+        self.update_stock();
         self.update_caps();
         self.update_capacity(false);
         self.update_site();
@@ -443,35 +490,6 @@ impl Agent {
             self.feed(Input::Receiving(rollout));
         }
         self.feed(Input::WallClock(unix_seconds()));
-    }
-
-    fn swarm(&self) -> SwarmView {
-        let (zone, pieces) = (self.site.0.clone(), self.transfer.counters());
-        let site = SiteView {
-            zone,
-            members: u32::try_from(self.site.1.len()).unwrap_or(u32::MAX),
-            inside_bytes: pieces.site_bytes,
-            outside_bytes: pieces.downloaded_bytes.saturating_sub(pieces.site_bytes),
-        };
-        let offences = self.transfer.offences();
-        let counted = Offence::ALL.map(|offence| (offence.metric_label().to_owned(), offences.of(offence)));
-        let offences = counted.into_iter().filter(|(_, count)| *count > 0).collect();
-        let background_limit = self.background_limit.as_ref().map(BackgroundLimit::status);
-        let background_limit = background_limit.map(|current| BackgroundLimitView {
-            others_send: current.others_send,
-            bytes_per_second: current.bytes_per_second,
-        });
-        let (egress, notices) = (self.transfer.budgets(), self.link.notices());
-        SwarmView {
-            caps: self.caps,
-            courtesy: background_limit,
-            site,
-            offences,
-            egress,
-            notices,
-            choices: self.choices.views(),
-            routes: self.link.routes(),
-        }
     }
 
     /// Notifies the transfer if the site's members changed.
@@ -488,50 +506,6 @@ impl Agent {
         if caps != self.caps && self.transfer.set_caps(caps).is_ok() {
             tracing::info!("The caps on pieces are now {}.", caps.describe());
             self.caps = caps;
-        }
-    }
-
-    fn status(&self) -> AgentStatus {
-        AgentStatus {
-            version: self.about.version.clone(),
-            pid: self.about.pid,
-            started_unix_ms: self.about.started_unix_ms,
-            now_unix_ms: groundswell_units::clock::unix_ms(),
-            node: self.node.status(self.clock.now()),
-            services: self.components.views(),
-            written: self.fetcher.watch.views(),
-            components: self.components.list(),
-            transfers: self.fetcher.views(),
-            swarm: self.swarm(),
-            membership: self.membership.view(),
-            maintenance: self.maintenance.view(),
-            history: self.reporting.audit.view(),
-            receivers: self.reporting.notifier.views(),
-            counters: self.counters(),
-        }
-    }
-
-    fn counters(&self) -> Counters {
-        let (traffic, pieces) = (self.link.traffic(), self.transfer.counters());
-        let usage = own_usage::usage().unwrap_or_default();
-        let budgets = self.transfer.budgets();
-        Counters {
-            uploaded_bytes: pieces.uploaded_bytes,
-            downloaded_bytes: pieces.downloaded_bytes,
-            site_bytes: pieces.site_bytes,
-            link_sent_bytes: traffic.sent_bytes,
-            link_received_bytes: traffic.received_bytes,
-            gossip_received: traffic.gossip_received,
-            gossip_copies: traffic.gossip_copies,
-            gossip_asked: traffic.gossip_asked,
-            gossip_mesh: traffic.gossip_mesh,
-            corrupt_pieces: pieces.corrupt_pieces,
-            egress_sent_bytes: budgets.iter().map(|budget| budget.sent_bytes).sum(),
-            egress_beyond_bytes: budgets.iter().map(|budget| budget.beyond_bytes).sum(),
-            egress_left_bytes: budgets.iter().map(|budget| budget.left_bytes).sum(),
-            links: self.link.connected().len() as u64,
-            resident_bytes: usage.resident_bytes,
-            cpu_ms: u64::try_from(usage.cpu.as_millis()).unwrap_or(u64::MAX),
         }
     }
 }

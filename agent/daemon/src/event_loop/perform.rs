@@ -60,17 +60,8 @@ impl Agent {
                     batch.flush(&self.journal);
                     self.journal.forget(key);
                 }
-                Effect::Fetch { work, holders } => match self.admit(&work) {
-                    Ok(()) => {
-                        let (lane, holders) =
-                            (self.node.lane_of(work.rollout), self.sources_of(&work, holders));
-                        ended.extend(self.fetcher.fetch(&work, lane, &holders));
-                    }
-                    refused => {
-                        self.fetcher.cancel(work.rollout);
-                        ended.push((work.rollout, refused));
-                    }
-                },
+                Effect::CheckIn(frame) => self.check_in(frame),
+                Effect::Fetch { work, holders } => ended.extend(self.fetch(&work, holders)),
                 Effect::RunCheck { .. } | Effect::Migrate { .. } if self.is_drill => {}
                 // The core asks again.
                 Effect::Migrate { rollout, component, .. } => {
@@ -99,7 +90,10 @@ impl Agent {
                     self.components.probe(&self.node, &component, tree, probes);
                 }
                 Effect::Admit(members) => self.link.admit(members.into_iter().collect()),
-                Effect::Learn { node, addresses } => self.link.learn_addresses(node, &addresses),
+                Effect::Learn { node, addresses } => {
+                    self.device.iter().for_each(|device| device.hubs.learn(node, &addresses));
+                    self.link.learn_addresses(node, &addresses);
+                }
                 Effect::Report(event) => {
                     snapshot_due |= needs_snapshot(&event);
                     self.report(event);
@@ -112,6 +106,21 @@ impl Agent {
             self.take_snapshot_soon();
         }
         ended
+    }
+
+    fn fetch(&mut self, work: &Work, holders: Vec<NodeId>) -> Option<FetchResult> {
+        match self.admit(work).and_then(|()| self.holders_within_budget(work, self.sources_of(work, holders)))
+        {
+            Ok(holders) => {
+                let ended = self.fetcher.fetch(work, self.node.lane_of(work.rollout), &holders);
+                self.keep_device_links();
+                ended
+            }
+            Err(refused) => {
+                self.fetcher.cancel(work.rollout);
+                Some((work.rollout, Err(refused)))
+            }
+        }
     }
 
     /// Whether this machine takes the release now.

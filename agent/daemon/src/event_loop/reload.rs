@@ -31,11 +31,13 @@ impl Agent {
                     self.adopt_raw(config, &field);
                     changed.push(field);
                 }
-                live if TRANSFER_FIELDS.contains(&live) || ["log_readers", "prometheus"].contains(&live) => {
+                live if TRANSFER_FIELDS.contains(&live)
+                    || ["device", "log_readers", "prometheus"].contains(&live) =>
+                {
                     self.config.prometheus.clone_from(&config.prometheus);
                     self.components.shared.machine.set_prometheus(config.prometheus.clone());
                     self.config.log_readers.clone_from(&config.log_readers);
-                    self.config.transfer = config.transfer.clone();
+                    (self.config.transfer, self.config.device) = (config.transfer.clone(), config.device);
                     self.adopt_raw(config, &field);
                     changed.push(field);
                 }
@@ -86,6 +88,7 @@ impl Agent {
 
     fn apply_transfer_config(&mut self) {
         self.schedule = self.config.transfer.clone();
+        self.update_device();
         self.update_caps();
         // Stop the old background limit first, so that it cannot override the new one.
         self.background_limit = None;

@@ -106,7 +106,7 @@ fn retained_blobs(
             _ => continue,
         };
         let Ok(tree) = Tree::decode(&index) else { continue };
-        kept.extend(chunks_of(&tree).filter(|chunk| !in_slot(chunk)));
+        kept.extend(chunks_of(&tree).map(|(chunk, _)| chunk).filter(|chunk| !in_slot(chunk)));
     }
     kept
 }
@@ -166,7 +166,7 @@ impl GarbageCollector {
     fn chunks(&self, tree: &Digest) -> BTreeSet<Digest> {
         let index = self.store.read(tree).ok().flatten().or_else(|| self.slots.read_index(tree));
         let tree = index.and_then(|index| Tree::decode(&index).ok());
-        tree.iter().flat_map(chunks_of).collect()
+        tree.iter().flat_map(chunks_of).map(|(chunk, _)| chunk).collect()
     }
 
     /// Extends `keep` by the slots that a pending release needs as a source of chunks.
@@ -190,12 +190,13 @@ impl GarbageCollector {
     }
 }
 
-fn chunks_of(tree: &Tree) -> impl Iterator<Item = Digest> + use<'_> {
+/// With their sizes.
+pub(super) fn chunks_of(tree: &Tree) -> impl Iterator<Item = (Digest, u64)> + use<'_> {
     let files = tree.entries().iter().filter_map(|entry| match &entry.kind {
         EntryKind::File { chunks, .. } => Some(chunks),
         _ => None,
     });
-    files.flatten().map(|chunk| Digest(*chunk.digest.as_bytes()))
+    files.flatten().map(|chunk| (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes)))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use futures::future::OptionFuture;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::Caps;
 use groundswell_components::flags;
@@ -13,7 +14,7 @@ use groundswell_config::{Config, ConfigError, runs_as_root_warning};
 use groundswell_measuring::Machine;
 use groundswell_network::courtesy::Uplink;
 use groundswell_network::joining::identity::set_aside_if_cloned;
-use groundswell_network::link::{IncomingPieces, Link, LinkError, LinkSettings};
+use groundswell_network::link::{Dialer, IncomingPieces, Link, LinkError, LinkSettings, Meter};
 use groundswell_network::streams::{LinkStreams, opened_by_peers, start_background_limit};
 use groundswell_network::transfer::{Transfer, TransferLimits};
 use groundswell_protocol::digest::Digest;
@@ -44,9 +45,12 @@ use tokio_util::sync::CancellationToken;
 use super::backend::{AgentBackend, REQUESTS_MAX, Request};
 use super::clock::Clock;
 use super::components::{Components, Shared};
+use super::device::Device;
 use super::feedback::FEEDBACK_MAX;
 use super::fetch::Fetcher;
+use super::hub::Stock;
 use super::ledger::Ledger;
+use super::linking::{find_proxy, link_settings};
 use super::membership::Membership;
 use super::recorder::Recorder;
 use super::reporting::Reporting;
@@ -116,9 +120,6 @@ impl From<Problem> for AgentError {
         Self::Documents(problem)
     }
 }
-
-/// A guest needs few links, and members have only so many.
-const GUEST_LINKS: usize = 4;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AgentOptions<'a> {
@@ -217,7 +218,15 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         },
     );
     components.shared.flags.set_kills(node.kills());
-    let (link, link_events, incoming) = Link::start(link_settings(config, &membership, fleet)).await?;
+    let (meter, (proxy, proxy_notice)) = (membership.is_device.then(Meter::default), find_proxy(&membership));
+    let settings = LinkSettings {
+        dialer: Dialer::new(proxy, meter.clone()),
+        ..link_settings(config, &membership, fleet)
+    };
+    let (link, link_events, incoming) = Link::start(settings).await?;
+    let check_ins = link.accept_check_ins().expect("BUG: the link is new");
+    let device =
+        OptionFuture::from(meter.map(|meter| Device::start(config, &membership, &link, meter))).await;
     let (transfer, transfer_events) = start_transfer(config, &key, &store, &slots, &link, incoming);
     let yields = config.transfer.yields();
     let background_limit =
@@ -263,6 +272,10 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         recorder,
         link,
         membership,
+        device,
+        stock: Stock::open(&config.data),
+        busy: super::Busy::default(),
+        proxy_notice,
         launched,
         has_synced: false,
         hand_over_at: None,
@@ -312,6 +325,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     });
     let inboxes = Inboxes {
         link: link_events,
+        check_ins,
         journal: outcomes,
         transfer: transfer_events,
         feedback: fed_back,
@@ -456,21 +470,6 @@ fn version_number(version: AgentVersion) -> u64 {
 fn newer_agent_error(writer: u64) -> AgentError {
     let part = |index: u32| u16::try_from(writer >> (16 * index) & 0xFFFF).unwrap_or(u16::MAX);
     AgentError::LaterAgent { writer: AgentVersion::new(part(2), part(1), part(0)) }
-}
-
-fn link_settings(config: &Config, membership: &Membership, fleet: FleetId) -> LinkSettings {
-    let mut settings = LinkSettings::new(membership.identity.seed(), fleet.0.to_string());
-    settings.listen.clone_from(&config.listen);
-    settings.announce.clone_from(&config.announce);
-    settings.bootstrap.clone_from(&config.bootstrap);
-    settings.peer_cache = Some(config.data.join("neighbours"));
-    (settings.discover, settings.relay, settings.links_max) =
-        (config.discover, config.relay, Some(config.links_max));
-    settings.join_handler = Some(membership.hearing.clone());
-    if membership.guest_record().is_some() && !membership.hearing.is_enrolled() {
-        (settings.connections_target, settings.relay) = (GUEST_LINKS, false);
-    }
-    settings
 }
 
 fn start_transfer(

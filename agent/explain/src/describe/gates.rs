@@ -129,6 +129,8 @@ pub fn describe_wait(wait: &Wait) -> &'static str {
     match wait {
         Wait::Window { .. } => "waits for its window",
         Wait::Pin { .. } => "pinned",
+        Wait::Turn => "waits for its turn",
+        Wait::Busy { .. } => "put off while this machine is busy",
         Wait::Part { .. } => "waits for an earlier part of the bundle",
         Wait::Lane { .. } => "waits for a release of a higher lane",
         Wait::Lease { refused: true, .. } => "waits for a place in the budget",

@@ -1,16 +1,15 @@
-//! Sends this machine's join request until it is admitted, and again whenever it has lost all links.
+//! Sends this machine's join request until it is admitted. A member sends it again whenever it has lost all links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::select_ok;
+use futures::StreamExt as _;
+use futures::future::{self, Either};
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
 use groundswell_api::network::JoinView;
-use groundswell_config::addresses::peer_addresses;
+use groundswell_config::addresses::{Multiaddr, StreamAddress, address_of_peer, peer_addresses};
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::wire::codec;
@@ -22,7 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::answer::Answer;
 use super::hearing::Hearing;
-use crate::link::{Link, send_join_request};
+use crate::link::{Dialer, Link, other_transport, send_join_request};
 
 /// Each round asks one place.
 const ROUND: Duration = Duration::from_millis(400);
@@ -30,6 +29,8 @@ const IN_FLIGHT_MAX: usize = 8;
 /// The pause before a place is asked again grows from one to the other.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Its line may be metered. A request is forgotten after twice this.
+const DEVICE_PAUSE_MAX: Duration = Duration::from_secs(60);
 const OTHER_FLEET_PAUSE: Duration = Duration::from_secs(120);
 const RESOLVE_EVERY: Duration = Duration::from_secs(5);
 /// How long TCP has to itself.
@@ -47,24 +48,31 @@ pub struct Asking {
     hearing: Arc<Hearing>,
     record: JoinRecord,
     link: Link,
+    is_device: bool,
     view: watch::Sender<JoinView>,
     began: Instant,
     /// The addresses of the peers that were named.
-    named: BTreeSet<SocketAddr>,
+    named: BTreeSet<Multiaddr>,
     unresolved: Vec<String>,
     resolve_at: Instant,
-    places: BTreeMap<SocketAddr, Place>,
+    places: BTreeMap<Multiaddr, Place>,
 }
 
 impl Asking {
     /// `None` for a machine that has no token.
-    pub fn new(hearing: Arc<Hearing>, link: Link, view: watch::Sender<JoinView>) -> Option<Self> {
+    pub fn new(
+        hearing: Arc<Hearing>,
+        link: Link,
+        is_device: bool,
+        view: watch::Sender<JoinView>,
+    ) -> Option<Self> {
         let (record, now) = (hearing.record.clone()?, Instant::now());
         view.send_modify(|view| view.guest = record.token.invitation.guest);
         Some(Self {
             hearing,
             record,
             link,
+            is_device,
             view,
             began: now,
             named: BTreeSet::new(),
@@ -79,24 +87,25 @@ impl Asking {
         let (mut rounds, mut asked, mut in_flight) =
             (interval(ROUND), FuturesUnordered::new(), BTreeSet::new());
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
+        while !(self.is_device && self.hearing.is_enrolled()) {
             tokio::select! {
                 _ = rounds.tick() => {
                     if in_flight.len() < IN_FLIGHT_MAX && let Some(address) = self.next_place(&in_flight).await {
-                        in_flight.insert(address);
-                        asked.push(tokio::spawn(ask(Arc::clone(&self.hearing), self.record.clone(), address)));
+                        in_flight.insert(address.clone());
+                        let (hearing, dialer) = (Arc::clone(&self.hearing), self.link.dialer().clone());
+                        asked.push(tokio::spawn(ask(hearing, dialer, self.record.clone(), address)));
                     }
                 }
                 Some(Ok((address, outcome))) = asked.next() => {
                     in_flight.remove(&address);
-                    let outcome = self.take_documents(address, outcome, &submit).await;
+                    let outcome = self.take_documents(&address, outcome, &submit).await;
                     self.record_outcome(address, outcome);
                 }
             }
         }
     }
 
-    async fn next_place(&mut self, in_flight: &BTreeSet<SocketAddr>) -> Option<SocketAddr> {
+    async fn next_place(&mut self, in_flight: &BTreeSet<Multiaddr>) -> Option<Multiaddr> {
         let takes_part = self.hearing.is_enrolled() || self.record.token.invitation.guest;
         // A peer that is about to turn this node away also has a link for a moment; the next round will tell.
         if takes_part && !self.link.connected().is_empty() {
@@ -105,8 +114,14 @@ impl Asking {
         if Instant::now() >= self.resolve_at {
             self.resolve().await;
         }
-        let (known, now): (BTreeSet<SocketAddr>, _) =
-            (self.named.iter().copied().chain(self.link.discovered()).collect(), Instant::now());
+        let (known, now): (BTreeSet<Multiaddr>, _) = (
+            self.named
+                .iter()
+                .cloned()
+                .chain(self.link.discovered().into_iter().map(|(_, place)| tcp_address(place)))
+                .collect(),
+            Instant::now(),
+        );
         self.places.retain(|address, _| known.contains(address));
         for address in known {
             self.places.entry(address).or_insert(Place { due: self.began, outcome: None });
@@ -114,28 +129,33 @@ impl Asking {
         let due =
             self.places.iter().filter(|(address, place)| place.due <= now && !in_flight.contains(address));
         due.min_by_key(|(address, place)| (place.due, !self.named.contains(address)))
-            .map(|(address, _)| *address)
+            .map(|(address, _)| address.clone())
     }
 
     async fn resolve(&mut self) {
         (self.named, self.unresolved) = (BTreeSet::new(), Vec::new());
         let names = self.record.peers.iter().chain(&self.record.token.invitation.peers);
+        // Whatever is in between may need the name, and may be alone in knowing it.
+        let (whole, names): (Vec<_>, Vec<_>) =
+            names.partition(|name| name.contains("://") || self.link.dialer().has_proxy());
+        self.named.extend(whole.into_iter().filter_map(|name| address_of_peer(name)));
         let lookups = names
+            .into_iter()
             .map(|name| async move { (name, timeout(RESOLVE_EVERY, tokio::net::lookup_host(name)).await) });
-        for (name, found) in futures::future::join_all(lookups).await {
+        for (name, found) in future::join_all(lookups).await {
             match found {
-                Ok(Ok(addresses)) => self.named.extend(addresses),
+                Ok(Ok(addresses)) => self.named.extend(addresses.map(tcp_address)),
                 _ => self.unresolved.push(format!("{name}: the name cannot be resolved")),
             }
         }
-        self.resolve_at = Instant::now() + RESOLVE_EVERY;
+        self.resolve_at = Instant::now() + RESOLVE_EVERY.max(self.pause());
         self.publish();
     }
 
     /// Anybody may have answered. The token's fleet id is what makes the documents trustworthy.
     async fn take_documents<F: Future>(
         &self,
-        address: SocketAddr,
+        address: &Multiaddr,
         outcome: Outcome,
         submit: &impl Fn(SignedFact) -> F,
     ) -> Outcome {
@@ -148,17 +168,24 @@ impl Asking {
         for fact in bundle.facts() {
             submit(fact).await;
         }
-        self.link.learn_addresses(node, &peer_addresses(address).map(|address| address.to_string()));
+        let both = other_transport(address).into_iter().chain([address.clone()]);
+        self.link.learn_addresses(node, &both.map(|address| address.to_string()).collect::<Vec<_>>());
+        if self.link.dialer().has_proxy() || other_transport(address).is_none() {
+            self.link.prefer_address(node, address.clone());
+        }
         Ok((node, Answer::Admitted(Vec::new())))
     }
 
-    fn record_outcome(&mut self, address: SocketAddr, outcome: Outcome) {
+    fn pause(&self) -> Duration {
+        (self.began.elapsed() / 30)
+            .clamp(PAUSE_MIN, if self.is_device { DEVICE_PAUSE_MAX } else { PAUSE_MAX })
+    }
+
+    fn record_outcome(&mut self, address: Multiaddr, outcome: Outcome) {
         let pause = match &outcome {
             Ok((_, Answer::OtherFleet)) => OTHER_FLEET_PAUSE,
-            Ok((_, Answer::Busy | Answer::Refused(_) | Answer::Admitted(_))) => PAUSE_MAX,
-            Ok((_, Answer::Waiting { .. })) | Err(_) => {
-                (self.began.elapsed() / 30).clamp(PAUSE_MIN, PAUSE_MAX)
-            }
+            Ok((_, Answer::Busy | Answer::Refused(_) | Answer::Admitted(_))) => PAUSE_MAX.max(self.pause()),
+            Ok((_, Answer::Waiting { .. })) | Err(_) => self.pause(),
         };
         self.places.insert(address, Place { due: Instant::now() + pause, outcome: Some(outcome) });
         self.publish();
@@ -172,6 +199,8 @@ impl Asking {
         };
         for (address, place) in &self.places {
             let is_named = self.named.contains(address) && view.problems.len() < IN_FLIGHT_MAX;
+            let address =
+                StreamAddress::of(address).map_or_else(|| address.to_string(), |one| one.to_string());
             match &place.outcome {
                 Some(Ok((node, Answer::Admitted(_) | Answer::Waiting { is_member: true }))) => {
                     (view.heard_by, view.heard_by_member) = (Some(*node), true);
@@ -199,18 +228,36 @@ impl Asking {
 }
 
 /// Uses a key of its own, so that the exchange is the same whether or not the peer knows this node by now.
-async fn ask(hearing: Arc<Hearing>, record: JoinRecord, address: SocketAddr) -> (SocketAddr, Outcome) {
+async fn ask(
+    hearing: Arc<Hearing>,
+    dialer: Dialer,
+    record: JoinRecord,
+    address: Multiaddr,
+) -> (Multiaddr, Outcome) {
     let asked = async {
         let sender = keys::generate().map_err(io::Error::other)?;
         let request = codec::encode(&hearing.request(&record, sender.public()));
-        let [quic, tcp] =
-            peer_addresses(address).map(|address| send_join_request(address, sender.seed(), &request));
-        let quic = async {
+        let tcp = std::pin::pin!(send_join_request(&dialer, address.clone(), sender.seed(), &request));
+        let quic = std::pin::pin!(async {
+            let address = other_transport(&address).ok_or(io::ErrorKind::Unsupported)?;
             sleep(QUIC_DELAY).await;
-            quic.await
+            send_join_request(&dialer, address, sender.seed(), &request).await
+        });
+        // TCP's error says more.
+        let (node, answer) = match future::select(tcp, quic).await {
+            Either::Left((Ok(answered), _)) | Either::Right((Ok(answered), _)) => answered,
+            Either::Left((Err(error), quic)) => {
+                timeout(QUIC_DELAY * 4, quic).await.ok().and_then(Result::ok).ok_or(error)?
+            }
+            Either::Right((Err(_), tcp)) => tcp.await?,
         };
-        let ((node, answer), _) = select_ok([tcp.boxed(), quic.boxed()]).await?;
         Ok((node, Answer::decode(&answer)))
     };
-    (address, asked.await)
+    let outcome = asked.await;
+    (address, outcome)
+}
+
+fn tcp_address(place: std::net::SocketAddr) -> Multiaddr {
+    let [_, tcp] = peer_addresses(place);
+    tcp
 }

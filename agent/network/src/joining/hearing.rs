@@ -122,7 +122,8 @@ impl Hearing {
             node: self.identity.public(),
             name: record.name(),
             labels: record.labels.clone(),
-            elector: record.elector,
+            elector: record.elector && !record.is_device(),
+            device: record.is_device(),
             components: self.components.clone(),
         };
         record.token.request(machine, &self.identity, sender)

@@ -51,8 +51,10 @@ const _: () =
     assert!(RECEIVED_BYTES_MAX > GOSSIP_FRAME_BYTES_MAX + 1024, "a full frame fits, with its envelope");
 /// Messages waiting for one slow peer.
 const QUEUE_PER_PEER_MAX: usize = 512;
-/// Handshakes in progress, per direction.
-pub(super) const PENDING_MAX: u32 = 64;
+/// Handshakes in progress, per direction. A check-in counts as one until it ends.
+pub(super) const PENDING_MAX: u32 = 192;
+/// A device asks on every interface, its metered one too. A new neighbour makes itself known at once.
+const DEVICE_DISCOVERY_EVERY: Duration = Duration::from_secs(3600);
 /// One connection, plus a second until simultaneous dials are resolved.
 const PER_NODE_MAX: u32 = 2;
 /// Connections beyond the links wanted: peers that chose this node, and links for one exchange.
@@ -69,7 +71,7 @@ pub(super) type Gossip =
 pub(super) struct Behaviour {
     pub(super) gate: Gate,
     handshakes: HandshakeLimit,
-    limits: connection_limits::Behaviour,
+    pub(super) limits: connection_limits::Behaviour,
     memory: memory_connection_limits::Behaviour,
     pub(super) gossip: Gossip,
     pub(super) streams: libp2p_stream::Behaviour,
@@ -92,13 +94,15 @@ impl Behaviour {
         let own = keypair.public().to_peer_id();
         Ok(Self {
             gate,
-            relay: settings.relay.then(|| relay_server(own, links_max(settings) as usize)).into(),
+            relay: (settings.relay && !settings.is_device)
+                .then(|| relay_server(own, links_max(settings) as usize))
+                .into(),
             relayed,
-            mdns: settings.discover.then(|| discovery(own)).flatten().into(),
+            mdns: settings.discover.then(|| discovery(own, settings.is_device)).flatten().into(),
             handshakes: HandshakeLimit::default(),
             limits: connection_limits::Behaviour::new(limits(links_max(settings))),
             memory: memory_connection_limits::Behaviour::with_max_bytes(settings.memory_bytes_max),
-            gossip: gossip(topics, registry)?,
+            gossip: gossip(topics, settings.is_device, registry)?,
             streams: libp2p_stream::Behaviour::new(),
             identify: identify::Behaviour::new(
                 identify::Config::new(format!("{PROTOCOL}{}", topics.fleet()), keypair.public())
@@ -133,7 +137,7 @@ pub(super) fn version_of(name: &str) -> AgentVersion {
     name.strip_prefix(PROGRAM).and_then(|version| version.parse().ok()).unwrap_or_default()
 }
 
-fn links_max(settings: &LinkSettings) -> u32 {
+pub(super) fn links_max(settings: &LinkSettings) -> u32 {
     let target = u32::try_from(settings.connections_target).unwrap_or(u32::MAX);
     settings.links_max.unwrap_or(target.saturating_mul(2).saturating_add(SPARE_CONNECTIONS))
 }
@@ -153,13 +157,17 @@ fn relay_server(own: PeerId, links_max: usize) -> relay::Behaviour {
     relay::Behaviour::new(own, config)
 }
 
-fn discovery(own: PeerId) -> Option<mdns::tokio::Behaviour> {
-    mdns::tokio::Behaviour::new(mdns::Config::default(), own)
+fn discovery(own: PeerId, is_device: bool) -> Option<mdns::tokio::Behaviour> {
+    let mut config = mdns::Config::default();
+    if is_device {
+        (config.query_interval, config.ttl) = (DEVICE_DISCOVERY_EVERY, DEVICE_DISCOVERY_EVERY * 9 / 8);
+    }
+    mdns::tokio::Behaviour::new(config, own)
         .inspect_err(|error| tracing::warn!("Peers in the local network cannot be discovered: {error}."))
         .ok()
 }
 
-fn limits(links_max: u32) -> ConnectionLimits {
+pub(super) fn limits(links_max: u32) -> ConnectionLimits {
     ConnectionLimits::default()
         .with_max_pending_incoming(Some(PENDING_MAX))
         .with_max_pending_outgoing(Some(PENDING_MAX))
@@ -167,7 +175,7 @@ fn limits(links_max: u32) -> ConnectionLimits {
         .with_max_established(Some(links_max))
 }
 
-fn gossip(topics: &Topics, registry: &mut Registry) -> Result<Gossip, LinkError> {
+fn gossip(topics: &Topics, is_device: bool, registry: &mut Registry) -> Result<Gossip, LinkError> {
     let config = gossipsub::ConfigBuilder::default()
         .validation_mode(gossipsub::ValidationMode::Anonymous)
         .validate_messages()
@@ -198,7 +206,7 @@ fn gossip(topics: &Topics, registry: &mut Registry) -> Result<Gossip, LinkError>
         Gossip::new_with_subscription_filter(gossipsub::MessageAuthenticity::Anonymous, config, only_topics)
             .map_err(|error| LinkError::Setup(error.into()))?
             .with_metrics(registry, gossipsub::MetricsConfig::default());
-    for audience in Audience::ALL {
+    for audience in Audience::ALL.into_iter().filter(|_| !is_device) {
         gossip.subscribe(topics.of(audience)).map_err(|error| LinkError::Setup(error.to_string()))?;
     }
     Ok(gossip)

@@ -17,6 +17,14 @@ const HOSTS_MAX: usize = 4_096;
 const CHANGE_BURST: u32 = 8;
 const CHANGE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// After so many failures in a row a peer has been away for minutes.
+pub(super) const LONG_ABSENCE_FAILURES: u32 = 16;
+
+/// The longest pause between tries. It grows during a long absence, since a peer that returns dials by itself.
+pub(super) fn stretched(usual: Duration, failures: u32) -> Duration {
+    usual + usual * failures.saturating_sub(LONG_ABSENCE_FAILURES).min(152) / 8
+}
+
 /// Backoff for hosts that were dialled and have not answered.
 #[derive(Debug, Default)]
 pub(super) struct HostBackoff(BTreeMap<String, BackoffEntry>);

@@ -32,13 +32,15 @@ pub(super) struct Gate {
     own: NodeId,
     bootstrap: BTreeSet<NodeId>,
     members: Option<Arc<BTreeSet<NodeId>>>,
+    /// Those of the members that are devices.
+    pub(super) devices: Arc<BTreeSet<NodeId>>,
     pub(super) join_handler: Option<Arc<dyn JoinHandler>>,
 }
 
 impl Gate {
     /// Until a census is known, only bootstrap peers pass.
     pub(super) fn new(own: NodeId, bootstrap: BTreeSet<NodeId>) -> Self {
-        Self { own, bootstrap, members: None, join_handler: None }
+        Self { own, bootstrap, members: None, devices: Arc::default(), join_handler: None }
     }
 
     /// From now on, admits census members, and bootstrap peers on outbound connections.
@@ -68,10 +70,6 @@ impl Gate {
         !self.is_member(node) && self.join_handler.as_ref().is_some_and(|handler| handler.is_guest(node))
     }
 
-    pub(super) fn members(&self) -> Option<&BTreeSet<NodeId>> {
-        self.members.as_deref()
-    }
-
     pub(super) fn has_census(&self) -> bool {
         self.members.is_some()
     }
@@ -80,11 +78,18 @@ impl Gate {
         self.members.as_ref().is_some_and(|members| members.contains(node))
     }
 
-    /// Whether `linked` includes every other member, or before a census every bootstrap peer.
+    /// Whether `linked` includes every other member but the devices, or before a census every bootstrap peer.
     pub(super) fn is_complete<'a>(&self, linked: impl Iterator<Item = &'a NodeId>) -> bool {
         let expected = self.members.as_deref().unwrap_or(&self.bootstrap);
-        let others = expected.len() - usize::from(expected.contains(&self.own));
-        linked.filter(|node| expected.contains(node)).count() >= others
+        let others =
+            expected.len().saturating_sub(self.devices.len() + usize::from(expected.contains(&self.own)));
+        linked.filter(|node| expected.contains(node) && !self.devices.contains(node)).count() >= others
+    }
+
+    /// `None` if there are more than `most`, or no census is known.
+    pub(super) fn always_on(&self, most: usize) -> Option<impl Iterator<Item = &NodeId>> {
+        let members = self.members.as_deref().filter(|members| members.len() <= most + self.devices.len())?;
+        Some(members.difference(&self.devices))
     }
 
     fn check(&self, peer: &PeerId, direction: Direction) -> Result<(), ConnectionDenied> {

@@ -154,7 +154,7 @@ fn check_port_is_free(address: &Multiaddr) -> Result<(), LinkError> {
 fn bind_once(address: SocketAddr, transport: Transport) -> io::Result<()> {
     let (family, is_tcp) = (
         if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 },
-        transport == Transport::Tcp,
+        transport != Transport::Quic,
     );
     let socket =
         rustix::net::socket(family, if is_tcp { SocketType::STREAM } else { SocketType::DGRAM }, None)?;

@@ -5,14 +5,15 @@
 //!
 //! # Modules
 //! - Setup: `settings`, `start`, `transport`, `dns`, `behaviour`, `topics`, `identity`, `listeners`.
+//! - Dialling: `dialer` for proxies and WebSockets, `securing` for the handshake, `meter` for a device's bytes.
 //! - Admission: `gate` refuses unknown keys before reading from them; `handshake_limit` bounds handshakes.
-//!   `strangers` hears their join requests.
+//!   `strangers` hears their join requests and `check_ins`, each one `exchange`.
 //! - Discovery: `address_book`, `peer_cache` (on disk), `dial_limits`, `announcing` (our own addresses), `peers` and
 //!   `query_schedule` (peer exchange).
 //! - Data: `streams` opens substreams for `frames`, `pieces` and `peers`; `receive_budget` bounds memory.
 //! - Queues: `outgoing` to a peer, `unpublished` to a topic, `backlog` to the driver.
 //! - Reporting: `notices` and `route` for the operator, `traffic` for metrics.
-//! - `swarm` is the event loop that ties these together, using `connections` and `starvation`.
+//! - `swarm` is the event loop that ties these together, using `connections`, `starvation` and `random`.
 //!
 //! # Guarantees
 //! - The interface uses node ids and byte frames. The only libp2p type in it is the address in the settings.
@@ -26,22 +27,28 @@ mod address_book;
 mod announcing;
 mod backlog;
 mod behaviour;
+mod check_ins;
 mod connections;
 mod dial_limits;
+mod dialer;
 mod dns;
+mod exchange;
 mod frames;
 mod gate;
 mod handshake_limit;
 mod identity;
 mod listeners;
+mod meter;
 mod notices;
 mod outgoing;
 mod peer_cache;
 mod peers;
 mod pieces;
 mod query_schedule;
+mod random;
 mod receive_budget;
 mod route;
+mod securing;
 mod settings;
 mod start;
 mod starvation;
@@ -58,7 +65,7 @@ mod unpublished;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use groundswell_api::network::{Notice, Route};
@@ -68,11 +75,16 @@ use libp2p::metrics::Registry;
 use libp2p::{Multiaddr, StreamProtocol};
 use tokio::sync::{Semaphore, mpsc, watch};
 
+pub use check_ins::CheckIn;
+pub(crate) use check_ins::{Reply, Visit};
+pub use dialer::Dialer;
+pub use meter::Meter;
 pub use pieces::{IncomingPieces, PieceStream};
 pub use settings::{
     ADDRESSES_MAX, CONFIGURED_ADDRESSES_MAX, CONNECTIONS_TARGET, DIRECT_FRAME_BYTES_MAX,
     GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings, MEMORY_BYTES_MAX, usual_owners,
 };
+pub(crate) use settings::{other_transport, over_tcp};
 pub use strangers::{JoinHandler, send_join_request};
 pub use traffic::Traffic;
 
@@ -154,6 +166,8 @@ enum LinkCommand {
         node: NodeId,
         addresses: Vec<Multiaddr>,
     },
+    /// The node has just answered there.
+    PreferAddress(NodeId, Multiaddr),
     /// Dial this node now unless it is linked.
     Connect(NodeId),
     Close,
@@ -170,7 +184,10 @@ struct SharedLink {
     commands: mpsc::Sender<LinkCommand>,
     members: watch::Sender<Option<Arc<BTreeSet<NodeId>>>>,
     linked: watch::Receiver<Arc<BTreeMap<NodeId, Route>>>,
-    discovered: watch::Receiver<Vec<SocketAddr>>,
+    discovered: watch::Receiver<Vec<(NodeId, SocketAddr)>>,
+    devices: watch::Sender<swarm::DeviceLinks>,
+    check_ins: Mutex<Option<mpsc::Receiver<CheckIn>>>,
+    dialer: Dialer,
     addresses: watch::Receiver<Arc<Vec<String>>>,
     notices: watch::Receiver<Arc<Vec<Notice>>>,
     streams: libp2p_stream::Control,
@@ -243,6 +260,33 @@ impl Link {
         self.shared.members.send_replace(Some(Arc::new(members)));
     }
 
+    /// These members are never dialled or meshed with, and their links have a limit of their own.
+    pub fn set_devices(&self, devices: BTreeSet<NodeId>) {
+        self.shared.devices.send_modify(|links| links.devices = Arc::new(devices));
+    }
+
+    /// On a device: the hub to stay linked with. Other links that it opened end soon, unless it is fetching.
+    pub fn keep_links(&self, hub: Option<NodeId>, is_fetching: bool) {
+        self.shared.devices.send_if_modified(|links| {
+            let before = (links.kept, links.is_fetching);
+            (links.kept, links.is_fetching) = (hub, is_fetching);
+            before != (hub, is_fetching)
+        });
+    }
+
+    /// `None` if they were taken already.
+    pub fn accept_check_ins(&self) -> Option<mpsc::Receiver<CheckIn>> {
+        self.shared.check_ins.lock().ok()?.take()
+    }
+
+    pub(crate) fn dialer(&self) -> &Dialer {
+        &self.shared.dialer
+    }
+
+    pub(crate) fn prefer_address(&self, node: NodeId, address: Multiaddr) {
+        self.command(LinkCommand::PreferAddress(node, address));
+    }
+
     /// Sets a node's addresses from its signed beacon, replacing learned ones. Keeps at most [`ADDRESSES_MAX`] usable
     /// addresses.
     pub fn learn_addresses(&self, node: NodeId, addresses: &[String]) {
@@ -301,7 +345,7 @@ impl Link {
     }
 
     /// Where programs in the local network listen that may be agents, of any fleet.
-    pub fn discovered(&self) -> Vec<SocketAddr> {
+    pub fn discovered(&self) -> Vec<(NodeId, SocketAddr)> {
         self.shared.discovered.borrow().clone()
     }
 

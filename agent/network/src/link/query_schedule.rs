@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::identity::NodeId;
 
+use super::dial_limits::stretched;
+
 /// After a link is up, its peer is asked at these times.
 const INITIAL_DELAYS: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(300), Duration::from_secs(1), Duration::from_secs(3)];
-/// Afterwards one peer is asked this often. A node that is down for weeks must cost little: 1 KiB per answer is 35
-/// bytes/s.
+/// Afterwards one peer is asked this often, and ever less while that brings no link.
 const STEADY_INTERVAL: Duration = Duration::from_secs(30);
 
 struct ScheduledPeer {
@@ -32,14 +33,17 @@ impl ScheduledPeer {
 pub(super) struct QuerySchedule {
     peers: BTreeMap<NodeId, ScheduledPeer>,
     steady_due: Instant,
+    /// Since the last new link.
+    steady_queries: u32,
 }
 
 impl QuerySchedule {
     pub(super) fn new(now: Instant) -> Self {
-        Self { peers: BTreeMap::new(), steady_due: now + STEADY_INTERVAL }
+        Self { peers: BTreeMap::new(), steady_due: now + STEADY_INTERVAL, steady_queries: 0 }
     }
 
     pub(super) fn linked(&mut self, node: NodeId, now: Instant) {
+        (self.steady_queries, self.steady_due) = (0, self.steady_due.min(now + STEADY_INTERVAL));
         self.peers.insert(node, ScheduledPeer { since: now, passed: 0, in_flight: false });
     }
 
@@ -73,7 +77,8 @@ impl QuerySchedule {
             peer.passed = passed;
         }
         if missing && self.steady_due <= now {
-            self.steady_due = now + STEADY_INTERVAL;
+            self.steady_queries = self.steady_queries.saturating_add(1);
+            self.steady_due = now + stretched(STEADY_INTERVAL, self.steady_queries);
             let idle: Vec<_> = self.peers.iter().filter(|(_, peer)| !peer.in_flight).collect();
             let chosen = idle.get(usize::try_from(random % idle.len().max(1) as u64).unwrap_or(0));
             due.extend(chosen.map(|(node, _)| **node).filter(|node| !due.contains(node)));

@@ -13,6 +13,9 @@ pub(super) fn kind_of(point: &ConnectedPoint) -> RouteKind {
     match first_peer {
         Some(via) if point.is_relayed() => RouteKind::Relay { via },
         _ if address.iter().any(|part| part == Protocol::QuicV1) => RouteKind::Quic,
+        _ if address.iter().any(|part| matches!(part, Protocol::Ws(_) | Protocol::Wss(_))) => {
+            RouteKind::Websocket
+        }
         _ => RouteKind::Tcp,
     }
 }

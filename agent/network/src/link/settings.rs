@@ -10,6 +10,7 @@ use groundswell_config::addresses::{AddressError, Transport, transport_of};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
+use super::dialer::Dialer;
 use super::strangers::JoinHandler;
 
 /// Largest gossiped frame, bytes. The core's frames are at most this long.
@@ -79,6 +80,9 @@ pub struct LinkSettings {
     pub discover: bool,
     /// Without one, no stranger is heard.
     pub join_handler: Option<Arc<dyn JoinHandler>>,
+    pub dialer: Dialer,
+    /// It then has no gossip, no mesh and no relays, and dials only over TCP.
+    pub is_device: bool,
 }
 
 impl LinkSettings {
@@ -97,6 +101,8 @@ impl LinkSettings {
             relay: false,
             discover: false,
             join_handler: None,
+            dialer: Dialer::default(),
+            is_device: false,
         }
     }
 }
@@ -107,7 +113,7 @@ pub enum LinkError {
     #[error(transparent)]
     Address(#[from] AddressError),
     #[error(
-        "cannot listen on {address}: only /ip4 or /ip6 followed by /tcp/PORT or /udp/PORT/quic-v1 is supported"
+        "cannot listen on {address}: only /ip4 or /ip6 followed by /udp/PORT/quic-v1, /tcp/PORT, /tcp/PORT/ws or /tcp/PORT/tls/ws is supported"
     )]
     NotListenable { address: Multiaddr },
     /// Another process, perhaps another agent, has the port.
@@ -158,13 +164,22 @@ pub(super) fn port_of(address: &Multiaddr) -> Option<u16> {
 }
 
 /// The same host and port with TCP and QUIC swapped.
-pub(super) fn other_transport(address: &Multiaddr) -> Option<Multiaddr> {
+pub(crate) fn other_transport(address: &Multiaddr) -> Option<Multiaddr> {
     let (transport, port) = (transport_of(address)?, port_of(address)?);
     let host: Multiaddr = address.iter().take(1).collect();
     Some(match transport {
         Transport::Quic => host.with(Protocol::Tcp(port)),
         Transport::Tcp => host.with(Protocol::Udp(port)).with(Protocol::QuicV1),
+        Transport::WebSocket => return None,
     })
+}
+
+/// TCP in the place of QUIC.
+pub(crate) fn over_tcp(address: &Multiaddr) -> Option<Multiaddr> {
+    match transport_of(address)? {
+        Transport::Quic => other_transport(address),
+        Transport::Tcp | Transport::WebSocket => Some(address.clone()),
+    }
 }
 
 #[cfg(test)]

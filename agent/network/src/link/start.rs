@@ -9,17 +9,18 @@ use libp2p::{Swarm, relay, swarm};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::address_book::AddressBook;
-use super::behaviour::Behaviour;
+use super::behaviour::{Behaviour, PENDING_MAX, links_max};
 use super::gate::Gate;
 use super::identity::keypair;
 use super::listeners::Listeners;
 use super::peer_cache::{self, PeerCache};
+use super::random::Random;
 use super::settings::{
     COMMANDS_MAX, CONFIGURED_ADDRESSES_MAX, EVENTS_MAX, INCOMING_PIECES_MAX, LinkError, LinkSettings,
     OUTGOING_BYTES_MAX,
 };
 use super::strangers::Screening;
-use super::swarm::{Channels, Random, SwarmTask, SwarmTaskSetup};
+use super::swarm::{Channels, DeviceLinks, SwarmTask, SwarmTaskSetup};
 use super::topics::Topics;
 use super::traffic::TrafficCounters;
 use super::{IncomingPieces, Link, LinkEvent, SharedLink, frames, peers, pieces, transport};
@@ -41,11 +42,14 @@ pub(super) async fn start(
     let mut gate = Gate::new(own, bootstrap.iter().map(|(node, _)| *node).collect());
     gate.join_handler.clone_from(&settings.join_handler);
     let (members, admitted) = watch::channel(None);
-    let screening = Screening::new(settings.join_handler.clone(), admitted.clone());
+    let (checking_in, check_ins) = mpsc::channel(PENDING_MAX as usize);
+    let (devices, device_links) = watch::channel(DeviceLinks::default());
+    let screening =
+        Screening::new(settings.join_handler.clone(), admitted.clone(), checking_in, settings.is_device);
     let (circuits, relayed) = relay::client::new(keypair.public().to_peer_id());
     let behaviour = Behaviour::new(&keypair, gate, &topics, &settings, relayed, &mut registry)?;
     let mut swarm = Swarm::new(
-        transport::build(&keypair, circuits, screening, &mut registry)?,
+        transport::build(&keypair, &settings, circuits, screening, &mut registry)?,
         behaviour,
         keypair.public().to_peer_id(),
         swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT).with_smart_dial(),
@@ -78,7 +82,10 @@ pub(super) async fn start(
         own,
         fleet: topics.fleet().to_owned(),
         topics,
-        target: settings.connections_target,
+        target: if settings.is_device { 0 } else { settings.connections_target },
+        is_device: settings.is_device,
+        links_max: links_max(&settings),
+        meter: settings.dialer.meter.clone(),
         book,
         peer_cache: settings.peer_cache.map(|path| PeerCache::new(path, now)),
         listeners,
@@ -87,6 +94,7 @@ pub(super) async fn start(
         channels: Channels {
             commands: from_driver,
             admitted,
+            device_links,
             inbound: from_readers,
             exchange_events,
             exchange_sender: exchange_sender.clone(),
@@ -125,6 +133,9 @@ pub(super) async fn start(
         addresses,
         notices,
         discovered,
+        devices,
+        check_ins: Some(check_ins).into(),
+        dialer: settings.dialer,
         streams,
         send_budget: Arc::new(Semaphore::new(OUTGOING_BYTES_MAX)),
         counters,

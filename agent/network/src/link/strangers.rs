@@ -1,7 +1,7 @@
-//! The one exchange that a key outside the census may have: a join request and its answer.
+//! The exchanges that a key outside the census may have: a join request, or a device's check-in.
 //!
-//! It runs between the handshake and the swarm, so no other protocol ever sees a stranger. A guest makes it on each of
-//! its connections, which then go on to the swarm.
+//! They run between the handshake and the swarm, so no other protocol ever sees a stranger. A guest makes its request on
+//! each of its connections, which then go on to the swarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -11,28 +11,32 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
-use groundswell_config::addresses::node_of;
+use groundswell_config::addresses::{StreamAddress, node_of};
 use groundswell_http::budget::Budget;
 use groundswell_protocol::identity::NodeId;
 use libp2p::Multiaddr;
 use libp2p::core::muxing::{StreamMuxerBox, StreamMuxerExt as _, SubstreamBox};
-use libp2p::core::transport::{DialOpts, PortUse};
-use libp2p::core::{ConnectedPoint, Endpoint, Transport as _};
-use tokio::sync::watch;
+use libp2p::core::{ConnectedPoint, Transport as _};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
+use super::check_ins::{self, CheckIn, Reply};
+use super::dialer::{Dialer, NEW_PORT};
+use super::exchange::{self, Kind, drive, read, write};
 use super::handshake_limit::network_of;
 use super::identity::keypair;
+use super::securing::Connected;
 use super::settings::ip_of;
-use super::transport::{self, Connected, HANDSHAKE_TIMEOUT};
+use super::transport::{self, HANDSHAKE_TIMEOUT};
 
-const MAGIC: [u8; 8] = *b"GSWJOIN1";
+const JOIN: Kind = *b"GSWJOIN1";
 const REQUEST_BYTES_MAX: usize = 24 * 1024;
-const ANSWER_BYTES_MAX: usize = 9 << 20;
 /// For all answers on their way. Those with a large fleet's documents would otherwise add up.
 const ANSWERS_BYTES_MAX: usize = 64 << 20;
 /// For a request, and for a short answer.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a device's frame, and the answer of the core.
+const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(20);
 /// For an answer with the fleet's documents.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 const WINDOW: Duration = Duration::from_secs(5);
@@ -61,19 +65,25 @@ pub(super) struct Screening {
     members: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
     rate: Mutex<Rate>,
     answers: Budget,
+    check_ins: mpsc::Sender<CheckIn>,
+    is_device: bool,
 }
 
 /// The connection ended because it had served its purpose.
 #[derive(Debug, thiserror::Error)]
-#[error("a join request ended")]
+#[error("a join request or a check-in ended")]
 struct Answered;
 
 impl Screening {
     pub(super) fn new(
         handler: Option<Arc<dyn JoinHandler>>,
         members: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
+        check_ins: mpsc::Sender<CheckIn>,
+        is_device: bool,
     ) -> Self {
         Self {
+            check_ins,
+            is_device,
             handler,
             members,
             rate: Mutex::default(),
@@ -87,13 +97,12 @@ impl Screening {
         point: ConnectedPoint,
     ) -> io::Result<Connected> {
         if let (Some(handler), Some(node)) = (&self.handler, node_of(&peer)) {
-            let is_member = self.members.borrow().as_ref().is_some_and(|members| members.contains(&node));
-            if point.is_listener() && !is_member {
+            if point.is_listener() && !self.is_member(&node) {
                 self.hear(handler.as_ref(), node, ip_of(point.get_remote_address()), &mut muxer).await?;
             } else if point.is_dialer()
                 && let Some(request) = handler.guest_request()
             {
-                exchange(&mut muxer, &request).await?;
+                ask_to_join(&mut muxer, &request).await?;
             }
         }
         Ok((peer, muxer))
@@ -109,27 +118,62 @@ impl Screening {
     ) -> io::Result<()> {
         let received = async {
             let mut stream = poll_fn(|context| muxer.poll_inbound_unpin(context)).await?;
-            let request = drive(muxer, read(&mut stream, REQUEST_BYTES_MAX)).await?;
+            let request =
+                drive(muxer, read(&mut stream, &[JOIN, check_ins::KIND], REQUEST_BYTES_MAX)).await?;
             io::Result::Ok((stream, request))
         };
-        let Ok(Ok((mut stream, request))) = timeout(SHORT_TIMEOUT, received).await else { return Ok(()) };
+        let Ok(Ok((mut stream, (kind, request)))) = timeout(SHORT_TIMEOUT, received).await else {
+            return Ok(());
+        };
+        if kind == check_ins::KIND {
+            let device = check_ins::signer(&request, &sender).ok_or(io::ErrorKind::InvalidData)?;
+            let reply = timeout(CHECK_IN_TIMEOUT, drive(muxer, self.reply_to(device, &mut stream))).await??;
+            self.deliver(muxer, &mut stream, kind, reply.encode()).await?;
+            return Err(io::Error::other(Answered));
+        }
         let is_allowed = self.rate().allow(from, Instant::now());
         // An empty answer asks for patience.
         let answer = if is_allowed { handler.answer(sender, from, &request) } else { Some(Vec::new()) };
-        let mut share = self.answers.share();
-        if let Some(answer) =
-            answer.map(|answer| if share.try_grow(answer.len()) { answer } else { Vec::new() })
-        {
-            let limit = if answer.len() > REQUEST_BYTES_MAX { LONG_TIMEOUT } else { SHORT_TIMEOUT };
-            let delivered = async {
-                write(&mut stream, &answer).await?;
-                // Closing the connection would discard what is still on its way.
-                let _ = stream.read(&mut [0]).await;
-                Ok(())
-            };
-            timeout(limit, drive(muxer, delivered)).await??;
+        if let Some(answer) = answer {
+            self.deliver(muxer, &mut stream, kind, answer).await?;
         }
         if handler.is_guest(&sender) { Ok(()) } else { Err(io::Error::other(Answered)) }
+    }
+
+    async fn reply_to(&self, device: NodeId, stream: &mut SubstreamBox) -> io::Result<Reply> {
+        if !self.is_member(&device) {
+            return Ok(Reply::NotEnrolled);
+        }
+        let (_, frame) = read(stream, &[check_ins::KIND], check_ins::FRAME_BYTES_MAX).await?;
+        let (answer, answered) = oneshot::channel();
+        // With a full queue the answer is dropped.
+        drop(self.check_ins.try_send(CheckIn { device, frame, answer }));
+        Ok(answered.await.map_or(Reply::Busy, if self.is_device { Reply::OfDevice } else { Reply::OfHub }))
+    }
+
+    async fn deliver(
+        &self,
+        muxer: &mut StreamMuxerBox,
+        stream: &mut SubstreamBox,
+        kind: Kind,
+        answer: Vec<u8>,
+    ) -> io::Result<()> {
+        let mut share = self.answers.share();
+        let answer = if share.try_grow(answer.len()) { answer } else { Vec::new() };
+        let limit = if answer.len() > REQUEST_BYTES_MAX { LONG_TIMEOUT } else { SHORT_TIMEOUT };
+        let delivered = async {
+            write(stream, kind, &[&answer]).await?;
+            // Closing the connection would discard what is still on its way.
+            let _ =
+                futures::io::copy(stream.take(check_ins::FRAME_BYTES_MAX as u64), &mut futures::io::sink())
+                    .await;
+            Ok(())
+        };
+        timeout(limit, drive(muxer, delivered)).await?
+    }
+
+    fn is_member(&self, node: &NodeId) -> bool {
+        self.members.borrow().as_ref().is_some_and(|members| members.contains(node))
     }
 
     fn rate(&self) -> MutexGuard<'_, Rate> {
@@ -161,70 +205,38 @@ impl Rate {
 /// Sends a request to whoever listens at `address`, over a connection of its own with the key of `seed`. Returns who
 /// answered, and the answer: an empty one if that node hears too many.
 pub async fn send_join_request(
+    dialer: &Dialer,
     address: Multiaddr,
     seed: [u8; 32],
     request: &[u8],
 ) -> io::Result<(NodeId, Vec<u8>)> {
-    let mut transport = transport::quic_or_tcp(&keypair(seed)).map_err(io::Error::other)?;
-    let dialled = transport
-        .dial(address, DialOpts { role: Endpoint::Dialer, port_use: PortUse::New })
-        .map_err(io::Error::other)?;
-    let (peer, mut muxer) = timeout(HANDSHAKE_TIMEOUT, dialled)
-        .await
-        .ok()
-        .and_then(Result::ok)
-        .ok_or_else(|| io::Error::other("no agent answers there"))?;
-    let answer = exchange(&mut muxer, request)
+    let (peer, mut muxer) = match StreamAddress::of(&address) {
+        Some(to) => dialer
+            .connect(&to, &keypair(seed))
+            .await
+            .map_err(|why| io::Error::other(format!("no agent answers there: {why}")))?,
+        None => {
+            let mut transport = transport::quic_or_tcp(&keypair(seed)).map_err(io::Error::other)?;
+            let dialled =
+                timeout(HANDSHAKE_TIMEOUT, transport.dial(address, NEW_PORT).map_err(io::Error::other)?)
+                    .await;
+            dialled.ok().and_then(Result::ok).ok_or_else(|| io::Error::other("no agent answers there"))?
+        }
+    };
+    let answer = ask_to_join(&mut muxer, request)
         .await
         .map_err(|_| io::Error::other("it takes no join requests, and may be older than 0.2"))?;
     let _ = timeout(Duration::from_millis(200), muxer.close()).await;
     Ok((node_of(&peer).ok_or(io::ErrorKind::InvalidData)?, answer))
 }
 
-async fn exchange(muxer: &mut StreamMuxerBox, request: &[u8]) -> io::Result<Vec<u8>> {
-    let exchanged = async {
-        let mut stream = poll_fn(|context| muxer.poll_outbound_unpin(context)).await?;
-        drive(muxer, async {
-            write(&mut stream, request).await?;
-            let answer = read(&mut stream, ANSWER_BYTES_MAX).await?;
-            let _ = stream.close().await;
-            Ok(answer)
-        })
-        .await
+async fn ask_to_join(muxer: &mut StreamMuxerBox, request: &[u8]) -> io::Result<Vec<u8>> {
+    let asked = async {
+        let (answer, mut stream) = exchange::ask(muxer, JOIN, &[request]).await?;
+        let _ = drive(muxer, stream.close()).await;
+        Ok(answer)
     };
-    timeout(LONG_TIMEOUT, exchanged).await?
-}
-
-/// A stream makes progress only while its connection is polled.
-async fn drive<T>(muxer: &mut StreamMuxerBox, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let mut work = std::pin::pin!(work);
-    loop {
-        tokio::select! {
-            biased;
-            done = &mut work => return done,
-            event = poll_fn(|context| muxer.poll_unpin(context)) => drop(event?),
-        }
-    }
-}
-
-async fn write(stream: &mut SubstreamBox, bytes: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&MAGIC[..], &length.to_le_bytes()].concat()).await?;
-    stream.write_all(bytes).await?;
-    stream.flush().await
-}
-
-async fn read(stream: &mut SubstreamBox, most: usize) -> io::Result<Vec<u8>> {
-    let mut head = [0; 12];
-    stream.read_exact(&mut head).await?;
-    let [magic @ .., a, b, c, d] = head;
-    let length = u32::from_le_bytes([a, b, c, d]) as usize;
-    if magic != MAGIC || length > most {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let mut bytes = vec![0; length];
-    stream.read_exact(&mut bytes).await?;
-    Ok(bytes)
+    timeout(LONG_TIMEOUT, asked).await?
 }
 
 #[cfg(test)]

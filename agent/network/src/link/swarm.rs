@@ -3,6 +3,7 @@
 //! It waits only in the select loop of [`SwarmTask::run`]. The decisions are made by the IO-free tables in sibling
 //! modules.
 
+mod devices;
 mod diagnostics;
 mod discovery;
 mod gossip;
@@ -26,6 +27,7 @@ use libp2p::{Multiaddr, PeerId, gossipsub, identify, ping, relay};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+pub(super) use self::devices::DeviceLinks;
 use self::relaying::{Relaying, is_circuit};
 use super::address_book::{AddressBook, AddressSource};
 use super::announcing::{self, ObservedAddresses};
@@ -35,11 +37,13 @@ use super::connections::{CloseOutcome, Connection, Connections, OpenOutcome};
 use super::frames::{self, Inbound};
 use super::gate::Direction;
 use super::listeners::Listeners;
+use super::meter::Meter;
 use super::notices::Notices;
 use super::outgoing::{QueuedFrame, SendQueues};
 use super::peer_cache::PeerCache;
 use super::peers::PeerExchangeEvent;
 use super::query_schedule::QuerySchedule;
+use super::random::Random;
 use super::settings::{ADDRESSES_MAX, ip_of};
 use super::starvation::Starvation;
 use super::topics::Topics;
@@ -58,36 +62,16 @@ const CLOSE_TIME: Duration = Duration::from_millis(120);
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<LinkCommand>,
     pub(super) admitted: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
+    pub(super) device_links: watch::Receiver<DeviceLinks>,
     pub(super) inbound: mpsc::Receiver<Inbound>,
     pub(super) exchange_events: mpsc::Receiver<PeerExchangeEvent>,
     /// For the tasks that query peers.
     pub(super) exchange_sender: mpsc::Sender<PeerExchangeEvent>,
     pub(super) events: mpsc::Sender<LinkEvent>,
     pub(super) linked: watch::Sender<Arc<BTreeMap<NodeId, Route>>>,
-    pub(super) discovered: watch::Sender<Vec<SocketAddr>>,
+    pub(super) discovered: watch::Sender<Vec<(NodeId, SocketAddr)>>,
     pub(super) addresses: watch::Sender<Arc<Vec<String>>>,
     pub(super) notices: watch::Sender<Arc<Vec<Notice>>>,
-}
-
-/// Random numbers for jitter: SplitMix64 from a seed of the system. Nothing secret comes from it.
-pub(super) struct Random(u64);
-
-impl Random {
-    pub(super) fn new() -> Result<Self, getrandom::Error> {
-        getrandom::u64().map(Self)
-    }
-
-    /// An index below `bound`, which is not 0.
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.next() % bound as u64).expect("BUG: it is below a usize")
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
 }
 
 pub(super) struct SwarmTask {
@@ -96,6 +80,9 @@ pub(super) struct SwarmTask {
     fleet: String,
     topics: Topics,
     target: usize,
+    links_max: u32,
+    is_device: bool,
+    meter: Option<Meter>,
     random: Random,
     counters: Arc<TrafficCounters>,
     channels: Channels,
@@ -138,6 +125,9 @@ pub(super) struct SwarmTaskSetup {
     pub(super) fleet: String,
     pub(super) topics: Topics,
     pub(super) target: usize,
+    pub(super) links_max: u32,
+    pub(super) is_device: bool,
+    pub(super) meter: Option<Meter>,
     pub(super) book: AddressBook,
     pub(super) peer_cache: Option<PeerCache>,
     pub(super) listeners: Listeners,
@@ -167,6 +157,9 @@ impl SwarmTask {
             fleet,
             topics,
             target,
+            links_max: setup.links_max,
+            is_device: setup.is_device,
+            meter: setup.meter,
             random,
             counters,
             book,
@@ -224,6 +217,7 @@ impl SwarmTask {
                 Some(inbound) = self.channels.inbound.recv(), if self.backlog.accepts_direct() => self.on_inbound(inbound),
                 Some(introduction) = self.channels.exchange_events.recv() => self.on_peer_exchange(introduction),
                 Ok(()) = self.channels.admitted.changed() => self.on_admitted(),
+                Ok(()) = self.channels.device_links.changed() => self.on_device_links(),
                 permit = events.reserve(), if !self.backlog.is_empty() => match permit {
                     Ok(permit) => if let Some(event) = self.backlog.pop() { permit.send(event) },
                     Err(_) => return,
@@ -266,6 +260,9 @@ impl SwarmTask {
                 self.book.learn(node, addresses.into_iter(), AddressSource::Beacon, Instant::now());
                 self.upkeep_soon();
             }
+            LinkCommand::PreferAddress(node, address) => {
+                self.book.add_cached(node, [address].into_iter(), Instant::now());
+            }
             LinkCommand::Close => {}
             LinkCommand::Connect(node) => {
                 self.dial_on_demand(node);
@@ -275,7 +272,7 @@ impl SwarmTask {
 
     fn send(&mut self, to: NodeId, frame: QueuedFrame) {
         let linked = self.connections.is_linked(&to);
-        let reachable = linked || self.dialling.contains(&to) || self.dial_on_demand(to);
+        let reachable = linked || self.dialling.contains(&to) || self.dial_for_frame(to);
         if !reachable || !self.outgoing.push(to, frame, Instant::now()) {
             self.counters.frames_dropped.add_one();
         } else if linked {
@@ -413,13 +410,19 @@ impl SwarmTask {
         if self.is_guest(&node) {
             return;
         }
-        if info.protocols.contains(&relay::HOP_PROTOCOL_NAME) && self.connections.is_direct(&node) {
+        if info.protocols.contains(&relay::HOP_PROTOCOL_NAME)
+            && self.is_meshed(&node)
+            && self.connections.is_direct(&node)
+        {
             self.relaying.add_relay(node, Instant::now());
             self.upkeep_soon();
         }
         let version = behaviour::version_of(&info.agent_version);
         self.report(LinkEvent::PeerVersion { node, version });
         self.check_peer_fleet(node, behaviour::fleet_of(&info.protocol_version));
+        if !self.is_meshed(&node) {
+            return;
+        }
         self.book.learn(node, info.listen_addrs.into_iter(), AddressSource::SelfReported, Instant::now());
         if let Some(ip) = self.connections.inbound_ip(&node, connection) {
             self.book.record_inbound(&node, ip);
@@ -450,12 +453,18 @@ impl SwarmTask {
         {
             // The core only answers a guest: it neither syncs with one nor fetches from it.
             OpenOutcome::NewLink if self.is_guest(&node) => self.publish_linked(),
+            OpenOutcome::NewLink if !self.is_meshed(&node) && self.has_too_many_devices() => {
+                self.disconnect(node);
+            }
             OpenOutcome::NewLink => {
                 self.report(LinkEvent::Up { node });
                 self.notices.clear(NoticeKind::Silent, Some(node));
                 self.publish_linked();
                 self.start_writer(node);
-                self.queries.linked(node, now);
+                if self.is_meshed(&node) {
+                    self.book.record_return(&node, now);
+                    self.queries.linked(node, now);
+                }
             }
             OpenOutcome::Duplicate(surplus) => {
                 self.duplicates.insert(surplus, (node, now + LINGER));
@@ -477,7 +486,7 @@ impl SwarmTask {
         if let CloseOutcome::Last(lasted) = self.connections.closed(node, id, now) {
             if lasted >= STABLE_AFTER {
                 self.book.record_link_lost(&node, now, self.random.next());
-            } else if closed_by_dialled_peer {
+            } else if closed_by_dialled_peer && !self.is_device {
                 self.on_rejected_by(node);
             }
             self.outgoing.remove(&node);
@@ -515,7 +524,9 @@ impl SwarmTask {
     fn direct_links(&self) -> usize {
         self.connections
             .iter()
-            .filter(|(node, _)| self.connections.is_direct(node) && !self.is_guest(node))
+            .filter(|(node, _)| {
+                self.connections.is_direct(node) && !self.is_guest(node) && self.is_meshed(node)
+            })
             .count()
     }
 

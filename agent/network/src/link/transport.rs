@@ -1,26 +1,25 @@
-//! Builds the transport: QUIC, and TCP or a relay with Noise and yamux, with DNS through the system resolver.
+//! Builds the transport: QUIC, and TCP, WebSocket or a relay with Noise and yamux, with DNS through the system resolver.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{AsyncRead, AsyncWrite};
+use groundswell_config::addresses::StreamAddress;
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::timeout::TransportTimeout;
 use libp2p::core::transport::{Boxed, OrTransport};
-use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::metrics::{BandwidthTransport, Registry};
-use libp2p::{PeerId, Transport, noise, quic, relay, tcp, yamux};
+use libp2p::{Transport, quic, relay, tcp};
+use libp2p_websocket as websocket;
 
+use super::dialer::DialerTransport;
 use super::dns::DnsTransport;
-use super::settings::LinkError;
+use super::securing::{Connected, STREAMS_PER_CONNECTION_MAX, secure};
+use super::settings::{LinkError, LinkSettings};
 use super::strangers::Screening;
 
 /// From the first packet to a connection with a known key.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Substreams that a peer may hold open on one connection. Bounds what it can make this node buffer:
-/// 256 KiB each with yamux.
-const STREAMS_PER_CONNECTION_MAX: u32 = 64;
 /// Unread bytes of one QUIC stream: 160 Mbit/s over a path of 50 ms. libp2p's default is ten times that.
 const QUIC_STREAM_BYTES_MAX: u32 = 1024 * 1024;
 /// Unread bytes of one QUIC connection.
@@ -32,21 +31,22 @@ const QUIC_IDLE_MILLISECONDS: u32 = 18_000;
 /// Silence after which a small packet keeps the connection alive.
 const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(7);
 
-pub(super) type Connected = (PeerId, StreamMuxerBox);
-
 /// Builds the transport; its bytes are counted in `registry`.
 pub(super) fn build(
     keypair: &Keypair,
+    settings: &LinkSettings,
     relayed: relay::client::Transport,
     screening: Screening,
     registry: &mut Registry,
 ) -> Result<Boxed<Connected>, LinkError> {
     seed_randomness()?;
-    let counted = BandwidthTransport::new(DnsTransport::new(quic_or_tcp(keypair)?).boxed(), registry)
-        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+    let dialled = DialerTransport(settings.dialer.clone(), keypair.clone()).boxed();
+    let plain = DnsTransport::new(quic_or_tcp(keypair)?).boxed();
+    let counted =
+        BandwidthTransport::new(either(dialled, either(websockets(keypair, settings)?, plain)), registry)
+            .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     // Relayed bytes are counted on the link to the relay.
-    let all =
-        OrTransport::new(secure(relayed, keypair)?, counted.boxed()).map(|either, _| either.into_inner());
+    let all = either(secure(relayed, keypair).map_err(setup_error)?, counted.boxed());
     let screening = Arc::new(screening);
     Ok(TransportTimeout::new(all, HANDSHAKE_TIMEOUT)
         .boxed()
@@ -61,26 +61,32 @@ fn seed_randomness() -> Result<(), LinkError> {
 }
 
 pub(super) fn quic_or_tcp(keypair: &Keypair) -> Result<Boxed<Connected>, LinkError> {
-    let tcp = secure(tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)), keypair)?;
+    let tcp = secure(tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)), keypair)
+        .map_err(setup_error)?;
     let quic = quic::tokio::Transport::new(quic_config(keypair))
         .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
-    Ok(OrTransport::new(quic, tcp).map(|either, _| either.into_inner()).boxed())
+    Ok(either(quic.boxed(), tcp))
 }
 
-fn secure<T>(transport: T, keypair: &Keypair) -> Result<Boxed<Connected>, LinkError>
-where
-    T: Transport<Dial: Send, ListenerUpgrade: Send, Error: Send + Sync> + Send + Unpin + 'static,
-    T::Output: AsyncRead + AsyncWrite + Send + Unpin,
-{
-    let noise = noise::Config::new(keypair).map_err(|error| LinkError::Setup(error.to_string()))?;
-    let mut yamux = yamux::Config::default();
-    yamux.set_max_num_streams(STREAMS_PER_CONNECTION_MAX as usize);
-    Ok(transport
-        .upgrade(Version::V1Lazy)
-        .authenticate(noise)
-        .multiplex(yamux)
-        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)))
-        .boxed())
+/// For listening. Nobody checks the certificate: see `dialer`.
+fn websockets(keypair: &Keypair, settings: &LinkSettings) -> Result<Boxed<Connected>, LinkError> {
+    let mut transport =
+        websocket::Config::new(tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)));
+    if settings.listen.iter().filter_map(StreamAddress::of).any(|address| address.has_tls) {
+        let made = rcgen::generate_simple_self_signed(["groundswell".to_owned()]).map_err(setup_error)?;
+        let key = websocket::tls::PrivateKey::new(made.key_pair.serialize_der());
+        let certificate = websocket::tls::Certificate::new(made.cert.der().to_vec());
+        transport.set_tls_config(websocket::tls::Config::new(key, [certificate]).map_err(setup_error)?);
+    }
+    secure(transport, keypair).map_err(setup_error)
+}
+
+fn either(first: Boxed<Connected>, second: Boxed<Connected>) -> Boxed<Connected> {
+    OrTransport::new(first, second).map(|either, _| either.into_inner()).boxed()
+}
+
+fn setup_error(error: impl std::error::Error) -> LinkError {
+    LinkError::Setup(error.to_string())
 }
 
 fn quic_config(keypair: &Keypair) -> quic::Config {

@@ -3,6 +3,7 @@
 //! The new tree is scanned once, split into chunks, and diffed against each given earlier version. The result is
 //! unsigned; [`super::sign`] adds signatures.
 
+mod devices;
 mod earlier;
 
 use std::cell::Cell;
@@ -230,7 +231,10 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         labelled: Labelled::of(&request.select, members),
         builds,
         placement: request.placement.clone().map(Into::into),
+        devices: Default::default(),
     };
+    let manifest = manifest.with_devices_of(members);
+    devices::check(&manifest, members)?;
     write_documents(&paths, request, manifest, census, &earlier)?;
     pending.finish()?;
     Ok(BuiltRelease { release: ReleaseDirectory::open(request.out)?, deltas, chunks, private })
@@ -348,6 +352,7 @@ fn needs_extensions(plan: &Plan) -> bool {
 /// The oldest agent version that can read both.
 pub fn min_agent_for(definition: Option<&Definition>, plan: &Plan) -> AgentVersion {
     let of_plan = match plan.enough.is_some() || plan.whole_waves {
+        _ if plan.busy_s.is_some() => AgentVersion::DEVICES,
         true => AgentVersion::DEPLOY,
         false => min_agent_version(needs_extensions(plan)),
     };

@@ -34,7 +34,10 @@ pub struct Invitation {
     pub machines: u32,
     /// Its machines take part at once, without being enrolled.
     pub guest: bool,
-    /// Where to ask, as `HOST:PORT`.
+    /// Its machines are devices. The kind of its message says so, which older programs refuse.
+    #[wincode(skip)]
+    pub device: bool,
+    /// Where to ask: see [`peer::parse_peer`].
     pub peers: Vec<String>,
     /// What copies of state are encrypted for.
     pub recovery_key: Option<PublicKey>,
@@ -42,6 +45,21 @@ pub struct Invitation {
 
 impl Message for Invitation {
     const KIND: &str = "invitation 1";
+}
+
+#[derive(SchemaRead, SchemaWrite)]
+struct DeviceInvitation(Invitation);
+
+impl Message for DeviceInvitation {
+    const KIND: &str = "device invitation 1";
+}
+
+impl Invitation {
+    fn open(signed: &Signed) -> Option<(Self, Signers)> {
+        let of_device =
+            || signed.open().map(|(DeviceInvitation(one), signers)| (Self { device: true, ..one }, signers));
+        signed.open().or_else(of_device)
+    }
 }
 
 /// What a machine says of itself.
@@ -52,6 +70,10 @@ pub struct Machine {
     #[serde(flatten)]
     pub labels: Labels,
     pub elector: bool,
+    /// The kind of its request says so.
+    #[wincode(skip)]
+    #[serde(default)]
+    pub device: bool,
     pub components: Vec<ComponentName>,
 }
 
@@ -59,7 +81,10 @@ impl Machine {
     pub fn enrolment(&self) -> Enrolment {
         let Labels { zone, ring, class } = self.labels.clone();
         let description = Description { name: Some(self.name.clone()), ..Description::default() };
-        Enrolment { node: self.node, zone, ring, class, elector: self.elector, description }
+        let mut enrolment =
+            Enrolment { node: self.node, zone, ring, class, elector: self.elector, description };
+        enrolment.set_device(self.device);
+        enrolment
     }
 }
 
@@ -74,6 +99,13 @@ impl Message for RequestBody {
     const KIND: &str = "join request 1";
 }
 
+#[derive(SchemaRead, SchemaWrite)]
+struct DeviceRequestBody(RequestBody);
+
+impl Message for DeviceRequestBody {
+    const KIND: &str = "device join request 1";
+}
+
 /// A request that its machine made with the token's secret. [`Request::check`] says whether the fleet made the token.
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -86,8 +118,12 @@ pub struct Request {
 
 impl Request {
     pub fn open(signed: &Signed) -> Option<Self> {
-        let (RequestBody { invitation, machine, sender }, signers) = signed.open()?;
-        let (invitation, inviters) = invitation.open::<Invitation>()?;
+        let of_device = || signed.open().map(|(DeviceRequestBody(body), signers)| (body, signers, true));
+        let (RequestBody { invitation, mut machine, sender }, signers, is_device) =
+            signed.open().map(|(body, signers)| (body, signers, false)).or_else(of_device)?;
+        let (invitation, inviters) = Invitation::open(&invitation)?;
+        machine.device = is_device || invitation.device;
+        machine.elector &= !machine.device;
         let Labels { zone, ring, class } = &machine.labels;
         let is_valid = signers.include(&machine.node)
             && signers.include(&invitation.key)

@@ -4,8 +4,25 @@ use std::net::{IpAddr, SocketAddr};
 
 pub const DEFAULT_PORT: u16 = 7946;
 
-/// Returns it as `HOST:PORT`.
+/// Returns it as `HOST:PORT`, or for a WebSocket as a URL with its port.
 pub fn parse_peer(text: &str) -> Result<String, String> {
+    let Some((scheme, rest)) = text.trim().split_once("://") else { return parse_host(text) };
+    let (scheme, port) = match scheme.to_lowercase().as_str() {
+        "wss" | "https" => ("wss", 443),
+        "ws" | "http" => ("ws", 80),
+        _ => return Err("a URL must begin with wss://, or without TLS with ws://".to_owned()),
+    };
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    if path.len() > 128 || !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.-_~".contains(&byte))
+    {
+        return Err("the path of a URL may have up to 128 letters, digits and /.-_~".to_owned());
+    }
+    let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
+    let host = parse_host(&if has_port { host.to_owned() } else { format!("{host}:{port}") })?;
+    Ok(format!("{scheme}://{host}{}", if path == "/" { "" } else { path }))
+}
+
+fn parse_host(text: &str) -> Result<String, String> {
     let text = text.trim().to_lowercase();
     if let Ok(address) = parse_ip_and_port(&text) {
         return match address.ip().is_unspecified() || address.port() == 0 {

@@ -19,6 +19,7 @@ fn fleet(name: &str) -> FleetBundle {
 
 fn token(signer: u8) -> Token {
     let invitation = Invitation {
+        device: false,
         fleet: fleet("shop").fleet(),
         key: key(9).public(),
         expires: 100,
@@ -32,6 +33,7 @@ fn token(signer: u8) -> Token {
 
 fn machine(seed: u8) -> Machine {
     Machine {
+        device: false,
         node: key(seed).public(),
         name: "web".to_owned(),
         labels: Labels::default(),

@@ -8,7 +8,7 @@ use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
 
-use super::{Invitation, Machine, RequestBody};
+use super::{DeviceInvitation, DeviceRequestBody, Invitation, Machine, RequestBody};
 use crate::keys::Signer;
 use crate::problem::Problem;
 use crate::signed::{Signed, Signers};
@@ -27,22 +27,29 @@ pub struct Token {
 impl Token {
     /// `invitation` must name the public half of `secret`.
     pub fn new(invitation: &Invitation, secret: KeyPair, signers: &[&impl Signer]) -> Result<Self, Problem> {
-        Self::from_parts(Signed::new(invitation, signers)?, secret).ok_or_else(|| {
+        let signed = match invitation.device {
+            true => Signed::new(&DeviceInvitation(invitation.clone()), signers)?,
+            false => Signed::new(invitation, signers)?,
+        };
+        Self::from_parts(signed, secret).ok_or_else(|| {
             Problem::bad_input("cannot make a token", "a signature is wrong", "check the signing program")
         })
     }
 
     fn from_parts(signed: Signed, secret: KeyPair) -> Option<Self> {
-        let (invitation, inviters) = signed.open::<Invitation>()?;
+        let (invitation, inviters) = Invitation::open(&signed)?;
         (invitation.key == secret.public()).then_some(Self { invitation, inviters, signed, secret })
     }
 
     /// A request to send over a connection with the key `sender`.
     pub fn request(&self, machine: Machine, identity: &KeyPair, sender: PublicKey) -> Signed {
-        Signed::by(
-            &RequestBody { invitation: self.signed.clone(), machine, sender },
-            &[identity, &self.secret],
-        )
+        let (body, keys) =
+            (RequestBody { invitation: self.signed.clone(), machine, sender }, [identity, &self.secret]);
+        if body.machine.device {
+            Signed::by(&DeviceRequestBody(body), &keys)
+        } else {
+            Signed::by(&body, &keys)
+        }
     }
 }
 

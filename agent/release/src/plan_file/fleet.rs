@@ -40,6 +40,8 @@ pub struct Fleet {
     /// Those that take part.
     pub(super) electors: u32,
     pub(super) old_electors: u32,
+    /// Among the chosen machines.
+    chosen_electors: u32,
     pub(super) limits: ReleaseLimits,
 }
 
@@ -57,14 +59,14 @@ impl Fleet {
         limits: Option<&ReleaseLimits>,
     ) -> Self {
         let mut counts: BTreeMap<(u16, u16, bool), u32> = BTreeMap::new();
-        let (mut electors, mut old_electors) = (0, 0);
+        let (mut electors, mut old_electors, mut chosen_electors) = (0, 0, 0);
         for (index, member) in census.members.iter().enumerate() {
             let is_old = left_out.contains(index);
             let has_replica = placement.is_none_or(|placement| placement.members.contains(index));
             *if is_old { &mut old_electors } else { &mut electors } += u32::from(member.elector);
-            *counts
-                .entry((member.ring, member.zone, !is_old && has_replica && select.includes(census, member)))
-                .or_default() += 1;
+            let is_chosen = !is_old && has_replica && select.includes(census, member);
+            chosen_electors += u32::from(is_chosen && member.elector);
+            *counts.entry((member.ring, member.zone, is_chosen)).or_default() += 1;
         }
         let (mut chosen, mut zones) = (BTreeMap::new(), BTreeMap::new());
         for ((ring, zone, is_chosen), machines) in counts {
@@ -75,7 +77,7 @@ impl Fleet {
             }
         }
         let (rings, limits) = (Some(census.rings.clone()), limits.cloned().unwrap_or_default());
-        Self { chosen, zones, rings, electors, old_electors, limits }
+        Self { chosen, zones, rings, electors, old_electors, chosen_electors, limits }
     }
 
     /// So many electors, whose rings and zones are unknown.
@@ -86,6 +88,7 @@ impl Fleet {
             rings: None,
             electors: machines,
             old_electors: 0,
+            chosen_electors: machines,
             limits: ReleaseLimits::default(),
         }
     }
@@ -113,13 +116,15 @@ impl Fleet {
         Quorum::of(self.electors.min(u32::try_from(JURY_MAX).unwrap_or(u32::MAX)))
     }
 
-    /// While all electors are jurors, no more machines are on trial or baking than the quorum can spare.
+    /// While all electors are jurors, no more of them are on trial or baking than the quorum can spare. Returns how many
+    /// machines hold that many jurors, on average.
     pub(super) fn spare(&self, plan: &Plan) -> u32 {
         let Quorum { jurors, quorum, .. } = self.quorum();
-        if self.electors > jurors || plan.whole_waves {
+        let seats = jurors.saturating_sub(quorum).max(1);
+        if self.electors > jurors || plan.whole_waves || self.chosen_electors <= seats {
             u32::MAX
         } else {
-            jurors.saturating_sub(quorum).max(1)
+            seats.saturating_mul(self.machines()) / self.chosen_electors
         }
     }
 

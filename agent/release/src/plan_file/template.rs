@@ -88,6 +88,9 @@ const REST: &str = r#"# The usual rules of judge 2. Each applies on the machines
 # A limit of your own replaces the usual one of its metric. To leave some out:
 # without = ["cpu", "disk"]   # or ["all"]
 
+# How long a machine that says it is busy may put its switch off; 10 min in the critical lane.
+# busy = "4 h"
+
 # Shares of new connections for the new version on each machine, over its trial. Without them it gets all at once.
 # traffic = [5, 25, 100]   # or "blue-green"
 # traffic_by = "random"    # or "client": by address

@@ -44,6 +44,11 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         write_time(plan.hold_s),
         write_time(plan.stage_s)
     ));
+    lines.extend(
+        plan.busy_s.map(|most| {
+            format!("a machine that is busy puts its switch off for at most {}", write_time(most))
+        }),
+    );
     if !plan.traffic.is_empty() {
         let (shares, kept) = (&plan.traffic, plan.keep_old_time().0 / 1_000);
         lines.push(format!("over its trial it gets {shares:?} % of a node's new connections; the old version runs {kept} s longer"));

@@ -143,7 +143,8 @@ impl Rollback<'_> {
             labelled: Labelled::of(self.audience, census),
             placement: self.placement.clone().map(Into::into),
             ..old.clone()
-        };
+        }
+        .with_devices_of(census);
         limits::check(policy, &manifest, census, WHAT)?;
         manifest.check().map_err(|why| Problem::refused(WHAT, why.to_string(), "build the version again"))?;
         Ok(manifest)

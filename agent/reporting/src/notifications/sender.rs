@@ -158,9 +158,10 @@ impl Notifier {
         }
         let stays = |open: &Notice| match open.event {
             // Just after a start, every machine that has no link yet may still be lost.
-            EventKind::MachineLost if running < config.lost_after => {
-                status.members.iter().any(|member| member.silent_ms.is_none() && !member.linked)
-            }
+            EventKind::MachineLost if running < config.lost_after => status
+                .members
+                .iter()
+                .any(|member| member.silent_ms.is_none() && !member.linked && !member.enrolment.is_device()),
             // Votes come back by sync.
             EventKind::Held | EventKind::ApprovalWanted
                 if running < SETTLES_IN && open.unix_ms + (running.as_secs() + 1) * 1000 < unix_ms() =>

@@ -100,6 +100,8 @@ fn add_rollout(series: &mut Series, status: &Status, rollout: &RolloutStatus) {
             Wait::Part { .. } => "part",
             Wait::Lane { .. } => "lane",
             Wait::Lease { .. } => "lease",
+            Wait::Turn => "turn",
+            Wait::Busy { .. } => "busy",
         };
         add(OWN_WAIT, vec![("reason", reason.to_owned())], 1.0);
     }

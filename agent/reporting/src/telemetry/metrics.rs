@@ -315,7 +315,7 @@ impl EventMetrics {
             Event::Vote { state, .. } => count_case(&self.votes, vote_case(*state)),
             Event::Opened { .. } => count(&self.openings),
             Event::Term { .. } => count(&self.terms),
-            Event::Proposed { .. } => count(&self.proposals),
+            Event::Imported { .. } | Event::Proposed { .. } => count(&self.proposals),
             Event::StopBallot { .. } => count(&self.stop_ballots),
             Event::Stopped { .. } => count_case(&self.ended, "stopped"),
             Event::Done { .. } => count_case(&self.ended, "done"),

@@ -20,6 +20,7 @@ use maud::{Markup, html};
 use super::machines::is_silent;
 use super::parts::{ROWS, Tone, badge, cell, figures, notice, sentence, table, titled};
 use super::{Address, Mode, Sections, View, charts, history};
+use groundswell_explain::devices::{own_lines, summary};
 
 /// Further live rollouts are rows of a table.
 const CARDS_MAX: usize = 6;
@@ -47,6 +48,7 @@ pub(super) fn sections(view: &View<'_>) -> Sections {
     vec![
         ("heading", heading),
         ("attention", attention(view)),
+        ("devices", devices(view)),
         ("rollouts", rollouts(view)),
         ("replicas", replicas_table(view)),
         ("fleet", fleet(view)),
@@ -56,6 +58,18 @@ pub(super) fn sections(view: &View<'_>) -> Sections {
         ("receivers", receivers(view)),
         ("recent", history::entries(view, "Latest history", 8)),
     ]
+}
+
+fn devices(view: &View<'_>) -> Markup {
+    let status = &view.snapshot.agent.node;
+    let own = status.check_in.iter().flat_map(|own| own_lines(own, view.wording)).map(|line| (line, false));
+    let lines: Vec<(String, bool)> = own.chain(summary(status, view.wording)).collect();
+    html! {
+        @if !lines.is_empty() {
+            h2 { "Devices" }
+            ul { @for (line, is_warning) in &lines { li { @if *is_warning { (badge(Tone::Warn, "look")) " " } (sentence(line)) } } }
+        }
+    }
 }
 
 fn attention(view: &View<'_>) -> Markup {

@@ -218,7 +218,7 @@ impl Drill<'_> {
             &directory.read_bundle()?,
             self.means.keys,
             unix_seconds() + RESTORE_MAX.as_secs(),
-            false,
+            (false, false),
         )?;
         let components = self
             .contents
@@ -228,6 +228,8 @@ impl Drill<'_> {
             .chain(heads.iter().map(|head| &head.component))
             .collect();
         let record = |number| JoinRecord {
+            device: false,
+            proxy: None,
             token: token.clone(),
             name: Some(name(number)),
             labels: Labels::default(),

@@ -89,10 +89,12 @@ impl Agent {
         request: CleanRequest,
         answer: oneshot::Sender<CleanReport>,
     ) {
-        let needs = self.fetcher.releases.retention_plan(&self.node.status(self.clock.now()));
+        self.update_stock();
+        let mut needs = self.fetcher.releases.retention_plan(&self.node.status(self.clock.now()));
         let mut named = self.node.named_blobs();
         named.extend(self.fetcher.needed());
-        let scarce = self.node.scarce_trees();
+        let mut scarce = self.node.scarce_trees();
+        self.stock.protect(&mut needs, &mut named, &mut scarce);
         let collector = GarbageCollector {
             slots: self.slots.clone(),
             store: self.store.clone(),

@@ -9,12 +9,14 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::messages::FetchMethod;
 use groundswell_components::admission::load_image;
+use groundswell_delta::Tree;
 use groundswell_network::transfer::Transfer;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
 use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::BlobStore;
@@ -25,6 +27,7 @@ use super::super::Agent;
 use super::super::choice::{Choices, Estimate};
 use super::super::feedback::Staged;
 use super::super::fetch::missing_chunks;
+use super::super::retention::chunks_of;
 use super::super::wanted::WantedBlobs;
 use super::{build, offer_index};
 
@@ -51,14 +54,22 @@ async fn turn_to_build(lane: Lane) -> [Option<SemaphorePermit<'static>>; 2] {
 }
 
 impl Agent {
-    fn stager(&self, lane: Lane) -> Stager {
+    pub(in crate::event_loop) fn stager(&self, lane: Lane) -> Stager {
         Stager {
             lane,
             slots: self.slots.clone(),
             store: self.store.clone(),
             transfer: self.transfer.clone(),
-            holders: self.link.connected(),
+            holders: self.usual_holders(),
         }
+    }
+
+    /// A device has few links, or none.
+    fn usual_holders(&self) -> Vec<NodeId> {
+        let hubs = self.node.check_in_status(self.clock.now()).map(|status| status.hubs).unwrap_or_default();
+        Vec::from_iter(
+            self.link.connected().into_iter().chain(hubs).collect::<std::collections::BTreeSet<_>>(),
+        )
     }
 
     /// Rebuilds a slot's altered files from other slots, the store and peers.
@@ -140,7 +151,7 @@ impl Drop for PendingRequests<'_> {
 }
 
 #[derive(Clone)]
-struct Stager {
+pub(in crate::event_loop) struct Stager {
     lane: Lane,
     slots: Arc<Slots>,
     store: BlobStore,
@@ -149,6 +160,40 @@ struct Stager {
 }
 
 impl Stager {
+    pub(in crate::event_loop) fn with_holders(&self, holders: Vec<NodeId>) -> Self {
+        Self { holders, ..self.clone() }
+    }
+
+    /// Gets every build's index, deltas and chunks, and builds nothing.
+    pub(in crate::event_loop) async fn fetch_all(&self, manifest: &Manifest) -> Result<(), DriverError> {
+        let builds = manifest.all_builds();
+        let deltas = builds.iter().flat_map(|build| &build.deltas).map(|delta| (delta.blob, delta.bytes));
+        // A device that has no use for a delta must not wait for one that is lost.
+        let of_deltas = self
+            .fetch_if_it_fits(
+                deltas.chain(builds.iter().map(|build| (build.tree, build.index_bytes))).collect(),
+            )
+            .await;
+        for build in &builds {
+            let (here, tree) = (self.clone(), build.tree);
+            let missing = tokio::task::spawn_blocking(move || {
+                let tree = Tree::decode(&here.store.read(&tree).ok()??).ok()?;
+                let chunks = chunks_of(&tree).filter(|(chunk, _)| here.slots.locate_chunk(chunk).is_none());
+                Some(chunks.collect())
+            });
+            self.fetch_if_it_fits(missing.await.ok().flatten().unwrap_or_default()).await?;
+        }
+        of_deltas
+    }
+
+    async fn fetch_if_it_fits(&self, mut blobs: Vec<(Digest, u64)>) -> Result<(), DriverError> {
+        blobs.retain(|(blob, _)| !self.store.is_complete(blob));
+        self.store
+            .check_space(blobs.iter().map(|(_, bytes)| bytes).sum())
+            .map_err(|error| DriverError::NoSpace(error.to_string()))?;
+        self.fetch(blobs).await
+    }
+
     async fn restore(self, work: Work) -> Result<(), DriverError> {
         let work = match self.run_blocking(&work, Stager::is_in_slot).await? {
             true => work,

@@ -1,6 +1,5 @@
 //! Diagnoses connection problems and raises notices for the operator.
 
-use std::error::Error as _;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use libp2p::{Multiaddr, PeerId};
 use super::super::connections::Connection;
 use super::super::gate::NotAdmitted;
 use super::super::listeners::clock_is_plausible;
+use super::super::securing::root_cause;
 use super::super::settings::ip_of;
 use super::{STABLE_AFTER, SwarmTask};
 
@@ -222,13 +222,4 @@ fn describe_dial_error(error: &DialError) -> String {
         }
     }
     reasons.join("; ")
-}
-
-/// The root cause, without libp2p's wrappers.
-fn root_cause(error: &std::io::Error) -> String {
-    let mut deepest: &dyn std::error::Error = error;
-    while let Some(source) = deepest.source() {
-        deepest = source;
-    }
-    if error.source().is_none() { error.to_string() } else { deepest.to_string() }
 }

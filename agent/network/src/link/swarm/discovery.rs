@@ -1,9 +1,10 @@
 //! Uses what mDNS finds in the local network: hints at members' addresses, and places to send a join request.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use groundswell_config::addresses::{node_of, transport_of};
+use groundswell_config::addresses::{Transport, node_of, transport_of};
 use libp2p::{Multiaddr, mdns};
 
 use super::super::address_book::AddressSource;
@@ -23,11 +24,15 @@ impl SwarmTask {
                 self.discovered.insert((node, address));
             }
         }
-        let places = self
-            .discovered
+        let plain =
+            self.discovered.iter().filter(|(_, address)| transport_of(address) != Some(Transport::WebSocket));
+        let places = plain
+            .filter_map(|(node, address)| Some((*node, SocketAddr::new(ip_of(address)?, port_of(address)?))));
+        let places = Vec::from_iter(places.collect::<BTreeSet<_>>());
+        self.meter
             .iter()
-            .filter_map(|(_, address)| Some(SocketAddr::new(ip_of(address)?, port_of(address)?)));
-        self.channels.discovered.send_replace(places.collect());
+            .for_each(|meter| meter.set_nearby(places.iter().map(|(_, place)| place.ip()).collect()));
+        self.channels.discovered.send_replace(places);
         self.learn_discovered();
     }
 

@@ -12,7 +12,8 @@ use libp2p::Multiaddr;
 use super::super::address_book::AddressSource;
 use super::super::gate::Direction;
 use super::super::peers::{self, ANSWER_NODES_MAX, NodeAddresses, PeerExchangeEvent, QueryError};
-use super::{Random, SwarmTask};
+use super::super::random::Random;
+use super::SwarmTask;
 
 impl SwarmTask {
     /// Queries the peers that are due, and returns when the next one is.
@@ -63,7 +64,7 @@ impl SwarmTask {
         let (mut chosen, mut others): (Vec<_>, Vec<_>) = self
             .book
             .shareable_nodes()
-            .filter(|node| *node != asker && gate.allows(node, Direction::Outbound))
+            .filter(|node| *node != asker && self.is_meshed(node) && gate.allows(node, Direction::Outbound))
             .copied()
             .partition(|node| self.connections.is_linked(node));
         keep_random(&mut chosen, ANSWER_NODES_MAX, &mut self.random);

@@ -14,6 +14,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 
+use super::super::dial_limits::stretched;
 use super::SwarmTask;
 
 /// How long direct dials have to themselves. The node with the greater key waits a little more, to avoid two circuits.
@@ -85,8 +86,7 @@ impl SwarmTask {
     pub(super) fn maintain_relays(&mut self, now: Instant) -> Option<Instant> {
         self.reserve(now);
         let gate = &self.swarm.behaviour().gate;
-        for member in gate.members().filter(|members| members.len() <= self.target + 1).into_iter().flatten()
-        {
+        for member in gate.always_on(self.target + 1).into_iter().flatten() {
             self.relaying.want(self.own, *member, now);
         }
         let Relaying { relays, wanted, dials } = &mut self.relaying;
@@ -113,8 +113,9 @@ impl SwarmTask {
                 dials.insert(id, *node);
             }
             wanted.tries += 1;
-            wanted.due = now
-                + (NEXT_RELAY_AFTER * (1 << wanted.tries.saturating_sub(relays.len()).min(8))).min(PAUSE_MAX);
+            let failures = u32::try_from(wanted.tries.saturating_sub(relays.len())).unwrap_or(u32::MAX);
+            wanted.due =
+                now + (NEXT_RELAY_AFTER * (1 << failures.min(16))).min(stretched(PAUSE_MAX, failures));
         }
         wanted.values().map(|wanted| wanted.due).filter(|due| *due > now).min()
     }

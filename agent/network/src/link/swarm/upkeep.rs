@@ -11,6 +11,7 @@ use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use super::super::behaviour::{PING_EVERY, PING_TIMEOUT};
 use super::super::gate::Direction;
 use super::super::peer_cache::CACHED_NODES_MAX;
+use super::super::settings::over_tcp;
 use super::super::topics::Audience;
 use super::SwarmTask;
 
@@ -40,7 +41,12 @@ impl SwarmTask {
         self.close_unanswered(now);
         self.close_duplicates(now);
         self.close_disallowed();
-        self.close_idle_on_demand(now);
+        let next_hub = if self.is_device {
+            self.maintain_device_links(now)
+        } else {
+            self.close_idle_on_demand(now);
+            None
+        };
         self.relink_unsubscribed(now);
         self.save_peer_cache(now);
         self.run_diagnostics(now);
@@ -50,8 +56,10 @@ impl SwarmTask {
         let next_surplus = self.duplicates.values().map(|(_, due)| *due).min();
         let parked = self.outgoing.any_parked().then_some(now + Duration::from_secs(1));
         let next_write = self.peer_cache.as_ref().and_then(|neighbours| neighbours.next_due(now));
-        let next =
-            [next_dial, next_relay, next_ask, next_surplus, next_write, parked].into_iter().flatten().min();
+        let next = [next_dial, next_hub, next_relay, next_ask, next_surplus, next_write, parked]
+            .into_iter()
+            .flatten()
+            .min();
         self.upkeep_at =
             next.map_or(now + UPKEEP_EVERY, |next| next.clamp(now + UPKEEP_PAUSE, now + UPKEEP_EVERY));
     }
@@ -70,6 +78,7 @@ impl SwarmTask {
         let wanted = |node: &NodeId| {
             !self.connections.is_direct(node)
                 && !self.dialling.contains(node)
+                && self.is_meshed(node)
                 && gate.allows(node, Direction::Outbound)
         };
         let (due, next) = self.book.due(now, free, random, wanted);
@@ -79,13 +88,21 @@ impl SwarmTask {
         next.filter(|_| free > 0)
     }
 
+    /// The core goes on sending to a member that has long been away, which must not undo the backoff.
+    pub(super) fn dial_for_frame(&mut self, node: NodeId) -> bool {
+        !self.book.is_long_absent(&node, Instant::now()) && self.dial_on_demand(node)
+    }
+
     /// Dials a node for one exchange, even beyond the link target. Returns false if it cannot be dialled.
     pub(super) fn dial_on_demand(&mut self, node: NodeId) -> bool {
         if self.connections.is_linked(&node) {
             return true;
         }
+        if !self.is_device && !self.is_meshed(&node) {
+            return false;
+        }
         // A large fleet asks for random members all the time, most of which no neighbour is linked with.
-        let is_small = self.swarm.behaviour().gate.members().is_some_and(|members| members.len() <= JURY_MAX);
+        let is_small = self.swarm.behaviour().gate.always_on(JURY_MAX).is_some();
         if is_small || !self.book.addresses(&node).is_empty() {
             self.relaying.want(self.own, node, Instant::now());
             self.upkeep_soon();
@@ -101,7 +118,7 @@ impl SwarmTask {
             return false;
         }
         let now = Instant::now();
-        if self.connections.count() >= self.target {
+        if self.mesh_links() >= self.target {
             self.on_demand.insert(node);
         } else if self.book.defers_to(&node, now) {
             // The peer is about to dial, or we will shortly. Simultaneous dials would cost a second handshake and
@@ -112,8 +129,12 @@ impl SwarmTask {
         true
     }
 
-    fn dial(&mut self, node: NodeId, now: Instant) {
-        let is_isolated = self.connections.count() == 0;
+    fn mesh_links(&self) -> usize {
+        self.connections.iter().filter(|(node, _)| self.is_meshed(node)).count()
+    }
+
+    pub(super) fn dial(&mut self, node: NodeId, now: Instant) {
+        let is_isolated = self.mesh_links() == 0 && !self.is_device;
         let random = self.random.next();
         self.book.record_dial(&node, now, is_isolated, random);
 
@@ -125,6 +146,9 @@ impl SwarmTask {
                 .iter()
                 .filter(|(found, address)| *found == node && !addresses.contains(address));
             addresses.extend(nearby.map(|(_, address)| address.clone()).take(2).collect::<Vec<_>>());
+        }
+        if self.is_device {
+            addresses = Vec::from_iter(addresses.iter().filter_map(over_tcp).collect::<BTreeSet<_>>());
         }
         // Bridges have the same address on every host, so skip addresses that lead back to this node.
         addresses.retain(|address| !self.listening.contains(address));
@@ -160,7 +184,10 @@ impl SwarmTask {
             .connections
             .iter()
             .map(|(node, _)| *node)
-            .filter(|node| !self.swarm.behaviour().gate.is_guest(node))
+            .filter(|node| {
+                !self.swarm.behaviour().gate.is_guest(node)
+                    && !self.swarm.behaviour().gate.devices.contains(node)
+            })
             .collect();
         if linked.is_empty() {
             return;
@@ -188,7 +215,7 @@ impl SwarmTask {
     }
 
     fn close_idle_on_demand(&mut self, now: Instant) {
-        if self.connections.count() <= self.target || self.starvation.is_starved() {
+        if self.mesh_links() <= self.target || self.starvation.is_starved() {
             return;
         }
         let idle: Vec<_> = self
@@ -202,7 +229,7 @@ impl SwarmTask {
                     && self.outgoing.idle_for(node, now).is_none_or(|idle| idle >= ON_DEMAND_IDLE_TIMEOUT)
             })
             .map(|(node, _)| *node)
-            .take(self.connections.count() - self.target)
+            .take(self.mesh_links() - self.target)
             .collect();
         for node in idle {
             self.disconnect(node);
@@ -222,6 +249,7 @@ impl SwarmTask {
             .iter()
             .filter(|(node, connections)| {
                 !subscribed.contains(node)
+                    && self.is_meshed(node)
                     && connections.iter().all(|connection| {
                         now.duration_since(connection.since)
                             >= self.starvation.scale_timeout(SUBSCRIBE_TIMEOUT)

@@ -64,12 +64,13 @@ async fn start_scripted_peer(
     let topics = Topics::new(FLEET);
     let mut registry = Registry::default();
     let (circuits, relayed) = libp2p::relay::client::new(keypair.public().to_peer_id());
-    let screening = strangers::Screening::new(None, watch::channel(None).1);
+    let screening = strangers::Screening::new(None, watch::channel(None).1, mpsc::channel(1).0, false);
     let behaviour =
         Behaviour::new(&keypair, gate, &topics, &LinkSettings::new([0; 32], ""), relayed, &mut registry)
             .unwrap();
     let mut swarm = Swarm::new(
-        transport::build(&keypair, circuits, screening, &mut registry).unwrap(),
+        transport::build(&keypair, &LinkSettings::new([0; 32], ""), circuits, screening, &mut registry)
+            .unwrap(),
         behaviour,
         keypair.public().to_peer_id(),
         swarm::Config::with_tokio_executor().with_idle_connection_timeout(SOON),

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::num::NonZeroU32;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -46,14 +47,18 @@ fn lock(routes: &SharedRoutes) -> MutexGuard<'_, Option<Routes>> {
 
 impl Connection {
     pub(super) async fn open() -> io::Result<Self> {
-        let mut stream = BufReader::new(UnixStream::connect(PRIVATE_SOCKET).await?);
+        let connection = Self::at(Path::new(PRIVATE_SOCKET)).await?;
+        connection.ping().await?;
+        Ok(connection)
+    }
+
+    pub(super) async fn at(socket: &Path) -> io::Result<Self> {
+        let mut stream = BufReader::new(UnixStream::connect(socket).await?);
         authenticate(&mut stream).await?;
         let (outgoing, queued) = mpsc::unbounded_channel();
         let routes = Arc::new(Mutex::new(Some(Routes::default())));
         let task = tokio::spawn(exchange(stream, queued, Arc::clone(&routes)));
-        let connection = Self { outgoing, routes, _task: AbortOnDropHandle::new(task) };
-        connection.ping().await?;
-        Ok(connection)
+        Ok(Self { outgoing, routes, _task: AbortOnDropHandle::new(task) })
     }
 
     /// Repeats, since systemd may leave a message that it read together with the handshake until the next arrives.
@@ -107,8 +112,9 @@ impl Routes {
 }
 
 async fn authenticate(stream: &mut BufReader<UnixStream>) -> io::Result<()> {
-    // 30 is the user id "0" in hexadecimal.
-    stream.write_all(b"\0AUTH EXTERNAL 30\r\n").await?;
+    let user: String =
+        rustix::process::geteuid().as_raw().to_string().bytes().map(|digit| format!("{digit:x}")).collect();
+    stream.write_all(format!("\0AUTH EXTERNAL {user}\r\n").as_bytes()).await?;
     let mut answer = String::new();
     stream.take(GREETING_MAX).read_line(&mut answer).await?;
     if !answer.starts_with("OK ") {

@@ -2,6 +2,7 @@
 //!
 //! The units are files in `/run`, so they outlive the agent but not a reboot. docs/systemd.md lists them.
 
+pub mod bus;
 mod connection;
 mod existing;
 mod exit;

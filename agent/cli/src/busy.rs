@@ -1,0 +1,52 @@
+//! `swell busy`: puts switches off on one machine.
+
+use std::time::Duration;
+
+use clap::Args;
+use groundswell_api::messages::BusyRequest;
+use groundswell_units::formatting::seconds;
+
+use crate::context::Context;
+use crate::failure::CliError;
+use crate::options::{parse_note, parse_time};
+use crate::screen::CommandOutput;
+
+/// Puts switches off on this machine for a while
+#[derive(Args, Debug)]
+#[command(
+    after_help = "A release waits at most its plan's `busy`, 4 hours by default. Going back never waits. A service \
+does the same for as long as its file $CACHE_DIRECTORY/swell.busy exists.
+
+EXAMPLES:
+  swell busy 20m --reason 'a sale'
+  swell busy off"
+)]
+pub struct BusyArgs {
+    /// For how long, or `off`
+    #[arg(value_name = "TIME", value_parser = parse_time_or_off)]
+    time: Duration,
+    /// Why, for `swell status`
+    #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
+    reason: String,
+}
+
+fn parse_time_or_off(text: &str) -> Result<Duration, String> {
+    if ["off", "0"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
+        Ok(Duration::ZERO)
+    } else {
+        parse_time(text)
+    }
+}
+
+pub(crate) fn run(args: &BusyArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let request = BusyRequest {
+        seconds: u32::try_from(args.time.as_secs()).unwrap_or(u32::MAX),
+        reason: args.reason.clone(),
+    };
+    context.machine_daemon()?.request(async |client| client.set_busy(&request).await)?;
+    let text = match request.seconds {
+        0 => "this call puts nothing off any more\n".to_owned(),
+        time => format!("switches are put off for {}, as far as their plans allow\n", seconds(time)),
+    };
+    Ok(CommandOutput::new(text, &request))
+}

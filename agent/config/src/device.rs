@@ -1,0 +1,49 @@
+//! The `[device]` section: how often a device checks in, and what it may spend.
+
+use std::time::Duration;
+
+use groundswell_protocol::bounds::CHECK_IN_EVERY_RANGE_S;
+use groundswell_release::definition::values::Size;
+use groundswell_units::parse;
+use serde::Deserialize;
+
+const EVERY_S: u32 = 5 * 60;
+const METERED_EVERY_S: u32 = 30 * 60;
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct DeviceConfig {
+    check_in: Option<Interval>,
+    monthly_budget: Option<Size>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "String")]
+struct Interval(u32);
+
+impl DeviceConfig {
+    pub fn check_in_every_s(self, is_metered: bool) -> u32 {
+        self.check_in.map_or(if is_metered { METERED_EVERY_S } else { EVERY_S }, |every| every.0)
+    }
+
+    /// For metered lines.
+    pub fn budget_bytes(self) -> Option<u64> {
+        self.monthly_budget.map(|size| size.0)
+    }
+}
+
+impl TryFrom<String> for Interval {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let (least, most) = CHECK_IN_EVERY_RANGE_S;
+        let seconds = parse::duration(&text)
+            .as_ref()
+            .map(Duration::as_secs)
+            .and_then(|seconds| u32::try_from(seconds).ok());
+        seconds
+            .filter(|seconds| (least..=most).contains(seconds))
+            .map(Self)
+            .ok_or_else(|| format!("`{text}` is not a time from 1 s to 7 days: write it like `30 min`"))
+    }
+}

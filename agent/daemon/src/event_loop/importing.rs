@@ -1,0 +1,168 @@
+//! Releases that come from a file: takes their facts, remembers them, and watches folders for such files.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use groundswell_api::messages::ImportView;
+use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::node::{Input, InputVerdict};
+use groundswell_release::disk::{read_json, write_json};
+use groundswell_release::export::EXTENSION;
+use groundswell_running::service::OWN_BINARY;
+use tokio::process::Command;
+use tokio::time::{Instant, sleep};
+
+use super::Agent;
+use super::backend::{AgentBackend, Request};
+use crate::control::Backend;
+
+const FILE: &str = "imported.json";
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The disk may have been full.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+/// Reaches /media/USER/STICK/FOLDER/FILE.
+const DEPTH_MAX: usize = 4;
+/// A stick may hold much else.
+const ENTRIES_MAX: usize = 4_096;
+const FILES_MAX: usize = 32;
+
+impl Agent {
+    pub(super) fn restore_imported(&mut self) {
+        let all: Vec<RolloutId> = read_json(&self.config.data.join(FILE)).ok().flatten().unwrap_or_default();
+        all.into_iter().for_each(|rollout| self.feed(Input::Imported(rollout)));
+    }
+
+    pub(super) fn save_imported(&self) {
+        let (path, all) = (self.config.data.join(FILE), self.node.imported());
+        let saved: Vec<RolloutId> = read_json(&path).ok().flatten().unwrap_or_default();
+        if all.iter().any(|rollout| !saved.contains(rollout))
+            && let Err(problem) = write_json(&path, &all, 0o600)
+        {
+            tracing::warn!("After a restart the release must be imported again: {}.", problem.why);
+        }
+    }
+
+    /// Returns whether all are done, and so imported.
+    pub(super) fn import(&mut self, rollouts: &[RolloutId]) -> bool {
+        let are_done = rollouts.iter().all(|rollout| self.node.is_done(*rollout));
+        rollouts.iter().filter(|_| are_done).for_each(|rollout| self.feed(Input::Imported(*rollout)));
+        are_done
+    }
+}
+
+impl AgentBackend {
+    pub(super) async fn import_facts(
+        &self,
+        facts: Vec<SignedFact>,
+        rollouts: Vec<RolloutId>,
+    ) -> Result<(), String> {
+        // An older census or policy may be refused, and do no harm.
+        let mut refused = None;
+        for fact in facts {
+            if let InputVerdict::Refused(why) = self.submit(fact).await {
+                refused.get_or_insert(why.words());
+            }
+        }
+        match self.ask(|answer| Request::Import(rollouts, answer)).await {
+            Some(true) => Ok(()),
+            Some(false) => Err(refused.map_or_else(
+                || "the file does not prove that it is done, or it was stopped or replaced since".to_owned(),
+                |why| format!("the fleet's rules refuse it: {why}"),
+            )),
+            None => Err("the agent is shutting down".to_owned()),
+        }
+    }
+
+    /// Imports each file once it has stopped growing, and again if it changes or comes back.
+    pub(super) async fn watch_folders(self, folders: Vec<PathBuf>, socket: PathBuf) {
+        let mut due: BTreeMap<Found, Option<Instant>> = BTreeMap::new();
+        while !folders.is_empty() {
+            let searched = folders.clone();
+            let found = tokio::task::spawn_blocking(move || find(searched)).await.unwrap_or_default();
+            due.retain(|file, _| found.contains(file));
+            for file in found {
+                let name = file.0.display().to_string();
+                match due.get_mut(&file) {
+                    None => drop(due.insert(file, Some(Instant::now()))),
+                    Some(at) if at.is_some_and(|at| at <= Instant::now()) => {
+                        self.show_import(ImportView { file: name.clone(), outcome: None });
+                        let outcome = import_file(&file.0, &socket).await;
+                        match &outcome {
+                            Ok(what) => tracing::info!(file = name, "Imported: {what}."),
+                            Err(why) => tracing::warn!(file = name, "Not imported: {why}."),
+                        }
+                        *at = outcome.is_err().then(|| Instant::now() + RETRY_AFTER);
+                        self.show_import(ImportView { file: name, outcome: Some(outcome) });
+                    }
+                    Some(_) => {}
+                }
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    fn show_import(&self, view: ImportView) {
+        self.membership.imports.send_modify(|all| {
+            all.retain(|other| other.file != view.file);
+            all.drain(..all.len().saturating_sub(FILES_MAX));
+            all.push(view);
+        });
+    }
+}
+
+/// A file with its size and time.
+type Found = (PathBuf, u64, Option<SystemTime>);
+
+fn find(mut folders: Vec<PathBuf>) -> Vec<Found> {
+    let (mut found, mut left) = (Vec::new(), ENTRIES_MAX);
+    for _ in 0..DEPTH_MAX {
+        let entries = std::mem::take(&mut folders)
+            .into_iter()
+            .flat_map(std::fs::read_dir)
+            .flatten()
+            .flatten()
+            .take(left);
+        // macOS leaves hidden files of the same name on a stick.
+        for entry in entries
+            .inspect(|_| left -= 1)
+            .filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."))
+        {
+            let path = entry.path();
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                folders.push(path);
+            } else if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(EXTENSION)) {
+                found.extend(
+                    entry
+                        .metadata()
+                        .ok()
+                        .filter(std::fs::Metadata::is_file)
+                        .map(|file| (path, file.len(), file.modified().ok())),
+                );
+            }
+        }
+    }
+    found.sort_unstable();
+    found.truncate(FILES_MAX);
+    found
+}
+
+/// In a process of its own, since a read from a failing stick may never return.
+async fn import_file(file: &Path, socket: &Path) -> Result<String, String> {
+    let mut command = Command::new(OWN_BINARY);
+    command
+        .arg0("swell")
+        .args(["release", "import", "--socket"])
+        .args([socket, file])
+        .env("NO_COLOR", "1")
+        .kill_on_drop(true);
+    let output =
+        command.stdin(std::process::Stdio::null()).output().await.map_err(|error| error.to_string())?;
+    let text = String::from_utf8_lossy(if output.status.success() { &output.stdout } else { &output.stderr });
+    let lines = text
+        .lines()
+        .map(|line| line.trim().trim_start_matches("error: "))
+        .filter(|line| !line.is_empty() && !line.starts_with("next:"));
+    let text = lines.collect::<Vec<_>>().join("; ");
+    if output.status.success() { Ok(text) } else { Err(text) }
+}

@@ -1,0 +1,228 @@
+//! Devices in words: how far a rollout has got among them, who was seen when, and a device's own check-ins.
+
+use std::collections::BTreeMap;
+
+use groundswell_api::promotion::waiting_devices;
+use groundswell_protocol::device::waves::DeviceTally;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::devices::CheckInStatus;
+use groundswell_protocol::node::status::{MemberStatus, RolloutStatus, Status};
+use groundswell_release::audiences;
+use groundswell_units::formatting::{bytes, count, roughly, span, truncated_list};
+
+use crate::gates::{Gates, Reason};
+use crate::{NODES_SHOWN, Wording};
+
+/// A device that was not seen for longer is named.
+const LONG_AWAY_MS: u64 = 24 * 3600 * 1000;
+
+pub fn is_on(member: &MemberStatus) -> bool {
+    member.device.as_ref().is_some_and(|device| device.is_on)
+}
+
+fn devices(status: &Status) -> impl Iterator<Item = &MemberStatus> + Clone {
+    status.members.iter().filter(|member| member.enrolment.is_device())
+}
+
+/// Whether it waits for devices, and none that it is for is on.
+pub fn waits_for_absent(status: &Status, rollout: &RolloutStatus) -> bool {
+    rollout.hold == Hold::Devices
+        && !devices(status).any(|one| is_on(one) && rollout.select.selects(&one.enrolment))
+}
+
+/// Whether devices cannot go on without an operator, which may also be so once it is done.
+pub fn is_held(rollout: &RolloutStatus) -> bool {
+    matches!(rollout.ending, None | Some(Ending::Done))
+        && waiting_devices(rollout).is_some_and(DeviceTally::is_held)
+}
+
+/// `12 good, 3 trying it, 1 not back`.
+fn describe_tally(tally: &DeviceTally) -> String {
+    let groups = [
+        (tally.trying, "trying it"),
+        (tally.left, "shut down while trying it"),
+        (tally.silent, "silent since it ran"),
+        (tally.missing, "not back since the switch"),
+        (tally.bad, "failed"),
+        (tally.doubt, "failed in doubt"),
+        (tally.skipped, "skipping it"),
+    ];
+    let others: String = groups
+        .iter()
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, what)| format!(", {number} {what}"))
+        .collect();
+    format!("{} good{others}", tally.good)
+}
+
+impl Gates<'_> {
+    pub(super) fn devices(&self) -> Option<Reason> {
+        let open = || self.rollout.gates.devices.iter().rfind(|one| one.is_open);
+        let (tally, promote) = (waiting_devices(self.rollout).or_else(open)?, self.command("promote"));
+        let end = match self.rollout.ending {
+            None => format!("`{}`", self.command("abort")),
+            Some(_) => format!(
+                "`swell rollback {}{}`",
+                self.rollout.component,
+                audiences::options(&self.rollout.select)
+            ),
+        };
+        let (sentence, advice) = match tally.is_held() {
+            false => (
+                "It waits for devices, which take it as they check in. Those that are off hold nothing up once one has proved it good.".to_owned(),
+                format!("wait, switch a device on, or let more begin with `{promote}`"),
+            ),
+            true if tally.bad >= tally.hold_at => (
+                format!("No more devices begin, since it has failed on {}.", count(tally.bad, "device")),
+                format!("take it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"),
+            ),
+            true => (
+                format!(
+                    "No more devices begin, since {} began and did not report a good end: the release may have cut them off. It goes on when they do.{}",
+                    tally.failures() + tally.left + tally.silent,
+                    self.unfinished(tally)
+                ),
+                format!("look at one of them; take it back with {end}; or, if they are merely off, let more begin with `{promote}`"),
+            ),
+        };
+        Some(Reason { sentence, advice, ends_at: None })
+    }
+
+    fn unfinished(&self, tally: &DeviceTally) -> String {
+        use groundswell_protocol::facts::VoteState::{Failed, Trying};
+        let ranks = tally.first_rank..tally.first_rank + tally.devices;
+        let votes = self
+            .rollout
+            .votes
+            .iter()
+            .filter(|vote| ranks.contains(&vote.rank) && matches!(vote.state, Some(Trying | Failed(_))));
+        let names: Vec<String> = votes.map(|vote| self.wording.machine(&vote.node)).collect();
+        if names.is_empty() {
+            String::new()
+        } else {
+            format!(" Among them: {}.", truncated_list(&names, NODES_SHOWN))
+        }
+    }
+
+    pub(super) fn device_lines(&self) -> Vec<String> {
+        let line = |tally: &DeviceTally| {
+            let ring = self.rollout.gates.rings.get(tally.ring as usize);
+            let ring = ring.map(|ring| format!(" in ring {}", ring.plan.name)).unwrap_or_default();
+            let wave = match (tally.is_open, tally.is_last_wave()) {
+                (false, _) => {
+                    return format!(
+                        "{}{ring} come after the always-on members.",
+                        count(tally.devices, "device")
+                    );
+                }
+                (true, true) => "all may begin".to_owned(),
+                (true, false) => format!("this wave ends with {} good", tally.wave.max(tally.promoted)),
+            };
+            let wave = if tally.is_held() || self.rollout.ending == Some(Ending::Stopped) {
+                "no more begin".to_owned()
+            } else {
+                wave
+            };
+            format!("Of {}{ring}: {}; {wave}.", count(tally.devices, "device"), describe_tally(tally))
+        };
+        let mut lines: Vec<String> = self.rollout.gates.devices.iter().map(line).collect();
+        lines.extend(
+            self.devices()
+                .filter(|_| self.rollout.ending.is_some() && is_held(self.rollout))
+                .map(|reason| reason.with_advice()),
+        );
+        if self.rollout.hold == Hold::TooFewJurors && self.rollout.quorum.jurors > 3 {
+            lines.push("Machines that are often off should be devices, which sit on no jury: `swell fleet enrol MACHINE --device`, then release again.".to_owned());
+        }
+        lines
+    }
+}
+
+/// One line for all devices, one for each of their releases, and one for those that are long away. Each says whether it
+/// needs attention. Empty on a device, which sees no others.
+pub fn summary(status: &Status, wording: &Wording) -> Vec<(String, bool)> {
+    let all: Vec<&MemberStatus> = devices(status).filter(|_| status.check_in.is_none()).collect();
+    if all.is_empty() {
+        return Vec::new();
+    }
+    let (on, unseen) = (
+        all.iter().filter(|one| is_on(one)).count(),
+        all.iter().filter(|one| one.silent_ms.is_none()).count(),
+    );
+    let unseen = if unseen > 0 { format!(", {unseen} never seen from here") } else { String::new() };
+    let mut lines = vec![(format!("{on} of {} on{unseen}", all.len()), false)];
+    let mut running: BTreeMap<RolloutId, usize> = BTreeMap::new();
+    all.iter().flat_map(|one| &one.installed).for_each(|slot| *running.entry(slot.rollout).or_default() += 1);
+    for rollout in status.rollouts.iter().filter(|one| matches!(one.ending, None | Some(Ending::Done))) {
+        let (have, meant) = (
+            running.get(&rollout.rollout).copied().unwrap_or(0),
+            all.iter().filter(|one| rollout.select.selects(&one.enrolment)).count(),
+        );
+        let held = if is_held(rollout) {
+            format!("; no more begin: see `swell rollout explain {}`", rollout.rollout.0.short())
+        } else {
+            String::new()
+        };
+        lines.extend((meant > 0).then(|| {
+            (
+                format!("{} {} on {have} of {meant}{held}", rollout.component, rollout.version),
+                !held.is_empty(),
+            )
+        }));
+    }
+    let reasons = all
+        .iter()
+        .filter_map(|one| Some((one, one.device.as_ref()?.behind.iter().find(|why| !why.note.is_empty())?)));
+    let stuck: Vec<String> = reasons
+        .map(|(one, why)| format!("{} ({})", wording.machine(&one.enrolment.node), why.note))
+        .collect();
+    lines.extend((!stuck.is_empty()).then(|| (format!("behind: {}", truncated_list(&stuck, 3)), true)));
+    let mut away: Vec<_> = all
+        .iter()
+        .filter_map(|one| {
+            Some((one.silent_ms.filter(|ms| *ms > LONG_AWAY_MS && !is_on(one))?, one.enrolment.node))
+        })
+        .collect();
+    away.sort_unstable_by(|one, other| other.cmp(one));
+    let away: Vec<String> = away
+        .iter()
+        .map(|(ms, node)| format!("{} for {}", wording.machine(node), roughly(ms / 1000)))
+        .collect();
+    lines.extend(
+        (!away.is_empty()).then(|| (format!("not seen: {}", truncated_list(&away, NODES_SHOWN)), false)),
+    );
+    lines
+}
+
+/// A device's own check-ins, and its line.
+pub fn own_lines(own: &CheckInStatus, wording: &Wording) -> [String; 2] {
+    let last = match own.answered_ms_ago.zip(own.hubs.first()) {
+        Some((ms, hub)) => format!("checked in {} ago at {}", span(ms), wording.machine(hub)),
+        None => "has not checked in since the agent started".to_owned(),
+    };
+    let next = if own.next_in_ms == 0 {
+        "does so now".to_owned()
+    } else {
+        format!("next in {}", span(own.next_in_ms))
+    };
+    let line = own.line;
+    let budget = line.budget_bytes.map(|budget| format!(" of {}", bytes(budget))).unwrap_or_default();
+    let is_spent = line.metered && line.budget_bytes.is_some_and(|budget| line.used_bytes >= budget);
+    let kind = if is_spent {
+        "metered, and its budget is spent"
+    } else if line.metered {
+        "metered"
+    } else {
+        "not metered"
+    };
+    [
+        format!("{last}; {next}"),
+        format!(
+            "{kind}: checks in every {}; used {}{budget} on metered lines this month",
+            span(line.every().0),
+            bytes(line.used_bytes)
+        ),
+    ]
+}

@@ -1,0 +1,113 @@
+//! A tunnel through an HTTP proxy, and which hosts it is for.
+
+use hyper::header::HOST;
+use hyper::{Request, StatusCode};
+use hyper_util::client::proxy::matcher::Matcher;
+use hyper_util::rt::TokioIo;
+use url::{Position, Url};
+
+use crate::post::{exchange, host_of, parse_url, with_proxy_login};
+use crate::{Body, Stream};
+
+pub struct Proxy {
+    url: Url,
+    exceptions: Matcher,
+}
+
+/// The proxy that the environment names, and the hosts that it excepts.
+pub fn of_environment() -> Option<(String, String)> {
+    let first = |names: [&str; 2]| {
+        names.iter().filter_map(|name| std::env::var(name).ok()).find(|text| !text.trim().is_empty())
+    };
+    Some((first(["HTTPS_PROXY", "https_proxy"])?, first(["NO_PROXY", "no_proxy"]).unwrap_or_default()))
+}
+
+impl Proxy {
+    /// As in `HTTPS_PROXY` and `NO_PROXY`. The error does not repeat the URL, which may hold a password.
+    pub fn new(url: &str, exceptions: &str) -> Result<Self, String> {
+        let url = url.trim();
+        let url = parse_url(
+            &if url.contains("://") { url.to_owned() } else { format!("http://{url}") },
+            &["http"],
+        )?;
+        Ok(Self {
+            url,
+            exceptions: Matcher::builder().all("http://proxy").no(exceptions.replace(' ', ",")).build(),
+        })
+    }
+
+    pub fn host_and_port(&self) -> (&str, u16) {
+        (host_of(&self.url), self.url.port_or_known_default().unwrap_or_default())
+    }
+
+    /// `host` is written as in a URL. Another machine's loopback addresses are never meant.
+    pub fn is_for(&self, host: &str) -> bool {
+        let is_loopback = |host: &str| {
+            host == "localhost"
+                || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
+        };
+        (!is_loopback(host) || is_loopback(host_of(&self.url)))
+            && format!("https://{host}").parse().is_ok_and(|uri| self.exceptions.intercept(&uri).is_some())
+    }
+
+    /// `stream` leads to the proxy.
+    pub async fn tunnel(
+        &self,
+        stream: Box<dyn Stream>,
+        host: &str,
+        port: u16,
+    ) -> Result<Box<dyn Stream>, String> {
+        tunnel(stream, &self.url, &format!("{host}:{port}")).await.map_err(|(status, why)| {
+            let todo = match status {
+                Some(StatusCode::PROXY_AUTHENTICATION_REQUIRED) => {
+                    ", so HTTPS_PROXY needs a right user and password: http://USER:PASSWORD@HOST:PORT"
+                }
+                Some(StatusCode::FORBIDDEN) if port != 443 => {
+                    ", as many do for any port but 443: reach the fleet at a wss:// address"
+                }
+                _ => "",
+            };
+            format!("{why}{todo}")
+        })
+    }
+}
+
+impl std::fmt::Display for Proxy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.url[Position::BeforeHost..Position::AfterPort])
+    }
+}
+
+/// The error has the proxy's status, if it gave one.
+pub(crate) async fn tunnel(
+    stream: Box<dyn Stream>,
+    proxy: &Url,
+    far: &str,
+) -> Result<Box<dyn Stream>, (Option<StatusCode>, String)> {
+    let request = with_proxy_login(Request::connect(far).header(HOST, far), proxy).body(Body::empty());
+    let answer = exchange(stream, request.map_err(|error| (None, error.to_string()))?)
+        .await
+        .map_err(|why| (None, why))?;
+    if !answer.status().is_success() {
+        return Err((Some(answer.status()), format!("the proxy answered {}", answer.status())));
+    }
+    let tunnel = hyper::upgrade::on(answer.into_response()).await;
+    Ok(Box::new(TokioIo::new(tunnel.map_err(|error| (None, error.to_string()))?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exceptions_are_read_as_other_tools_read_them() {
+        let proxy =
+            Proxy::new(" user:se%40cret@proxy.example:3128 ", ".shop.example, 10.0.0.0/8 hub").unwrap();
+        assert_eq!(proxy.to_string(), "proxy.example:3128");
+        for excepted in ["a.shop.example", "10.1.2.3", "hub", "127.0.0.1", "[::1]"] {
+            assert!(!proxy.is_for(excepted), "{excepted}");
+        }
+        assert!(proxy.is_for("fleet.example") && proxy.is_for("192.0.2.1"));
+        assert!(Proxy::new("socks5://user:secret@proxy", "").is_err_and(|why| !why.contains("secret")));
+    }
+}

@@ -1,0 +1,128 @@
+//! What a device learns on the system bus: from NetworkManager about its line, and from logind about sleep.
+
+use std::io;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::process::{Child, Command};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use zbus::message::Message;
+
+use super::connection::Connection;
+
+const SOCKET: &str = "/run/dbus/system_bus_socket";
+const NETWORK: &str = "org.freedesktop.NetworkManager";
+const NETWORK_PATH: &str = "/org/freedesktop/NetworkManager";
+const LOGIN_PATH: &str = "/org/freedesktop/login1";
+/// `NM_METERED_YES` and `NM_METERED_GUESS_YES`, which is a modem or a phone's hotspot.
+const METERED: [u32; 2] = [1, 3];
+/// `NM_STATE_CONNECTED_SITE`; above it is the internet.
+const CONNECTED: u32 = 60;
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a last check-in. logind waits five seconds by default.
+const SLEEP_DELAY: Duration = Duration::from_secs(2);
+const RECONNECT_EVERY: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SystemEvent {
+    Metered(bool),
+    /// The network is back, or the machine has woken up.
+    Online,
+    Sleeping,
+}
+
+/// Runs until it is dropped. The first event says whether the line is metered, also where nobody can tell.
+pub async fn watch(events: mpsc::Sender<SystemEvent>) {
+    let mut is_first = true;
+    loop {
+        let ended = follow(&events, &mut is_first).await;
+        tracing::debug!(?ended, "no connection to the system bus");
+        if std::mem::take(&mut is_first) {
+            let _ = events.send(SystemEvent::Metered(false)).await;
+        }
+        sleep(RECONNECT_EVERY).await;
+    }
+}
+
+async fn follow(events: &mpsc::Sender<SystemEvent>, is_first: &mut bool) -> io::Result<()> {
+    let bus = timeout(CALL_TIMEOUT, Connection::at(&socket())).await??;
+    let to_bus = |method| {
+        Message::method_call("/org/freedesktop/DBus", method)
+            .destination("org.freedesktop.DBus")
+            .interface("org.freedesktop.DBus")
+    };
+    call(&bus, to_bus("Hello").build(&())).await?;
+    let (inbox, mut signals) = mpsc::unbounded_channel();
+    for (sender, path, member) in [
+        (NETWORK, NETWORK_PATH, "PropertiesChanged"),
+        ("org.freedesktop.login1", LOGIN_PATH, "PrepareForSleep"),
+    ] {
+        bus.subscribe(path, &inbox);
+        let rule = format!("type='signal',sender='{sender}',path='{path}',member='{member}'");
+        call(&bus, to_bus("AddMatch").build(&(rule.as_str(),))).await?;
+    }
+    let send = async |event| events.send(event).await.map_err(io::Error::other);
+    let (mut inhibitor, mut was_connected) = (delay_sleep(), true);
+    loop {
+        let is_metered = property(&bus, "Metered").await.is_some_and(|value| METERED.contains(&value));
+        let is_connected = property(&bus, "State").await.is_none_or(|state| state >= CONNECTED);
+        send(SystemEvent::Metered(is_metered)).await?;
+        *is_first = false;
+        if !std::mem::replace(&mut was_connected, is_connected) && is_connected {
+            send(SystemEvent::Online).await?;
+        }
+        let signal = signals.recv().await.flatten().ok_or(io::ErrorKind::ConnectionReset)?;
+        // Any user may send this connection a signal, but only the bus passes on one without a destination.
+        let is_of_login = signal.header().path().is_some_and(|path| path.as_str() == LOGIN_PATH)
+            && signal.header().destination().is_none();
+        match signal.body().deserialize::<bool>() {
+            Ok(true) if is_of_login => {
+                send(SystemEvent::Sleeping).await?;
+                sleep(SLEEP_DELAY).await;
+                drop(inhibitor.take());
+            }
+            Ok(false) if is_of_login => {
+                inhibitor = delay_sleep();
+                send(SystemEvent::Online).await?;
+            }
+            _ => {}
+        }
+    }
+}
+
+fn socket() -> PathBuf {
+    let address = std::env::var("DBUS_SYSTEM_BUS_ADDRESS").unwrap_or_default();
+    address.strip_prefix("unix:path=").and_then(|rest| rest.split([',', ';']).next()).unwrap_or(SOCKET).into()
+}
+
+async fn call(bus: &Connection, message: zbus::Result<Message>) -> io::Result<Message> {
+    let (inbox, mut replies) = mpsc::unbounded_channel();
+    bus.send(message.map_err(io::Error::other)?, &inbox);
+    timeout(CALL_TIMEOUT, replies.recv())
+        .await?
+        .flatten()
+        .ok_or_else(|| io::ErrorKind::ConnectionReset.into())
+}
+
+/// `None` without NetworkManager, which this must not start.
+async fn property(bus: &Connection, name: &str) -> Option<u32> {
+    let get = Message::method_call(NETWORK_PATH, "Get")
+        .destination(NETWORK)
+        .interface("org.freedesktop.DBus.Properties");
+    let reply =
+        call(bus, get.with_flags(zbus::message::Flags::NO_AUTO_START).build(&(NETWORK, name))).await.ok()?;
+    u32::try_from(reply.body().deserialize::<zbus::Variant<'_>>().ok()?).ok()
+}
+
+/// logind waits with a sleep until `cat` has ended, which it does when its input closes.
+fn delay_sleep() -> Option<Child> {
+    Command::new("systemd-inhibit")
+        .args(["--what=sleep", "--mode=delay", "--who=groundswell", "--why=It tells its fleet", "cat"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .ok()
+}

@@ -1,0 +1,53 @@
+//! Releases that travel as files, to devices that reach no hub.
+
+use rustix::process::Signal;
+
+use crate::devices::{OFTEN, noise, publish, until_done, with_devices};
+use crate::fixture::Fleet;
+
+#[test]
+fn a_device_without_a_network_is_updated_from_a_stick() {
+    let mut fleet = with_devices(&["k"], OFTEN);
+    fleet.signal("k", Signal::TERM);
+    let filler = noise(1, 600_000);
+    for version in ["1", "2"] {
+        publish(&fleet, version, &format!("{filler}{version}"));
+        until_done(&fleet, version);
+        fleet.ok(&format!("release export web --out {version}.swell @a"));
+    }
+    fleet.write("web-3/server", "#!/bin/sh\nexec sleep 600 # 3\n");
+    fleet.write("web-3/filler", &format!("{filler}3"));
+    fleet.write("web-3/component.toml", "run = ['./server']");
+    fleet.ok("release build --component web --release-version 3 --tree web-3 --plan plan.toml --from web-2.release --out 3.release @a");
+    fleet.ok("release sign 3.release --key fleet/keys/release.key");
+    fleet.fails("release export 3.release @a", 6, "--approve");
+    fleet.signal("a", Signal::TERM);
+    fleet.ok("release export 3.release --approve --delta --out 3.swell");
+    assert!(fleet.path("3.swell").metadata().unwrap().len() < 20_000);
+
+    fleet.edit("k", "data = ", "import_from = ['media']\ndata = ");
+    fleet.start("k");
+    fleet.fails("release import 3.swell @k", 6, "nor as a delta from nothing");
+    let mut damaged = std::fs::read(fleet.path("2.swell")).unwrap();
+    *damaged.last_mut().unwrap() ^= 1;
+    std::fs::write(fleet.path("damaged.swell"), damaged).unwrap();
+    fleet.fails("release import damaged.swell @k", 3, "it is damaged");
+    fleet.ok("release import 2.swell @k");
+    // The trial goes on without the file, and without a hub.
+    fleet.signal("k", Signal::KILL);
+    fleet.start("k");
+    fleet.until_confirmed("web", "2");
+    fleet.fails("release import 1.swell @k", 6, "is older than 2");
+    assert!(fleet.ok("release import 2.swell @k").contains("runs here already"));
+
+    std::fs::create_dir_all(fleet.path("k/media/STICK")).unwrap();
+    std::fs::copy(fleet.path("3.swell"), fleet.path("k/media/STICK/UPDATE.SWELL")).unwrap();
+    fleet.until_confirmed("web", "3");
+    assert!(fleet.ok("status @k").contains("web 3 is imported"));
+
+    Fleet::of(&["a"]).fails(
+        &format!("release import {} @a", fleet.path("2.swell").display()),
+        6,
+        "it is for fleet",
+    );
+}
