@@ -11,6 +11,7 @@ declare -A agents=()
 
 remove_all() {
     local code=$? space
+    disown -a
     for space in $(ip netns list | grep -o "^${prefix}[^ ]*"); do
         ip netns pids "$space" | xargs -r kill -KILL 2>/dev/null || true
         ip netns delete "$space"

@@ -220,13 +220,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_plain_tcp_and_quic_addresses_are_dialable() {
+    fn a_url_names_a_websocket() {
+        for (text, meant) in [
+            (" HTTPS://Fleet.Example/ ", "wss://fleet.example:443"),
+            ("wss://fleet.example:8443/Swell", "wss://fleet.example:8443/Swell"),
+            ("ws://[2001:db8::1]", "ws://[2001:db8::1]:80"),
+        ] {
+            assert_eq!(StreamAddress::of(&parse_address(text).unwrap()).unwrap().to_string(), meant);
+        }
+        let node = PublicKey([7; 32]);
+        let named = parse_address(&format!("wss://fleet.example/swell/p2p/{node}")).unwrap();
+        assert_eq!(
+            split_bootstrap(&named),
+            Some((node, address_of_peer("wss://fleet.example/swell").unwrap()))
+        );
+        assert!(parse_address("ftp://fleet.example").is_err());
+    }
+
+    #[test]
+    fn only_tcp_quic_and_websocket_addresses_are_dialable() {
         let transport = |text: &str| transport_of(&text.parse().unwrap());
         assert_eq!(transport("/ip4/127.0.0.1/udp/1/quic-v1"), Some(Transport::Quic));
         assert_eq!(transport("/dns4/example.org/tcp/1"), Some(Transport::Tcp));
         assert_eq!(transport("/ip6/::1/udp/1"), None);
         assert_eq!(transport("/memory/1"), None);
-        assert_eq!(transport("/ip4/127.0.0.1/tcp/1/ws"), None);
+        assert_eq!(transport("/ip4/127.0.0.1/tcp/1/ws"), Some(Transport::WebSocket));
+        assert_eq!(transport("/ip4/127.0.0.1/tcp/1/tls"), None);
         assert_eq!(transport("/ip4/127.0.0.1"), None);
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use groundswell_api::promotion::waiting_devices;
 use groundswell_protocol::device::waves::DeviceTally;
-use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::facts::{BehindReason, RolloutId};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::devices::CheckInStatus;
@@ -38,6 +38,18 @@ pub fn is_held(rollout: &RolloutStatus) -> bool {
         && waiting_devices(rollout).is_some_and(DeviceTally::is_held)
 }
 
+/// The devices that have said why they lack this release, or any.
+fn behind(status: &Status, wording: &Wording, only: Option<RolloutId>) -> Option<String> {
+    let describe = |one: &MemberStatus| {
+        let mut reasons = one.device.as_ref()?.behind.iter();
+        let why = reasons.find(|why| !why.note.is_empty() && only.is_none_or(|id| id == why.rollout))?;
+        let waits = if why.reason == BehindReason::Waiting { "waits for " } else { "" };
+        Some(format!("{} ({waits}{})", wording.machine(&one.enrolment.node), why.note))
+    };
+    let all: Vec<String> = devices(status).filter_map(describe).collect();
+    (!all.is_empty()).then(|| truncated_list(&all, 3))
+}
+
 /// `12 good, 3 trying it, 1 not back`.
 fn describe_tally(tally: &DeviceTally) -> String {
     let groups = [
@@ -48,6 +60,7 @@ fn describe_tally(tally: &DeviceTally) -> String {
         (tally.bad, "failed"),
         (tally.doubt, "failed in doubt"),
         (tally.skipped, "skipping it"),
+        (tally.blocked, "unable to fetch it"),
     ];
     let others: String = groups
         .iter()
@@ -71,12 +84,19 @@ impl Gates<'_> {
         };
         let (sentence, advice) = match tally.is_held() {
             false => (
-                "It waits for devices, which take it as they check in. Those that are off hold nothing up once one has proved it good.".to_owned(),
+                format!(
+                    "It waits for devices, which take it as they check in. Those that are off hold nothing up once one has proved it good.{}",
+                    behind(self.status, self.wording, Some(self.rollout.rollout))
+                        .map(|list| format!(" Cannot begin: {list}."))
+                        .unwrap_or_default()
+                ),
                 format!("wait, switch a device on, or let more begin with `{promote}`"),
             ),
             true if tally.bad >= tally.hold_at => (
                 format!("No more devices begin, since it has failed on {}.", count(tally.bad, "device")),
-                format!("take it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"),
+                format!(
+                    "take it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"
+                ),
             ),
             true => (
                 format!(
@@ -84,7 +104,9 @@ impl Gates<'_> {
                     tally.failures() + tally.left + tally.silent,
                     self.unfinished(tally)
                 ),
-                format!("look at one of them; take it back with {end}; or, if they are merely off, let more begin with `{promote}`"),
+                format!(
+                    "look at one of them; take it back with {end}; or, if they are merely off, let more begin with `{promote}`"
+                ),
             ),
         };
         Some(Reason { sentence, advice, ends_at: None })
@@ -172,13 +194,7 @@ pub fn summary(status: &Status, wording: &Wording) -> Vec<(String, bool)> {
             )
         }));
     }
-    let reasons = all
-        .iter()
-        .filter_map(|one| Some((one, one.device.as_ref()?.behind.iter().find(|why| !why.note.is_empty())?)));
-    let stuck: Vec<String> = reasons
-        .map(|(one, why)| format!("{} ({})", wording.machine(&one.enrolment.node), why.note))
-        .collect();
-    lines.extend((!stuck.is_empty()).then(|| (format!("behind: {}", truncated_list(&stuck, 3)), true)));
+    lines.extend(behind(status, wording, None).map(|list| (format!("behind: {list}"), true)));
     let mut away: Vec<_> = all
         .iter()
         .filter_map(|one| {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use hyper::header::{
     AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT,
 };
-use hyper::{Method, Request};
+use hyper::{Method, Request, StatusCode};
+use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -176,7 +177,7 @@ impl Target {
         if let Some(proxy) = &self.proxy {
             let port = self.url.port_or_known_default().unwrap_or_default();
             let far = format!("{}:{port}", self.url.host_str().unwrap_or_default());
-            stream = crate::proxy::tunnel(stream, proxy, &far).await.map_err(|(_, why)| why)?;
+            stream = tunnel(stream, proxy, &far).await.map_err(|(_, why)| why)?;
         }
         let name = ServerName::try_from(host_of(&self.url).to_owned()).map_err(|error| error.to_string())?;
         let authorities = self.authorities.clone();
@@ -196,16 +197,30 @@ fn retry_after(text: &str) -> Option<Duration> {
     text.trim().parse().ok().map(Duration::from_secs).or_else(of_date)
 }
 
-pub(crate) fn with_proxy_login(
-    request: hyper::http::request::Builder,
+/// The error has the proxy's status, if it gave one.
+pub(crate) async fn tunnel(
+    stream: Box<dyn Stream>,
     proxy: &Url,
-) -> hyper::http::request::Builder {
+    far: &str,
+) -> Result<Box<dyn Stream>, (Option<StatusCode>, String)> {
+    let request = with_proxy_login(Request::connect(far).header(HOST, far), proxy).body(Body::empty());
+    let answer = exchange(stream, request.map_err(|error| (None, error.to_string()))?)
+        .await
+        .map_err(|why| (None, why))?;
+    if !answer.status().is_success() {
+        return Err((Some(answer.status()), format!("the proxy answered {}", answer.status())));
+    }
+    let tunnel = hyper::upgrade::on(answer.into_response()).await;
+    Ok(Box::new(TokioIo::new(tunnel.map_err(|error| (None, error.to_string()))?)))
+}
+
+fn with_proxy_login(request: hyper::http::request::Builder, proxy: &Url) -> hyper::http::request::Builder {
     basic_authorization(proxy)
         .into_iter()
         .fold(request, |request, login| request.header(PROXY_AUTHORIZATION, login))
 }
 
-pub(crate) async fn exchange(stream: Box<dyn Stream>, request: Request<Body>) -> Result<Answer, String> {
+async fn exchange(stream: Box<dyn Stream>, request: Request<Body>) -> Result<Answer, String> {
     client::send(stream, request, BUFFER_MAX).await.map_err(|error| format!("no HTTP answer: {error}"))
 }
 

@@ -1,13 +1,14 @@
 //! A tunnel through an HTTP proxy, and which hosts it is for.
 
-use hyper::header::HOST;
-use hyper::{Request, StatusCode};
+use hyper::StatusCode;
 use hyper_util::client::proxy::matcher::Matcher;
-use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use url::{Position, Url};
 
-use crate::post::{exchange, host_of, parse_url, with_proxy_login};
-use crate::{Body, Stream};
+use crate::Stream;
+use crate::post::{host_of, parse_url, tunnel};
+
+const ENDS_HOST: &AsciiSet = &CONTROLS.add(b'\\').add(b'/').add(b'?').add(b'#');
 
 pub struct Proxy {
     url: Url,
@@ -25,11 +26,11 @@ pub fn of_environment() -> Option<(String, String)> {
 impl Proxy {
     /// As in `HTTPS_PROXY` and `NO_PROXY`. The error does not repeat the URL, which may hold a password.
     pub fn new(url: &str, exceptions: &str) -> Result<Self, String> {
-        let url = url.trim();
-        let url = parse_url(
-            &if url.contains("://") { url.to_owned() } else { format!("http://{url}") },
-            &["http"],
-        )?;
+        let (scheme, rest) = url.trim().split_once("://").unwrap_or(("http", url.trim()));
+        // A proxy's URL has no path, so all before the last `@` is a user and a password: `DOMAIN\user`, say.
+        let (user, host) = rest.split_at(rest.rfind('@').unwrap_or(0));
+        let url =
+            parse_url(&format!("{scheme}://{}{host}", utf8_percent_encode(user, ENDS_HOST)), &["http"])?;
         Ok(Self {
             url,
             exceptions: Matcher::builder().all("http://proxy").no(exceptions.replace(' ', ",")).build(),
@@ -78,26 +79,19 @@ impl std::fmt::Display for Proxy {
     }
 }
 
-/// The error has the proxy's status, if it gave one.
-pub(crate) async fn tunnel(
-    stream: Box<dyn Stream>,
-    proxy: &Url,
-    far: &str,
-) -> Result<Box<dyn Stream>, (Option<StatusCode>, String)> {
-    let request = with_proxy_login(Request::connect(far).header(HOST, far), proxy).body(Body::empty());
-    let answer = exchange(stream, request.map_err(|error| (None, error.to_string()))?)
-        .await
-        .map_err(|why| (None, why))?;
-    if !answer.status().is_success() {
-        return Err((Some(answer.status()), format!("the proxy answered {}", answer.status())));
-    }
-    let tunnel = hyper::upgrade::on(answer.into_response()).await;
-    Ok(Box::new(TokioIo::new(tunnel.map_err(|error| (None, error.to_string()))?)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_user_and_a_password_need_no_escapes() {
+        for user in ["SHOP\\till:secret", "till:a/b?c#d@e"] {
+            let proxy = Proxy::new(&format!("http://{user}@proxy:3128/"), "").unwrap();
+            let read = format!("{}:{}", proxy.url.username(), proxy.url.password().unwrap());
+            assert_eq!(percent_encoding::percent_decode_str(&read).decode_utf8_lossy(), user);
+            assert_eq!(proxy.to_string(), "proxy:3128");
+        }
+    }
 
     #[test]
     fn exceptions_are_read_as_other_tools_read_them() {

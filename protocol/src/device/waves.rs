@@ -9,7 +9,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::bounds::{GOOD_PER_SILENT_DEVICE, SILENCE};
-use crate::facts::{Failure, Vote, VoteState};
+use crate::facts::{Failure, SkipReason, Vote, VoteState};
 use crate::time::{Span, Time};
 use crate::trust::plan::Plan;
 
@@ -25,6 +25,7 @@ enum Progress {
     Bad,
     Doubt,
     Skipped,
+    Blocked,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +71,8 @@ pub struct DeviceTally {
     pub bad: u32,
     pub doubt: u32,
     pub skipped: u32,
+    /// Cannot fetch or build it for now: for want of space, say, or of a budget.
+    pub blocked: u32,
     /// So many bad, doubtful and missing ones hold the rollout.
     pub hold_at: u32,
     /// So many bad ones stop it, unless it is done.
@@ -81,6 +84,7 @@ fn progress(vote: &Vote) -> Progress {
         // Until its next trial begins, its failure stands.
         VoteState::Staged | VoteState::Skip(_) if vote.attempt > 1 => Progress::Doubt,
         VoteState::Staged => Progress::None,
+        VoteState::Skip(SkipReason::NoSpace) => Progress::Blocked,
         VoteState::Skip(_) => Progress::Skipped,
         VoteState::Trying if vote.is_announcement() => Progress::Announced,
         VoteState::Trying => Progress::Runs,
@@ -158,6 +162,7 @@ impl DeviceView {
                 Progress::Bad => &mut tally.bad,
                 Progress::Doubt => &mut tally.doubt,
                 Progress::Skipped => &mut tally.skipped,
+                Progress::Blocked => &mut tally.blocked,
                 _ if device.has_left => &mut tally.left,
                 Progress::Announced if is_after(trial) => &mut tally.missing,
                 Progress::Runs if is_after(2 * trial + bake) => &mut tally.silent,
@@ -167,7 +172,10 @@ impl DeviceView {
         }
         let band = |permille: u16| {
             let share = (u64::from(tally.begun()) * u64::from(permille)).div_ceil(1000);
-            u32::try_from(share).unwrap_or(u32::MAX).max(2).min((tally.devices - tally.skipped).max(1))
+            u32::try_from(share)
+                .unwrap_or(u32::MAX)
+                .max(2)
+                .min((tally.devices - tally.skipped - tally.blocked).max(1))
         };
         (tally.hold_at, tally.stop_at) = (band(plan.hold_permille), band(plan.stop_permille));
         let mut targets = plan.targets(tally.devices).into_iter();
@@ -214,6 +222,6 @@ impl DeviceTally {
 
     /// Whether none is left that could still begin, or give a verdict.
     pub fn is_through(&self) -> bool {
-        self.good + self.bad + self.skipped == self.devices
+        self.good + self.bad + self.skipped + self.blocked == self.devices
     }
 }

@@ -44,6 +44,13 @@ impl Beacons {
         self.next_at = Some(self.next_at.map_or(at, |next| next.min(at)));
     }
 
+    /// Peers compare clocks by beacons, and must not go by an old reading for a whole rest.
+    pub(super) fn note_clock_change(&mut self, now: Time) {
+        if std::mem::take(&mut self.has_said_rest) {
+            self.not_after(now);
+        }
+    }
+
     /// The next beacons repeat the vote, in case it was lost.
     pub(super) fn speed_up_after_vote(&mut self) {
         self.fast_remaining = FAST_BEACONS_AFTER_VOTE;

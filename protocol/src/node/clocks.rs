@@ -74,6 +74,8 @@ impl Node {
         if self.clocks.own(now).is_some_and(|before| !is_tolerable(ahead(seconds, before))) {
             self.clocks.told = None;
             self.check_in_anyway(now);
+            self.beacons.note_clock_change(now);
+            self.schedule.mark_timers_changed();
         }
         self.clocks.own = Some(Reading { seconds, at: now });
         self.compare_clocks(now, out);

@@ -230,6 +230,20 @@ fn a_drawn_jury_lets_devices_in_through_hubs_that_do_not_judge() {
 }
 
 #[test]
+fn a_release_waits_for_a_device_without_space_and_the_hub_knows_why() {
+    let mut fleet = Fleet::with_devices(1, 1, |_, _| {});
+    fleet.switch_on(1..2);
+    fleet.disk_full.insert(1);
+    let rollout = fleet.publish_to_devices(1, Plan { hold_s: 60, ..waves() }, for_kiosks);
+    fleet.advance(MINUTE.times(30));
+    assert_eq!((fleet.ending_of(rollout), fleet.hold_of(rollout)), (None, Hold::Devices));
+    let said = fleet.status(0).members.into_iter().find_map(|one| one.device).unwrap().behind;
+    assert!(said[0].note.contains("the disk is full"), "{said:?}");
+    fleet.disk_full.clear();
+    fleet.await_version(1..2, "1");
+}
+
+#[test]
 fn a_busy_machine_switches_when_it_is_free_or_at_the_signed_limit() {
     let mut fleet = Fleet::with_devices(1, 2, |_, _| {});
     fleet.switch_on(1..3);

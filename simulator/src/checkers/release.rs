@@ -274,8 +274,12 @@ impl ReleaseModel {
         let ring = self.rings[self.ring_at(open)].clone();
         let counted = self.classify(now, ring.start..open, Counting::Replaced, lies);
         let most = self.max_in_wave(&counted, &ring);
-        let most =
-            if self.everybody_judges { most.min(counted.either() + self.max_on_trial()) } else { most };
+        let mut jurors = ring.clone().filter(|rank| self.jury.contains(&self.by_rank[*rank as usize]));
+        let first_waiting =
+            usize::try_from(counted.either() + self.max_on_trial()).ok().and_then(|most| jurors.nth(most));
+        let most = first_waiting
+            .filter(|_| self.everybody_judges)
+            .map_or(most, |rank| most.min((rank - ring.start).into()));
         u32::try_from(most).unwrap_or(u32::MAX).saturating_add(ring.start).min(ring.end)
     }
 
@@ -325,7 +329,7 @@ impl ReleaseModel {
         self.begun.remove(node);
     }
 
-    /// When all members are jurors, a quorum of them must stay off trial.
+    /// When all electors are jurors, a quorum of them must stay off trial.
     fn max_on_trial(&self) -> u64 {
         if self.plan.whole_waves {
             return self.members().into();

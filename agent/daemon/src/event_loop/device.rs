@@ -99,6 +99,11 @@ impl Device {
         self.notice.clone()
     }
 
+    /// Releases whose fetch was ended for the budget. What has arrived of them must stay.
+    pub(super) fn over_budget(&self) -> impl Iterator<Item = RolloutId> {
+        self.needs.keys().copied()
+    }
+
     /// Waits a little for the check-in that says so.
     pub(super) async fn close(mut self) {
         if let Some(last) = self.check_in.take() {
@@ -262,20 +267,16 @@ impl Agent {
 
     /// The size of a fetch by chunks shows only once it has the index.
     pub(super) fn end_fetches_beyond_budget(&mut self) {
-        for view in self
-            .device
-            .as_ref()
-            .and_then(Device::budget_left)
-            .map(|_| self.fetcher.views())
-            .unwrap_or_default()
-        {
+        if self.device.as_ref().and_then(Device::budget_left).is_none() {
+            return;
+        }
+        for view in self.fetcher.views() {
             let needs = view.bytes - view.done_bytes;
             if let Some(left) = self.budget_for(view.rollout).filter(|left| needs > *left)
-                && self
-                    .device
-                    .as_mut()
-                    .is_some_and(|device| device.needs.insert(view.rollout, needs).is_none())
+                && let Some(device) = &mut self.device
+                && self.fetcher.holders(view.rollout).iter().any(|node| !device.neighbours.contains(node))
             {
+                device.needs.insert(view.rollout, needs);
                 self.fetcher.cancel(view.rollout);
                 self.report_fetches(vec![(view.rollout, Err(beyond_budget(needs, left)))]);
             }

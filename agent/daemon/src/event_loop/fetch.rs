@@ -271,6 +271,10 @@ impl Fetcher {
         self.jobs.get(&rollout).map(|job| job.bytes - job.done_bytes(&self.transfer.progress()))
     }
 
+    pub(super) fn holders(&self, rollout: RolloutId) -> &[NodeId] {
+        self.jobs.get(&rollout).map_or(&[], |job| &job.holders)
+    }
+
     /// Blobs that jobs still need.
     pub(super) fn needed(&self) -> BTreeSet<Digest> {
         let trees = self.jobs.values().map(|job| job.work.tree);

@@ -99,9 +99,11 @@ impl Hearing {
     /// Lists requests that another member has heard.
     pub fn collect(&self, heard: Vec<Waiting>) {
         for waiting in heard.into_iter().take(WAITING_MAX) {
-            if let Some(request) = Request::open(&waiting.request)
-                .filter(|request| self.check(request).is_ok() && !request.invitation.guest)
-            {
+            if let Some(request) = Request::open(&waiting.request).filter(|request| {
+                self.check(request).is_ok()
+                    && !request.invitation.guest
+                    && !self.is_member(&request.machine.node)
+            }) {
                 self.list(Entry { request, waiting, heard_at: Instant::now(), pass_on_at: None });
             }
         }

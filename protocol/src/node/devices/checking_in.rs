@@ -195,7 +195,16 @@ impl Node {
             let healthy = component.report.as_ref().is_some_and(|one| one.health == Health::Healthy);
             Some(BeaconInstalled { rollout: slot.rollout, healthy })
         });
-        let behind = self.lacking().take(BEACON_BEHIND_MAX).map(|rollout| self.why_lacking(rollout, now));
+        let cannot_begin = self.rollouts.iter().filter(|rollout| {
+            !rollout.is_done()
+                && !rollout.is_stopped()
+                && !rollout.install.is_in_progress()
+                && self.is_for_me(rollout)
+                && (rollout.install.is_blocked()
+                    || rollout.install.stage == Stage::Staged && self.busy_time_left(rollout, now).is_some())
+        });
+        let behind = self.lacking().chain(cannot_begin).take(BEACON_BEHIND_MAX);
+        let behind = behind.map(|rollout| self.why_lacking(rollout, now));
         Report {
             agent: self.versions.own(),
             line,

@@ -87,7 +87,11 @@ impl Rollout {
         let has_evidence = *good > *earlier_good;
         for one in self.devices.tallies.iter().filter(|one| one.is_open) {
             let (is_earlier, rest) = ((one.ring as usize) < current, one.devices - one.good);
-            let may_end = one.is_through() || self.devices.is_quiet && (has_evidence || one.good > 0);
+            // For a device that is blocked it waits as for one that is off.
+            let may_end = match has_evidence || one.good > 0 {
+                true => one.is_through() || self.devices.is_quiet,
+                false => one.is_through() && one.blocked == 0,
+            };
             *good += one.good;
             *lost += if is_earlier || may_end { rest } else { 0 };
             if is_earlier {

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use super::super::Agent;
 use super::super::retention::{GarbageCollector, to_make_room};
+use crate::event_loop::device::Device;
 
 /// Lets one clean-up cover related events, such as the votes and the revert after a failure.
 const CLEAN_UP_DELAY: Duration = Duration::from_secs(1);
@@ -94,6 +95,8 @@ impl Agent {
         let mut named = self.node.named_blobs();
         named.extend(self.fetcher.needed());
         let mut scarce = self.node.scarce_trees();
+        let over_budget = self.device.iter().flat_map(Device::over_budget);
+        scarce.extend(over_budget.flat_map(|rollout| self.fetcher.releases.trees_of(rollout)));
         self.stock.protect(&mut needs, &mut named, &mut scarce);
         let collector = GarbageCollector {
             slots: self.slots.clone(),

@@ -65,6 +65,10 @@ impl Releases {
         Some(manifest.tree)
     }
 
+    pub(in crate::event_loop) fn trees_of(&self, rollout: RolloutId) -> &[Digest] {
+        self.0.get(&rollout).map_or(&[], |named| &named.trees)
+    }
+
     /// Also forgets releases that the core no longer tracks.
     pub(in crate::event_loop) fn retention_plan(&mut self, status: &Status) -> RetentionPlan {
         let newest = self.0.values().map(|named| named.learnt).max();

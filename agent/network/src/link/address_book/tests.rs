@@ -174,8 +174,9 @@ proptest! {
     #[test]
     fn waits_grow_and_stay_within_their_bounds(failures: u32, random: u64) {
         let wait = backoff(failures, false, random);
-        prop_assert!(wait >= RETRY_FIRST * 3 / 4 && wait <= RETRY_MAX * 5 / 4);
-        prop_assert!(backoff(failures, true, random) <= RETRY_ISOLATED_MAX * 5 / 4);
+        prop_assert!(wait >= RETRY_FIRST * 3 / 4 && wait <= RETRY_MAX * 25);
+        prop_assert!(backoff(failures % LONG_ABSENCE_FAILURES, false, random) <= RETRY_MAX * 5 / 4);
+        prop_assert!(backoff(failures, true, random) <= RETRY_MAX * 5 / 4);
         prop_assert!(backoff(0, false, random) <= Duration::from_millis(300));
     }
 

@@ -23,6 +23,8 @@ const CONNECTED: u32 = 60;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a last check-in. logind waits five seconds by default.
 const SLEEP_DELAY: Duration = Duration::from_secs(2);
+/// Until NetworkManager has answered, what it said last holds.
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
 const RECONNECT_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,14 +68,18 @@ async fn follow(events: &mpsc::Sender<SystemEvent>, is_first: &mut bool) -> io::
     let send = async |event| events.send(event).await.map_err(io::Error::other);
     let (mut inhibitor, mut was_connected) = (delay_sleep(), true);
     loop {
-        let is_metered = property(&bus, "Metered").await.is_some_and(|value| METERED.contains(&value));
+        let is_metered = property(&bus, "Metered").await.map(|value| METERED.contains(&value));
         let is_connected = property(&bus, "State").await.is_none_or(|state| state >= CONNECTED);
-        send(SystemEvent::Metered(is_metered)).await?;
-        *is_first = false;
+        if std::mem::take(is_first) || is_metered.is_some() {
+            send(SystemEvent::Metered(is_metered == Some(true))).await?;
+        }
         if !std::mem::replace(&mut was_connected, is_connected) && is_connected {
             send(SystemEvent::Online).await?;
         }
-        let signal = signals.recv().await.flatten().ok_or(io::ErrorKind::ConnectionReset)?;
+        let signal = tokio::select! {
+            signal = signals.recv() => signal.flatten().ok_or(io::ErrorKind::ConnectionReset)?,
+            () = sleep(ASK_AGAIN_AFTER), if is_metered.is_none() => continue,
+        };
         // Any user may send this connection a signal, but only the bus passes on one without a destination.
         let is_of_login = signal.header().path().is_some_and(|path| path.as_str() == LOGIN_PATH)
             && signal.header().destination().is_none();
