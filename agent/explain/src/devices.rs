@@ -26,10 +26,15 @@ fn devices(status: &Status) -> impl Iterator<Item = &MemberStatus> + Clone {
     status.members.iter().filter(|member| member.enrolment.is_device())
 }
 
-/// Whether it waits for devices, and none that it is for is on.
+/// Whether it waits for devices, and all that it is for are off or cannot fetch it.
 pub fn waits_for_absent(status: &Status, rollout: &RolloutStatus) -> bool {
+    let is_blocked = |one: &MemberStatus| {
+        let mut reasons = one.device.iter().flat_map(|device| &device.behind);
+        reasons.any(|why| why.rollout == rollout.rollout && why.reason == BehindReason::Blocked)
+    };
     rollout.hold == Hold::Devices
-        && !devices(status).any(|one| is_on(one) && rollout.select.selects(&one.enrolment))
+        && !devices(status)
+            .any(|one| is_on(one) && !is_blocked(one) && rollout.select.selects(&one.enrolment))
 }
 
 /// Whether devices cannot go on without an operator, which may also be so once it is done.
@@ -92,7 +97,7 @@ impl Gates<'_> {
                 ),
                 format!("wait, switch a device on, or let more begin with `{promote}`"),
             ),
-            true if tally.bad >= tally.hold_at => (
+            true if tally.bad >= tally.hold_at.min(tally.stop_at) => (
                 format!("No more devices begin, since it has failed on {}.", count(tally.bad, "device")),
                 format!(
                     "take it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"
@@ -187,9 +192,19 @@ pub fn summary(status: &Status, wording: &Wording) -> Vec<(String, bool)> {
         } else {
             String::new()
         };
-        lines.extend((meant > 0).then(|| {
+        let is_replaced = have == 0
+            && status
+                .rollouts
+                .iter()
+                .any(|later| later.ending == Some(Ending::Done) && audiences::follows(later, rollout));
+        lines.extend((meant > 0 && !is_replaced).then(|| {
             (
-                format!("{} {} on {have} of {meant}{held}", rollout.component, rollout.version),
+                format!(
+                    "{} {}{} on {have} of {meant}{held}",
+                    rollout.component,
+                    rollout.version,
+                    audiences::suffix(&rollout.select)
+                ),
                 !held.is_empty(),
             )
         }));

@@ -1,22 +1,26 @@
 //! Creates, reads and locks the fleet directory: the public `fleet.bundle` and the secret `keys/`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::time::UnixSeconds;
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::bundle::FleetBundle;
-use crate::disk::NewDirectory;
+use crate::disk::{NewDirectory, read_json, write_json};
 use crate::keys;
 use crate::policy::{RolePlan, create_fleet};
 use crate::problem::Problem;
 use crate::roles::KeyRole;
 
 const BUNDLE_FILE: &str = "fleet.bundle";
+const EXPORTED_FILE: &str = "exported.json";
 const KEYS_DIRECTORY: &str = "keys";
 /// For its `.gitignore`, which is written even before there is a repository.
 const UNTRACKED: &str = "# Private keys. fleet.bundle is public, and may be committed.\n/keys/\n*.key";
@@ -95,6 +99,23 @@ impl FleetDirectory {
     /// Protects the secrets in folders of settings. It is no role's key.
     pub fn secrets_key_path(&self) -> PathBuf {
         self.path().join("secrets.key")
+    }
+
+    /// The newest release that went into a file with an operator's approval. The fleet may never have seen it, and must
+    /// not use its sequence again.
+    pub fn exported(&self, component: &ComponentName) -> Result<Option<ReleaseOrder>, Problem> {
+        Ok(self.all_exported()?.get(component.as_str()).copied())
+    }
+
+    pub fn record_exported(&self, manifest: &Manifest) -> Result<(), Problem> {
+        let mut all = self.all_exported()?;
+        let order = all.entry(manifest.component.to_string()).or_insert(manifest.order);
+        *order = manifest.order.max(*order);
+        write_json(&self.path.join(EXPORTED_FILE), &all, 0o644)
+    }
+
+    fn all_exported(&self) -> Result<BTreeMap<String, ReleaseOrder>, Problem> {
+        Ok(read_json(&self.path.join(EXPORTED_FILE))?.unwrap_or_default())
     }
 
     pub fn keys_path(&self) -> PathBuf {

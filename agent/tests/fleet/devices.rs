@@ -69,12 +69,12 @@ fn a_device_that_was_off_holds_nothing_up_and_gets_the_release_from_a_hub_that_d
     fleet.fails("release publish one.release @k1", 6, "this is a device");
     fleet.ok("release publish one.release @a");
     until_done(&fleet, "1");
-    fleet.until_prints("status @a", "web 1 on 1 of 2");
+    fleet.until_prints("status @a", "web 1 (for class kiosk) on 1 of 2");
     // The hub keeps the files through a restart and a clean-up.
     fleet.signal("a", Signal::TERM);
     fleet.start("a");
     fleet.start("k2");
-    fleet.until_prints("status @a", "web 1 on 2 of 2");
+    fleet.until_prints("status @a", "web 1 (for class kiosk) on 2 of 2");
     let status = fleet.until_status("k2", "no link", |status| status.swarm.routes.is_empty());
     assert!(status.node.check_in.unwrap().line.used_bytes > 0);
     assert_eq!(fleet.status("a").node.quorum.jurors, 1);
@@ -126,6 +126,7 @@ fn a_retired_device_says_why_nobody_answers() {
     fleet.join("k", "");
     fleet.admit(&["k"]);
     fleet.until_prints("status @a", "devices 1 of 1 on");
+    fleet.fails("fleet enrol a --device @a", 6, "all electors");
     fleet.signal("k", Signal::TERM);
     fleet.ok("fleet retire k @a");
     fleet.start("k");

@@ -51,3 +51,18 @@ fn a_device_without_a_network_is_updated_from_a_stick() {
         "it is for fleet",
     );
 }
+
+#[test]
+fn an_approved_file_for_others_reaches_nobody_and_its_sequence_is_not_used_again() {
+    let fleet = with_devices(&["k"], OFTEN);
+    fleet.write("web/server", "#!/bin/sh\nexec sleep 600\n");
+    fleet.write("web/component.toml", "run = ['./server']");
+    let build = "release build --component web --tree web --class kiosk";
+    fleet.ok(&format!("{build} --release-version 1 --out 1.release @a"));
+    fleet.ok("release sign 1.release --key fleet/keys/release.key");
+    fleet.fails("release export 1.release --approve --out stick/", 3, "there is no folder");
+    fleet.ok("release export 1.release --approve --out 1.swell");
+    fleet.fails("release import 1.swell @a", 6, "is for other labels");
+    assert_eq!(fleet.status("a").node.rollouts.len(), 0);
+    assert!(fleet.ok(&format!("{build} --release-version 2 --out 2.release @a")).contains("sequence 2"));
+}

@@ -31,6 +31,8 @@ pub enum Message {
     SightingsWanted,
     /// From a member that is cut off: these releases came from a file, and run here.
     Imported(Vec<RolloutId>),
+    /// From a hub to a juror that has not consented to this `Trying` vote: enough others have.
+    Placed(SignedFact),
 }
 
 /// A device's connection, as its driver knows it.
@@ -191,7 +193,11 @@ impl Message {
                 all.len() <= SIGHTINGS_PER_FRAME_MAX && all.iter().all(|one| one.report.is_bounded())
             }
             Self::Imported(all) => all.len() <= HELD_MAX,
-            Self::News | Self::ConsentWanted(_) | Self::Consent(..) | Self::SightingsWanted => true,
+            Self::News
+            | Self::Placed(_)
+            | Self::ConsentWanted(_)
+            | Self::Consent(..)
+            | Self::SightingsWanted => true,
         }
     }
 
@@ -202,6 +208,7 @@ impl Message {
             Self::News => "word of news",
             Self::ConsentWanted(_) => "a request for consent",
             Self::Consent(..) => "a consent",
+            Self::Placed(_) => "word of a device's place",
             Self::Sightings(_) => "sightings of devices",
             Self::SightingsWanted => "a request for sightings",
             Self::Imported(_) => "imported releases",

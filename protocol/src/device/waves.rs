@@ -178,6 +178,10 @@ impl DeviceView {
                 .min((tally.devices - tally.skipped - tally.blocked).max(1))
         };
         (tally.hold_at, tally.stop_at) = (band(plan.hold_permille), band(plan.stop_permille));
+        // As among members, a first canary that fails is enough.
+        if tally.good == 0 {
+            tally.stop_at = 1;
+        }
         let mut targets = plan.targets(tally.devices).into_iter();
         tally.wave = targets.find(|target| *target > tally.good).unwrap_or(tally.devices);
         tally
@@ -205,7 +209,7 @@ impl DeviceTally {
     }
 
     fn is_failing(&self) -> bool {
-        self.failures() >= self.hold_at
+        self.failures() >= self.hold_at || self.bad >= self.stop_at
     }
 
     /// Whether one more device may begin.

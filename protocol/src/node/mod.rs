@@ -279,6 +279,7 @@ impl Node {
             }
             Input::LinkDown(node) => {
                 self.links.remove(&node);
+                self.check_in_if_hub_is_lost(now, node);
                 self.syncs.drop_session(&node);
             }
             Input::Addresses(addresses) => self.addresses = valid_addresses(addresses),

@@ -128,7 +128,8 @@ fn devices_go_in_waves_also_when_the_release_is_done_before_they_come() {
     assert!(fleet.run_until(MINUTE.times(3), |fleet| fleet.all_at(rollout, Stage::Confirmed)));
     fleet.switch_on(3..23);
     assert_eq!(fleet.brick("1", MINUTE.times(10)), 2);
-    assert!(fleet.devices_of(rollout).is_held() && fleet.runs(0, "1"));
+    assert!(fleet.devices_of(rollout).is_held(), "{:?}", fleet.devices_of(rollout));
+    assert!(fleet.runs(0, "1"));
 }
 
 #[test]
@@ -227,6 +228,16 @@ fn a_drawn_jury_lets_devices_in_through_hubs_that_do_not_judge() {
     fleet.switch_on(70..76);
     fleet.publish_to_devices(1, Plan { beacon_ms: 10_000, bake_s: 1, ..waves() }, for_kiosks);
     fleet.await_version(70..76, "1");
+}
+
+#[test]
+fn a_release_that_fails_on_the_first_device_reaches_no_second() {
+    let mut fleet = Fleet::with_devices(3, 4, |_, _| {});
+    (3..7).for_each(|node| fleet.set_unhealthy(node, "1", true));
+    fleet.switch_on(3..7);
+    let rollout = fleet.publish_to_devices(1, waves(), for_kiosks);
+    assert!(fleet.run_until(MINUTE.times(5), |fleet| fleet.ending_of(rollout) == Some(Ending::Stopped)));
+    assert_eq!(fleet.tried(rollout).len(), 1);
 }
 
 #[test]

@@ -100,7 +100,19 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
     }
     nodes.extend_from_slice(&named);
     nodes.iter_mut().for_each(|one| names.fill_in_name(one));
+    let has_elector = |bundle: &FleetBundle| {
+        bundle.census().is_some_and(|census| census.members.iter().any(|one| one.elector))
+    };
+    let had_elector = has_elector(&bundle);
     let change = enrol(&mut bundle, &nodes, needs, &keys)?;
+    if args.device && had_elector && !has_elector(&bundle) {
+        return Err(CliError::new(
+            Code::Refused,
+            "cannot make devices of all electors",
+            "no machine would be left for devices to check in with, or to judge a release",
+            "first make another one always-on: `swell fleet enrol MACHINE --elector`",
+        ));
+    }
     details += &describe_own_labels(&named, &names.with_names_of(&named));
     finish(&bundle, (change, details), &handover, context)
 }

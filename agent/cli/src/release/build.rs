@@ -139,7 +139,11 @@ pub(crate) fn build_release(
     };
     let requires = args.requires.iter().map(resolve).collect::<Result<Vec<_>, _>>()?;
     let releases = node.iter().flat_map(|node| known_releases(node, &args.component));
-    let known_sequence = releases.map(|(order, _)| order.sequence).max();
+    let known_sequence = releases
+        .map(|(order, _)| order)
+        .chain(context.directory.exported(&args.component)?)
+        .map(|order| order.sequence)
+        .max();
     let required = node.as_ref().map(|node| min_agent_for_requirements(node, &requires)).unwrap_or_default();
     let mut asked = written.as_ref().map(|file| file.plan.clone()).unwrap_or_default();
     asked.lane = args.lane.unwrap_or(asked.lane);

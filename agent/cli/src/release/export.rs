@@ -115,7 +115,15 @@ pub(super) fn run(args: &ExportArgs, context: &Context) -> Result<CommandOutput,
     let documents = fleet.facts().into_iter().chain(fleet.inventory().map(|(_, fact)| fact.signed.clone()));
     let facts = documents.chain(chosen.iter().flat_map(|one| one.facts.clone())).collect();
     let blobs: Vec<_> = parts.iter().flat_map(|(.., blobs)| blobs.iter().copied()).collect();
-    let path = args.path(&chosen[0].release);
+    let of_first =
+        chosen.iter().filter(|one| one.release.manifest.component == chosen[0].release.manifest.component);
+    let path =
+        args.path(&of_first.max_by_key(|one| one.release.manifest.order).unwrap_or(&chosen[0]).release);
+    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
+        let (what, why) =
+            (format!("cannot write {}", path.display()), format!("there is no folder {}", folder.display()));
+        return Err(CliError::new(Code::BadInput, what, why, "make the folder, or mount the stick"));
+    }
     let mut writer = Writer::begin(&path, &Head::new(fleet.fleet(), facts, rollouts.clone(), &blobs))?;
     let (progress, total, mut done) =
         (ProgressDisplay::new(context.screen), blobs.iter().map(|(_, bytes)| bytes).sum(), 0);
@@ -219,7 +227,7 @@ impl ExportArgs {
             if self.delta { "-delta" } else { "" }
         );
         match &self.out {
-            Some(out) if !out.is_dir() => out.clone(),
+            Some(out) if !out.is_dir() && !out.as_os_str().as_encoded_bytes().ends_with(b"/") => out.clone(),
             folder => folder.clone().unwrap_or_default().join(name),
         }
     }
@@ -275,7 +283,12 @@ impl ExportArgs {
                     "wait for that, or sign for it as an operator with --approve",
                 ));
             }
-            None => facts.push(approve(&release, &facts, fleet, context)?),
+            None => {
+                facts.push(approve(&release, &facts, fleet, context)?);
+                if context.directory.bundle_path().exists() {
+                    context.directory.record_exported(&release.manifest)?;
+                }
+            }
         }
         Ok(Chosen { release, facts })
     }

@@ -10,7 +10,7 @@ use clap::Args;
 use groundswell_api::client::ClientErrorKind;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
-use groundswell_protocol::facts::{BadFact, Fact, RolloutId, Statement};
+use groundswell_protocol::facts::{BadFact, Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::SlotRecord;
@@ -80,16 +80,20 @@ pub(super) fn run(args: &ImportArgs, context: &Context) -> Result<CommandOutput,
         .and_then(|own| own.name);
     let (in_file, platform) =
         (exported.head.blobs().map(|(digest, _)| digest).collect(), platform.unwrap_or_else(platforms::own));
-    let mut entries = Vec::new();
+    let (mut entries, mut facts) = (Vec::new(), exported.head.facts.clone());
     for rollout in &exported.head.rollouts {
         let manifest = manifest_of(*rollout, &exported)
             .map_err(|why| refuse(why, "update this agent first, or export it again"))?;
         let name = format!("{} {}", manifest.component, manifest.version);
-        entries.push(Entry {
-            rollout: *rollout,
-            name,
-            outcome: judge(*rollout, &manifest, &status, &platform, &in_file),
-        });
+        let outcome = match is_for_others(&manifest, &exported, &status) {
+            true => Outcome::Refused("is for other labels".to_owned()),
+            false => judge(*rollout, &manifest, &status, &platform, &in_file),
+        };
+        // An always-on member would pass it on to the fleet. The parts of a bundle need each other's manifests.
+        if matches!(outcome, Outcome::Refused(_)) && manifest.bundle.is_none() {
+            facts.retain(|fact| body_id(&fact.body) != rollout.0);
+        }
+        entries.push(Entry { rollout: *rollout, name, outcome });
     }
     let check = |entries: &[Entry]| {
         let why = |one: &Entry| {
@@ -110,7 +114,7 @@ pub(super) fn run(args: &ImportArgs, context: &Context) -> Result<CommandOutput,
     let mut read = 0;
     if !wanted.is_empty() {
         read = upload(&exported, path, &daemon, context.screen)?;
-        daemon.request(async |client| client.import(exported.head.facts.clone(), wanted).await)?;
+        daemon.request(async |client| client.import(facts, wanted).await)?;
     }
     let status = daemon.status()?.node;
     for entry in entries.iter_mut().filter(|one| one.outcome == Outcome::Imported) {
@@ -146,6 +150,23 @@ fn manifest_of(rollout: RolloutId, exported: &Exported) -> Result<Arc<Manifest>,
         Some(Err(BadFact::NeedsAgent(needs))) => Err(format!("it needs agent {needs}")),
         _ => Err("a manifest in it cannot be read".to_owned()),
     }
+}
+
+/// By the labels that the machine knows of, and those that the file may bring.
+fn is_for_others(manifest: &Manifest, exported: &Exported, status: &Status) -> bool {
+    let known = status.members.iter().map(|member| &member.enrolment).find(|one| one.node == status.node);
+    let may_change_that = |fact: &SignedFact| match Fact::read_body(&fact.body, None) {
+        Ok((_, Statement::Census(census))) => {
+            census.member(&status.node).is_some_and(|member| manifest.select.includes(&census, member))
+        }
+        Ok((_, Statement::Inventory(inventory))) => known.is_some_and(|one| {
+            let mut relabelled = one.clone();
+            relabelled.description.labels = inventory.labels(&status.node).iter().cloned().collect();
+            manifest.select.selects(&relabelled)
+        }),
+        _ => false,
+    };
+    known.is_some_and(|one| !manifest.select.selects(one)) && !exported.head.facts.iter().any(may_change_that)
 }
 
 fn judge(

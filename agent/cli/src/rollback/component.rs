@@ -230,6 +230,7 @@ impl<'a> Component<'a> {
         out: &Path,
     ) -> Result<ReleaseDirectory, CliError> {
         let known = known_releases(self.node, &self.name).map(|(order, _)| order);
+        let known = known.chain(self.fleet.context.directory.exported(&self.name)?);
         let old = OutdatedAgents::of(self.node, AgentVersion::EXTENSIBLE);
         let mut rollback = Rollback {
             placement: None,

@@ -362,6 +362,7 @@ impl PublishArgs {
         }
         let known =
             known_releases(&node, &component).map(|(order, _)| order).chain(base.map(|base| base.order));
+        let known = known.chain(settings.context.directory.exported(&component)?);
         let sequence = next_sequence(known.map(|order| order.sequence).max().unwrap_or(0), &fleet);
         let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
         let mut args = self.build_args(settings, component.clone(), sequence, change, scratch.path());

@@ -19,8 +19,9 @@ use crate::control::Backend;
 
 const FILE: &str = "imported.json";
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The disk may have been full.
-const RETRY_AFTER: Duration = Duration::from_secs(600);
+/// The disk may have been full, or a delta's base still on trial. The pause doubles.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 /// Reaches /media/USER/STICK/FOLDER/FILE.
 const DEPTH_MAX: usize = 4;
 /// A stick may hold much else.
@@ -76,7 +77,7 @@ impl AgentBackend {
 
     /// Imports each file once it has stopped growing, and again if it changes or comes back.
     pub(super) async fn watch_folders(self, folders: Vec<PathBuf>, socket: PathBuf) {
-        let mut due: BTreeMap<Found, Option<Instant>> = BTreeMap::new();
+        let mut due: BTreeMap<Found, (Option<Instant>, Duration)> = BTreeMap::new();
         while !folders.is_empty() {
             let searched = folders.clone();
             let found = tokio::task::spawn_blocking(move || find(searched)).await.unwrap_or_default();
@@ -84,15 +85,16 @@ impl AgentBackend {
             for file in found {
                 let name = file.0.display().to_string();
                 match due.get_mut(&file) {
-                    None => drop(due.insert(file, Some(Instant::now()))),
-                    Some(at) if at.is_some_and(|at| at <= Instant::now()) => {
+                    None => drop(due.insert(file, (Some(Instant::now()), RETRY_AFTER))),
+                    Some((at, pause)) if at.is_some_and(|at| at <= Instant::now()) => {
                         self.show_import(ImportView { file: name.clone(), outcome: None });
                         let outcome = import_file(&file.0, &socket).await;
                         match &outcome {
                             Ok(what) => tracing::info!(file = name, "Imported: {what}."),
                             Err(why) => tracing::warn!(file = name, "Not imported: {why}."),
                         }
-                        *at = outcome.is_err().then(|| Instant::now() + RETRY_AFTER);
+                        *at = outcome.is_err().then(|| Instant::now() + *pause);
+                        *pause = RETRY_AFTER_MAX.min(*pause * 2);
                         self.show_import(ImportView { file: name, outcome: Some(outcome) });
                     }
                     Some(_) => {}

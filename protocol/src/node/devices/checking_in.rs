@@ -103,6 +103,16 @@ impl Node {
         }
     }
 
+    /// A hub tells of news only through a link, and forgets them when it restarts.
+    pub(in crate::node) fn check_in_if_hub_is_lost(&mut self, now: Time, node: NodeId) {
+        let is_linked =
+            |all: &&mut Box<CheckIns>| all.may_stay && !all.line.metered && all.hubs.first() == Some(&node);
+        if let Some(all) = self.check_ins.as_mut().filter(is_linked) {
+            all.due = all.due.min(now + CHECK_IN_RETRY + Span(self.generator.below(CHECK_IN_RETRY.0)));
+            self.schedule.mark_changed();
+        }
+    }
+
     pub(in crate::node) fn handle_check_in_failed(&mut self, now: Time) {
         let Some(all) = self.check_ins.as_mut().filter(|all| all.sent.is_some()) else { return };
         let pause = CHECK_IN_RETRY.times(1 << all.failures.min(16)).min(all.line.every());

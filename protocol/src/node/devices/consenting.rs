@@ -11,7 +11,7 @@ use super::super::rollout::Rollout;
 use super::super::writes::AfterWrite;
 use super::send;
 use crate::bounds::{ANNOUNCE_TIMEOUT, GATHERED_MAX, PENDING_MAX};
-use crate::device::consent::{Announcement, Consent};
+use crate::device::consent::{Announcement, Consent, suffice};
 use crate::device::message::Message;
 use crate::device::waves::DeviceTally;
 use crate::facts::{Fact, Key, RolloutId, SignedFact, Statement};
@@ -138,20 +138,55 @@ impl Node {
             self.signing_source.sign_message(&announcement.message(is_last_wave), &*self.reader, out);
         let consent = Consent { juror: self.me, is_last_wave, signature };
         match hub == self.me {
-            true => self.gather(&announcement, consent),
+            true => self.gather(&announcement, consent, out),
             false => send(hub, Message::Consent(announcement, consent), out),
         }
     }
 
     /// The device verifies them. Here that would only cost time.
-    pub(super) fn gather(&mut self, announcement: &Announcement, consent: Consent) {
+    pub(super) fn gather(&mut self, announcement: &Announcement, consent: Consent, out: &mut impl Outbox) {
         let Some(rollout) = self.rollouts.get_mut(announcement.rollout) else { return };
         if let Some((_, all)) = self.hub.as_mut().and_then(|hub| hub.gathered.0.get_mut(announcement))
             && rollout.roster.is_juror(&consent.juror)
         {
+            let had_enough = suffice(all, rollout.roster.quorum);
             all.retain(|other| other.juror != consent.juror);
             all.push(consent);
             rollout.devices.unanswered_at = None;
+            let vote = self.registers.get(&Key::Vote(announcement.rollout, announcement.device));
+            let Some(vote) = vote.filter(|vote| vote.rank == announcement.vote).cloned() else { return };
+            if had_enough || !suffice(all, rollout.roster.quorum) {
+                return;
+            }
+            let others =
+                rollout.roster.jury.iter().filter(|juror| all.iter().all(|one| one.juror != **juror));
+            for juror in others.copied().collect::<Vec<_>>() {
+                match juror == self.me {
+                    true => self.count_place(&vote, out),
+                    false => send(juror, Message::Placed(vote.signed.clone()), out),
+                }
+            }
+        }
+    }
+
+    pub(super) fn handle_placed(&mut self, now: Time, hub: NodeId, vote: &SignedFact, out: &mut impl Outbox) {
+        let Ok(fact) = self.reader.fact(self.fleet, vote) else { return };
+        self.accept_all(now, hub, std::slice::from_ref(vote), out);
+        if self.registers.get(&fact.key).is_some_and(|held| held.id == fact.id) {
+            self.count_place(&fact, out);
+        }
+    }
+
+    /// A device that never comes back must be missed also by a juror that was outvoted.
+    fn count_place(&mut self, vote: &Fact, out: &mut impl Outbox) {
+        let Some(Announcement { rollout, device, .. }) = announcement(vote) else { return };
+        let Some(rollout) = self.rollouts.get_mut(rollout).filter(|one| one.is_juror) else { return };
+        let rank = rollout.roster.rank(&device).filter(|rank| rollout.roster.is_device(*rank));
+        if let Some(rank) = rank.filter(|rank| !rollout.devices.view.has_place(*rank)) {
+            rollout.give_place(rank);
+            if self.writes.len() < PENDING_MAX / 2 {
+                self.writes.write(Record::Fact(vote.signed.clone()), AfterWrite::Nothing, out);
+            }
         }
     }
 

@@ -98,7 +98,7 @@ impl Rollout {
                 (*earlier_good, *earlier_lost) = (*earlier_good + one.good, *earlier_lost + rest);
             }
             let own = match () {
-                () if one.is_held() && one.bad >= one.hold_at => Some(Hold::DevicesFailed),
+                () if one.is_held() && one.bad >= one.hold_at.min(one.stop_at) => Some(Hold::DevicesFailed),
                 () if one.is_held() => Some(Hold::DevicesMissing),
                 () => (!is_earlier && !may_end).then_some(Hold::Devices),
             };
