@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use groundswell_api::messages::{AgentStatus, ServiceView};
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent};
 use groundswell_explain::member_health::MemberHealth;
-use groundswell_explain::{Wording, replicas};
+use groundswell_explain::{Wording, devices, replicas};
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::status::MemberStatus;
 use groundswell_units::formatting::bytes;
 use ratatui::Frame;
 use ratatui::layout::{Margin, Rect};
@@ -76,12 +77,17 @@ fn members_line(status: &AgentStatus, palette: Palette) -> Line<'static> {
     let node = &status.node;
     let members = node.members.len();
     let silent = node.members.iter().filter(|member| is_silent(node, member, SILENT_AFTER_MS)).count();
+    let is_off = |member: &&MemberStatus| member.enrolment.is_device() && !devices::is_on(member);
+    let off = node.members.iter().filter(is_off).filter(|_| hears_all(node)).count();
     let mut spans = vec![match hears_all(node) {
-        true => Span::styled(format!("● {} of {members} alive", members - silent), palette.good()),
+        true => Span::styled(format!("● {} of {members} alive", members - silent - off), palette.good()),
         false => Span::raw(format!("{members} members")),
     }];
     if silent > 0 {
         spans.push(Span::styled(format!("  ✗ {silent} silent"), palette.bad()));
+    }
+    if off > 0 {
+        spans.push(Span::raw(format!("  {off} off")));
     }
     spans.push(Span::styled(format!("  quorum {}", node.quorum.quorum), palette.dim()));
     Line::from(spans)
