@@ -123,6 +123,8 @@ pub const SYNC_EVERY_ACTIVE: Span = Span::seconds(10);
 pub const SYNC_EVERY_BYSTANDER: Span = Span::seconds(30);
 /// Sync with a random member this often while nothing is live.
 pub const SYNC_EVERY_IDLE: Span = Span::seconds(60);
+/// The same for a node that has a link with all members. Little is lost there, and a new link begins with a sync.
+pub const SYNC_EVERY_LINKED: Span = Span::seconds(300);
 /// Sync this often until the node's own registers are recovered.
 pub const SYNC_EVERY_RECOVERING: Span = Span::milliseconds(300);
 /// Minimum interval between unscheduled syncs (a digest differed, a parent was missing).
@@ -130,6 +132,10 @@ pub const SYNC_EXTRA_EVERY: Span = Span::milliseconds(500);
 pub const SYNC_TIMEOUT: Span = Span::seconds(10);
 /// Beacon period while nothing is live.
 pub const BEACON_IDLE: Span = Span::seconds(60);
+/// An idle beacon that says nothing new, and cannot be lost on the way, waits this long: less than `SITE_SILENCE`.
+pub const BEACON_UNCHANGED: Span = Span::seconds(110);
+/// While members are neither linked nor heard, a beacon goes by gossip this often, in case they hear only that.
+pub const BEACON_GOSSIP_EVERY: Span = Span::seconds(300);
 /// Beacon period of nodes that are neither jurors nor in a wave, in fleets of more than 64 electors.
 pub const BEACON_BYSTANDER: Span = Span::seconds(30);
 /// With a drawn jury, the shortest beacon period of nodes that neither lead nor are on trial. Three periods are half of

@@ -139,6 +139,10 @@ impl Node {
             self.beacons.not_after(now);
         }
         if self.beacons.next_at.is_some_and(|at| at <= now) {
+            if let Some(latest) = self.unchanged_beacon_waits_until(now) {
+                (self.beacons.last_at, self.beacons.next_at) = (Some(now), Some(latest));
+                return;
+            }
             let due = self.beacons_due(now);
             if due.is_empty() {
                 self.beacons.last_at = Some(now);

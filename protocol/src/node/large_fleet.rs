@@ -133,7 +133,7 @@ impl Node {
         let of_version = |rollout: &Rollout| rollout.needs == fact.needs;
         let small = |rollout: &Rollout| !rollout.has_drawn_jury() && rollout.is_live(now);
         if !self.is_large() || self.rollouts.iter().any(|rollout| of_version(rollout) && small(rollout)) {
-            self.publish(fact, out);
+            self.send_beacon_to_all(now, fact, out);
         }
         if self.is_large() {
             for rollout in self.rollouts_to_report_on(now).filter(|rollout| of_version(rollout)) {

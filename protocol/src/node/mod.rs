@@ -16,7 +16,7 @@
 //! | `placing`, `replicas` | seats and their messages; this machine's replicas |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
 //! | `measured` | measurements on this machine, and the state of its rules |
-//! | `beacons`, `installed`, `resting` | heartbeats, the component lists in them, and their pace while all wait |
+//! | `beacons`, `installed`, `resting`, `quiet` | heartbeats, the component lists in them, their pace while all wait, and their way while idle |
 //! | `devices` | check-ins, on both sides; consents; releases from a file |
 //! | `behind` | which machines lack a done release, and why |
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
@@ -50,6 +50,7 @@ mod measured;
 mod merge;
 pub mod outbox;
 mod placing;
+mod quiet;
 pub mod reader;
 pub mod record;
 mod relays;
@@ -152,6 +153,7 @@ pub struct Node {
     writes: Writes,
     signer: Signer,
     beacons: Beacons,
+    quiet: quiet::Quiet,
     syncs: Syncs,
     relays: Relays,
     links: SmallSet<NodeId>,

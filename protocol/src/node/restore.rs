@@ -57,6 +57,7 @@ pub(super) fn node(
         writes: Writes::default(),
         signer: Signer::new(0, Generator::new(entropy, "incarnation").draw()),
         beacons: Beacons::default(),
+        quiet: super::quiet::Quiet::default(),
         freeze: FreezeWatch::default(),
         syncs: Syncs::default(),
         relays: Relays::default(),

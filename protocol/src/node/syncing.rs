@@ -10,7 +10,7 @@ use super::outbox::Outbox;
 use super::rollout::Rollout;
 use crate::bounds::{
     FACTS_PER_FRAME_MAX, FRAME_MAX, PAGES_MAX, SETTLED_AFTER, SYNC_EVERY_ACTIVE, SYNC_EVERY_BYSTANDER,
-    SYNC_EVERY_IDLE, SYNC_EVERY_RECOVERING, SYNC_EXTRA_EVERY, SYNC_TIMEOUT, SYNCS_MAX,
+    SYNC_EVERY_IDLE, SYNC_EVERY_LINKED, SYNC_EVERY_RECOVERING, SYNC_EXTRA_EVERY, SYNC_TIMEOUT, SYNCS_MAX,
 };
 use crate::facts::{Beacon, Fact, SignedFact};
 use crate::identity::NodeId;
@@ -181,10 +181,9 @@ impl Node {
             return;
         }
         let every = self.sync_every(now);
-        if every == SYNC_EVERY_ACTIVE {
-            // This node may just have been opened.
-            self.syncs.speed_up(now);
-        }
+        // This node may just have been opened, or lost a link.
+        let latest = if every == SYNC_EVERY_ACTIVE { every } else { every.max(SYNC_EVERY_IDLE) };
+        self.syncs.next_at = self.syncs.next_at.map(|at| at.min(now + latest));
         if self.syncs.next_at.is_some_and(|at| now < at) {
             return;
         }
@@ -200,7 +199,9 @@ impl Node {
             return SYNC_EVERY_RECOVERING;
         }
         let live = || self.rollouts.live(now);
-        if self.is_resting(now) {
+        if self.is_quiet(now) && self.members.always_on().len() == self.linked_members() + 1 {
+            SYNC_EVERY_LINKED
+        } else if self.is_resting(now) {
             SYNC_EVERY_IDLE
         } else if live().any(Rollout::takes_part) {
             SYNC_EVERY_ACTIVE
@@ -209,6 +210,11 @@ impl Node {
         } else {
             SYNC_EVERY_IDLE
         }
+    }
+
+    /// A sync is also what makes a node try every way to a member, relays too.
+    fn linked_members(&self) -> usize {
+        self.members.always_on().iter().filter(|node| self.links.contains(node)).count()
     }
 
     fn needs_recovery_syncs(&self) -> bool {

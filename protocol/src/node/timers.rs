@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | **Per node** | | |
 //! | write retry | `PERSIST_RETRY` | Failed writes are issued again, in order. |
-//! | beacon | beacon period to `BEACON_IDLE` | The node signs and sends a beacon. |
+//! | beacon | beacon period to `BEACON_UNCHANGED` | The node signs and sends a beacon. |
 //! | sync | `SYNC_EVERY_*` | The node syncs with a random member. |
 //! | relay | the rate limit's window | A change that was held back is gossiped. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |

@@ -25,6 +25,7 @@ mod mixed_versions;
 mod pins;
 mod platforms;
 mod pool;
+mod quiet;
 mod recordings;
 mod replicas;
 mod rings;

@@ -19,19 +19,14 @@ use libp2p::identity::Keypair;
 use libp2p::metrics::Registry;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{PeerId, connection_limits, gossipsub, identify, mdns, memory_connection_limits, ping, relay};
+use libp2p::{PeerId, connection_limits, gossipsub, identify, mdns, memory_connection_limits, relay};
 
 use super::gate::Gate;
 use super::handshake_limit::HandshakeLimit;
+use super::pings::Pings;
 use super::settings::{GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings};
 use super::topics::{Audience, Topics};
 
-/// Pings and QUIC keep-alives are nearly all idle traffic: measured at 700 bytes/s with headers in a mesh of 12, with
-/// intervals of 15 s and 7 s.
-pub(super) const PING_EVERY: Duration = Duration::from_secs(20);
-/// The swarm task closes a connection after `PING_EVERY` plus this without a reply, so a dead peer is detected in about
-/// 30 s on any transport.
-pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(8);
 /// Listen addresses rarely change, and beacons carry them too.
 const IDENTIFY_EVERY: Duration = Duration::from_secs(3600);
 /// Mesh upkeep and lazy gossip; also how soon a message lost on all eager paths is asked for.
@@ -76,7 +71,7 @@ pub(super) struct Behaviour {
     pub(super) gossip: Gossip,
     pub(super) streams: libp2p_stream::Behaviour,
     identify: identify::Behaviour,
-    ping: ping::Behaviour,
+    ping: Pings,
     relay: Toggle<relay::Behaviour>,
     relayed: relay::client::Behaviour,
     mdns: Toggle<mdns::tokio::Behaviour>,
@@ -112,9 +107,7 @@ impl Behaviour {
                     .with_hide_listen_addrs(true)
                     .with_cache_size(0),
             ),
-            ping: ping::Behaviour::new(
-                ping::Config::new().with_interval(PING_EVERY).with_timeout(PING_TIMEOUT),
-            ),
+            ping: Pings::new(),
         })
     }
 }

@@ -134,9 +134,9 @@ impl Connections {
         self.by_node.values_mut().flatten().for_each(|connection| connection.last_pong = now);
     }
 
-    /// Connections without a ping reply for at least `least`.
+    /// Connections without a ping reply for at least `least`. QUIC has no pings.
     pub(super) fn unanswered(&self, now: Instant, least: Duration) -> Vec<ConnectionId> {
-        let all = self.by_node.values().flatten();
+        let all = self.by_node.values().flatten().filter(|connection| connection.kind != RouteKind::Quic);
         all.filter(|connection| now.duration_since(connection.last_pong) >= least)
             .map(|connection| connection.id)
             .collect()
@@ -193,7 +193,9 @@ mod tests {
     fn connection_times_out_unless_ping_timers_were_reset() {
         let (begin, most) = (Instant::now(), Duration::from_secs(28));
         let mut table = Connections::new(SMALL);
-        table.opened(LARGE, connection(1, Direction::Outbound, begin));
+        table.opened(LARGE, Connection { kind: RouteKind::Tcp, ..connection(1, Direction::Outbound, begin) });
+        table
+            .opened(SMALL, Connection { kind: RouteKind::Quic, ..connection(2, Direction::Outbound, begin) });
         table.record_pong(&LARGE, ConnectionId::new_unchecked(1), begin + Duration::from_secs(20));
         assert!(table.unanswered(begin + most, most).is_empty());
         let late = begin + Duration::from_secs(48);

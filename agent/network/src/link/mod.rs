@@ -44,6 +44,7 @@ mod outgoing;
 mod peer_cache;
 mod peers;
 mod pieces;
+mod pings;
 mod query_schedule;
 mod random;
 mod receive_budget;

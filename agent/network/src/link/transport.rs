@@ -24,12 +24,11 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const QUIC_STREAM_BYTES_MAX: u32 = 1024 * 1024;
 /// Unread bytes of one QUIC connection.
 const QUIC_CONNECTION_BYTES_MAX: u32 = 4 * 1024 * 1024;
-/// Silence after which a QUIC peer is dead: two keep-alives lost. A killed process sends no reset here,
-/// unlike with TCP. The first unanswered keep-alive restarts the count, so it may take 25 s, about
-/// as long as with ping.
-const QUIC_IDLE_MILLISECONDS: u32 = 18_000;
-/// Silence after which a small packet keeps the connection alive.
-const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(7);
+/// Silence after which a QUIC peer is dead. A killed process sends no reset here, unlike with TCP. The first unanswered
+/// packet restarts the count, so on an idle link it may take 48 s.
+const QUIC_IDLE_MILLISECONDS: u32 = 28_000;
+/// Silence after which a small packet keeps the connection alive. Some routers forget an idle UDP flow after 30 s.
+const QUIC_KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 /// Builds the transport; its bytes are counted in `registry`.
 pub(super) fn build(

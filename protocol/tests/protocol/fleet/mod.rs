@@ -96,6 +96,7 @@ pub(crate) struct Fleet {
     pub(crate) cuts_off: BTreeSet<Digest>,
     /// Of check-ins and their answers.
     pub(crate) check_in_bytes: usize,
+    pub(crate) frames_delivered: usize,
     pub(crate) checker: Checker,
     pub(crate) events: Vec<(Time, usize, Event)>,
     queue: BTreeMap<(Time, u64), (usize, u64, MachineEvent)>,
@@ -183,6 +184,7 @@ impl Fleet {
             joined: None,
             cuts_off: BTreeSet::new(),
             check_in_bytes: 0,
+            frames_delivered: 0,
             checker: Checker::default(),
             events: Vec::new(),
             queue: BTreeMap::new(),
@@ -469,6 +471,7 @@ impl Fleet {
         }
         if let MachineEvent::Frame { from, via, bytes } = event {
             if self.reaches(from, to) {
+                self.frames_delivered += 1;
                 let from = self.machines[from].id;
                 self.input(to, Input::Received { from, via, frame: &bytes });
             }

@@ -8,9 +8,9 @@ use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 
-use super::super::behaviour::{PING_EVERY, PING_TIMEOUT};
 use super::super::gate::Direction;
 use super::super::peer_cache::CACHED_NODES_MAX;
+use super::super::pings::{PING_EVERY, PING_TIMEOUT};
 use super::super::settings::over_tcp;
 use super::super::topics::Audience;
 use super::SwarmTask;
