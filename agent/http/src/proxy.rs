@@ -66,6 +66,9 @@ impl Proxy {
                 Some(StatusCode::FORBIDDEN) if port != 443 => {
                     ", as many do for any port but 443: reach the fleet at a wss:// address"
                 }
+                Some(
+                    StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT,
+                ) => ", so it cannot reach that address: check that an agent listens there",
                 _ => "",
             };
             format!("{why}{todo}")

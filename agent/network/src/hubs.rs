@@ -73,7 +73,10 @@ impl Hubs {
 
     pub fn learn(&self, hub: NodeId, addresses: &[String]) {
         if !addresses.is_empty() {
-            self.state().known.hubs.insert(hub, addresses.to_vec());
+            let mut addresses = addresses.to_vec();
+            // A check-in over a WebSocket costs twice as much.
+            addresses.sort_by_key(|address| address.contains("/ws"));
+            self.state().known.hubs.insert(hub, addresses);
         }
     }
 

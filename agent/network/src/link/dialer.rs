@@ -98,7 +98,9 @@ impl Dialer {
                 stream = proxy.tunnel(stream, &to.host, to.port).await?;
             }
             if to.has_tls {
-                stream = tls::wrap_unverified(stream, &to.host).await?;
+                stream = tls::wrap_unverified(stream, &to.host).await.map_err(|why| {
+                    format!("{why}: perhaps a captive portal answers, or a port without TLS")
+                })?;
             }
             handshake(stream, to, keypair).await.map_err(|error| describe_handshake(&root_cause(&error), to))
         };

@@ -28,6 +28,7 @@ mod announcing;
 mod backlog;
 mod behaviour;
 mod check_ins;
+mod closing;
 mod connections;
 mod dial_limits;
 mod dialer;

@@ -7,6 +7,8 @@ use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, Transport, noise, yamux};
 
+use super::closing::with_close_timeout;
+
 /// Substreams that a peer may hold open on one connection. Bounds what it can make this node buffer:
 /// 256 KiB each with yamux.
 pub(super) const STREAMS_PER_CONNECTION_MAX: u32 = 64;
@@ -24,7 +26,7 @@ where
         .upgrade(Version::V1Lazy)
         .authenticate(noise::Config::new(keypair)?)
         .multiplex(yamux)
-        .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)))
+        .map(|(peer, muxer), _| (peer, with_close_timeout(StreamMuxerBox::new(muxer))))
         .boxed())
 }
 
