@@ -32,8 +32,8 @@ impl ProcessHandle {
     pub(super) fn open(pid: Pid, records: Records) -> io::Result<Self> {
         let exit = watch_exit(pid)?;
         let line = proc::command_line(pid);
-        let is_keeper = line.get(1).is_some_and(|word| word == SHIM_COMMAND)
-            && line.get(2).is_some_and(|word| word == KEEP_FLAG);
+        // An emulator puts two words of its own first.
+        let is_keeper = line.windows(2).take(4).any(|words| words == [SHIM_COMMAND, KEEP_FLAG]);
         Ok(Self { pid, exit, is_keeper, records })
     }
 

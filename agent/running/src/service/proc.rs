@@ -24,7 +24,8 @@ pub(super) struct ProcessStat {
 
 /// The state of a process, `None` when it does not exist.
 pub(super) fn stat(pid: Pid) -> Option<ProcessStat> {
-    parse_stat(&read_bounded(Path::new(&format!("/proc/{}/stat", pid.as_raw_nonzero()))).ok()?)
+    // QEMU shows an emulated process a start time of its own making in /proc/PID/stat, but not here.
+    parse_stat(&read_bounded(Path::new(&format!("/proc/{0}/task/{0}/stat", pid.as_raw_nonzero()))).ok()?)
 }
 
 fn parse_stat(text: &str) -> Option<ProcessStat> {
