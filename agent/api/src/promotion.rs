@@ -3,6 +3,7 @@
 use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::trust::command::{Instruction, Waiver};
 use groundswell_protocol::version::AgentVersion;
@@ -105,6 +106,12 @@ pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Proble
             ),
         )),
     }
+}
+
+/// Whether devices cannot go on without an operator, which may also be so once it is done.
+pub fn are_devices_held(rollout: &RolloutStatus) -> bool {
+    matches!(rollout.ending, None | Some(Ending::Done))
+        && waiting_devices(rollout).is_some_and(DeviceTally::is_held)
 }
 
 #[cfg(test)]

@@ -9,17 +9,23 @@ use serde::Deserialize;
 
 const EVERY_S: u32 = 5 * 60;
 const METERED_EVERY_S: u32 = 30 * 60;
+/// Anything less, but 0, is a number without its unit.
+const BUDGET_BYTES_MIN: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct DeviceConfig {
     check_in: Option<Interval>,
-    monthly_budget: Option<Size>,
+    monthly_budget: Option<Budget>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct Interval(u32);
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "Size")]
+struct Budget(u64);
 
 impl DeviceConfig {
     pub fn check_in_every_s(self, is_metered: bool) -> u32 {
@@ -45,5 +51,18 @@ impl TryFrom<String> for Interval {
             .filter(|seconds| (least..=most).contains(seconds))
             .map(Self)
             .ok_or_else(|| format!("`{text}` is not a time from 1 s to 7 days: write it like `30 min`"))
+    }
+}
+
+impl TryFrom<Size> for Budget {
+    type Error = String;
+
+    fn try_from(Size(bytes): Size) -> Result<Self, String> {
+        match bytes {
+            1..BUDGET_BYTES_MIN => {
+                Err(format!("{bytes} bytes would not last a day: write it like \"50 MB\""))
+            }
+            _ => Ok(Self(bytes)),
+        }
     }
 }

@@ -1,13 +1,20 @@
 //! Suggestions for keys of `agent.toml` that are misplaced, or come from another tool.
 
 /// Settings that belong above the first heading.
-const TOP_LEVEL_KEYS: [&str; 15] = [
+const TOP_LEVEL_KEYS: [&str; 22] = [
     "data",
     "fleet",
     "fleet_id",
     "listen",
     "announce",
     "bootstrap",
+    "discover",
+    "relay",
+    "links_max",
+    "log_readers",
+    "recovery_key",
+    "copies_bytes_max",
+    "import_from",
     "socket",
     "metrics",
     "flags",

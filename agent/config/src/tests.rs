@@ -31,6 +31,16 @@ fn an_unknown_field_is_refused_with_the_nearest_known_one() {
 }
 
 #[test]
+fn a_budget_without_a_unit_and_a_folder_below_a_heading_are_explained() {
+    for (line, todo) in
+        [("monthly_budget = '50'", "like \"50 MB\""), ("import_from = ['/media']", "above the first")]
+    {
+        let error = parse(&format!("data = 'd'\nfleet = 'f'\n[device]\n{line}\n")).expect_err("a mistake");
+        assert!(error.contains(todo), "{error}");
+    }
+}
+
+#[test]
 fn duplicate_component_is_rejected() {
     let text = "data='d'\nfleet='f'\n[[component]]\nname='web'\n[[component]]\nname='web'\n";
     assert!(parse(text).expect_err("twice").contains("configured twice"));

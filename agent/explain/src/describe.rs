@@ -131,11 +131,12 @@ pub fn is_planned_wait(rollout: &RolloutStatus) -> bool {
     }
 }
 
-/// Whether it is held, or waits for an approval. A later release that supersedes it is no trouble.
+/// Whether it is held, if only for devices, or waits for an approval. A later release that supersedes it is no trouble.
 pub fn needs_operator(rollout: &RolloutStatus) -> bool {
     let state = describe_rollout_state(rollout);
     state == "held" && rollout.hold != Hold::Superseded
         || state == "waiting" && rollout.hold == Hold::Approval
+        || state == "done" && groundswell_api::promotion::are_devices_held(rollout)
 }
 
 pub fn describe_stage(stage: Stage) -> &'static str {

@@ -1,8 +1,9 @@
 //! Devices in words: how far a rollout has got among them, who was seen when, and a device's own check-ins.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use groundswell_api::promotion::waiting_devices;
+use groundswell_api::promotion::{are_devices_held, waiting_devices};
 use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::facts::{BehindReason, RolloutId};
 use groundswell_protocol::node::event::Hold;
@@ -22,6 +23,38 @@ pub fn is_on(member: &MemberStatus) -> bool {
     member.device.as_ref().is_some_and(|device| device.is_on)
 }
 
+/// For the column of links, where a device has none.
+pub fn describe_link(member: &MemberStatus) -> Option<&'static str> {
+    (member.enrolment.is_device() && !member.linked).then(|| if is_on(member) { "checks in" } else { "off" })
+}
+
+/// The machines that it is open on. All devices of a ring are opened at once, so only those count that have had their turn.
+pub fn machines_reached(rollout: &RolloutStatus) -> u32 {
+    let open = rollout.gates.devices.iter().filter(|one| one.is_open);
+    let waiting: u32 = open.map(|one| one.devices.saturating_sub(one.begun() + one.skipped)).sum();
+    rollout.open.min(rollout.members).saturating_sub(waiting)
+}
+
+/// For tables. A device knows nothing of the machines that it has no link with.
+pub fn known_members(status: &Status) -> impl Iterator<Item = &MemberStatus> {
+    status
+        .members
+        .iter()
+        .filter(|one| status.check_in.is_none() || one.linked || one.enrolment.node == status.node)
+}
+
+/// Sorts devices last, the longest unseen first.
+pub fn unseen_order(member: &MemberStatus) -> Option<Reverse<u64>> {
+    member.enrolment.is_device().then(|| Reverse(member.silent_ms.unwrap_or(u64::MAX)))
+}
+
+/// What a device has said about why it lacks this release, or any.
+pub fn why_behind(member: &MemberStatus, only: Option<RolloutId>) -> Option<String> {
+    let mut reasons = member.device.as_ref()?.behind.iter();
+    let why = reasons.find(|why| !why.note.is_empty() && only.is_none_or(|id| id == why.rollout))?;
+    Some(format!("{}{}", if why.reason == BehindReason::Waiting { "waits for " } else { "" }, why.note))
+}
+
 fn devices(status: &Status) -> impl Iterator<Item = &MemberStatus> + Clone {
     status.members.iter().filter(|member| member.enrolment.is_device())
 }
@@ -37,19 +70,10 @@ pub fn waits_for_absent(status: &Status, rollout: &RolloutStatus) -> bool {
             .any(|one| is_on(one) && !is_blocked(one) && rollout.select.selects(&one.enrolment))
 }
 
-/// Whether devices cannot go on without an operator, which may also be so once it is done.
-pub fn is_held(rollout: &RolloutStatus) -> bool {
-    matches!(rollout.ending, None | Some(Ending::Done))
-        && waiting_devices(rollout).is_some_and(DeviceTally::is_held)
-}
-
 /// The devices that have said why they lack this release, or any.
 fn behind(status: &Status, wording: &Wording, only: Option<RolloutId>) -> Option<String> {
     let describe = |one: &MemberStatus| {
-        let mut reasons = one.device.as_ref()?.behind.iter();
-        let why = reasons.find(|why| !why.note.is_empty() && only.is_none_or(|id| id == why.rollout))?;
-        let waits = if why.reason == BehindReason::Waiting { "waits for " } else { "" };
-        Some(format!("{} ({waits}{})", wording.machine(&one.enrolment.node), why.note))
+        Some(format!("{} ({})", wording.machine(&one.enrolment.node), why_behind(one, only)?))
     };
     let all: Vec<String> = devices(status).filter_map(describe).collect();
     (!all.is_empty()).then(|| truncated_list(&all, 3))
@@ -157,7 +181,7 @@ impl Gates<'_> {
         let mut lines: Vec<String> = self.rollout.gates.devices.iter().map(line).collect();
         lines.extend(
             self.devices()
-                .filter(|_| self.rollout.ending.is_some() && is_held(self.rollout))
+                .filter(|_| self.rollout.ending.is_some() && are_devices_held(self.rollout))
                 .map(|reason| reason.with_advice()),
         );
         if self.rollout.hold == Hold::TooFewJurors && self.rollout.quorum.jurors > 3 {
@@ -187,7 +211,7 @@ pub fn summary(status: &Status, wording: &Wording) -> Vec<(String, bool)> {
             running.get(&rollout.rollout).copied().unwrap_or(0),
             all.iter().filter(|one| rollout.select.selects(&one.enrolment)).count(),
         );
-        let held = if is_held(rollout) {
+        let held = if are_devices_held(rollout) {
             format!("; no more begin: see `swell rollout explain {}`", rollout.rollout.0.short())
         } else {
             String::new()

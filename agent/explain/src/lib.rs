@@ -82,7 +82,8 @@ pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording)
     lines.extend(gates.background(reason.as_ref()));
     lines.extend(causes::requirements(status, rollout));
     lines.extend(measured::findings(rollout, wording));
-    lines.extend(describe_votes(rollout, wording));
+    // A device gets no votes of others.
+    lines.extend(describe_votes(rollout, wording).filter(|_| status.check_in.is_none()));
     lines.extend(measured::unwatched(rollout));
     if rollout.ending.is_some() {
         lines.push(advice_after_ending(status, rollout));
@@ -245,7 +246,10 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
         return "This node is not among its members.".to_owned();
     };
     if status.check_in.is_some() {
-        return format!("This device takes it when its hub has room: {}.", describe_stage(rollout.my_stage));
+        let waits = matches!(rollout.my_stage, Stage::Known | Stage::Staged)
+            && rollout.ending != Some(Ending::Stopped);
+        let turn = if waits { "; it begins when its hub has room" } else { "" };
+        return format!("On this device: {}{turn}.", describe_stage(rollout.my_stage));
     }
     let wave = wave_of(rollout, rank);
     let target = wave.checked_sub(1).and_then(|index| rollout.targets.get(index)).copied();
@@ -534,7 +538,7 @@ fn advice_after_ending(status: &Status, rollout: &RolloutStatus) -> String {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
         }
         Some(Ending::Superseded) => "Nodes go on to the later release.",
-        _ if devices::is_held(rollout) => "Devices that have it keep it.",
+        _ if groundswell_api::promotion::are_devices_held(rollout) => "Devices that have it keep it.",
         _ if rollout.gates.my_wait.is_some() => "It is done in the fleet, and this node takes it when its wait ends.",
         _ if rollout.gates.lacks_news => {
             "This node takes it once silent nodes are back, or those that are gone are removed with `swell fleet retire`."

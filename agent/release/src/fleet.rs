@@ -108,13 +108,21 @@ impl FleetDirectory {
     }
 
     pub fn record_exported(&self, manifest: &Manifest) -> Result<(), Problem> {
+        self.merge_exported(&BTreeMap::from([(manifest.component.to_string(), manifest.order)]))
+    }
+
+    pub fn merge_exported(&self, more: &BTreeMap<String, ReleaseOrder>) -> Result<(), Problem> {
+        if more.is_empty() {
+            return Ok(());
+        }
         let mut all = self.all_exported()?;
-        let order = all.entry(manifest.component.to_string()).or_insert(manifest.order);
-        *order = manifest.order.max(*order);
+        for (component, order) in more {
+            all.entry(component.clone()).and_modify(|known| *known = *order.max(known)).or_insert(*order);
+        }
         write_json(&self.path.join(EXPORTED_FILE), &all, 0o644)
     }
 
-    fn all_exported(&self) -> Result<BTreeMap<String, ReleaseOrder>, Problem> {
+    pub fn all_exported(&self) -> Result<BTreeMap<String, ReleaseOrder>, Problem> {
         Ok(read_json(&self.path.join(EXPORTED_FILE))?.unwrap_or_default())
     }
 

@@ -42,6 +42,8 @@ use serde::Serialize;
 use crate::check::check_kernel;
 
 const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
+/// If a token seems to have expired longer ago, this machine's clock is more likely wrong. Members judge it anyway.
+const EXPIRED_PLAUSIBLY_S: u64 = 180 * 86_400;
 /// The journal, and one release of the agent.
 const FREE_BYTES_MIN: u64 = 100_000_000;
 
@@ -228,7 +230,9 @@ impl JoinArgs {
         })?;
         let is_member = running.is_some_and(|status| status.membership.join.is_none());
         if (self.new_key || !is_member && before.as_ref().is_none_or(|before| before.token != token))
-            && token.invitation.expires <= unix_seconds()
+            && unix_seconds()
+                .checked_sub(token.invitation.expires)
+                .is_some_and(|ago| ago < EXPIRED_PLAUSIBLY_S)
         {
             let why = format!("the token expired {}", when(token.invitation.expires, unix_seconds()));
             return Err(Problem::refused(

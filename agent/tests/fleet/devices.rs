@@ -132,3 +132,37 @@ fn a_retired_device_says_why_nobody_answers() {
     fleet.start("k");
     fleet.until_prints("status @k", "does not have this device in its census");
 }
+
+#[test]
+fn a_linked_device_hears_of_a_release_from_a_hub_that_has_restarted() {
+    let mut fleet = with_devices(&["k"], "[device]\ncheck_in = '1h'\n");
+    fleet.until_status("k", "a link", |status| !status.swarm.routes.is_empty());
+    fleet.signal("a", Signal::KILL);
+    fleet.start("a");
+    publish(&fleet, "1", "");
+    fleet.until_confirmed("web", "1");
+    assert!(!fleet.ok("status @k").contains("never"), "it has heard from its hub");
+}
+
+#[test]
+fn a_comparison_is_refused_for_devices_alone() {
+    let fleet = with_devices(&["k1", "k2", "k3"], OFTEN);
+    fleet.write("web/server", "#!/bin/sh\nexec sleep 600\n");
+    fleet.write("web/component.toml", "run = ['./server']");
+    fleet.write("plan.toml", "[[rules]]\nmetric = 'cpu'\ncompare = true");
+    fleet.fails(
+        "release build --component web --release-version 1 --tree web --plan plan.toml --out 1.release @a",
+        6,
+        "devices are not compared",
+    );
+}
+
+#[test]
+fn a_machine_that_is_enrolled_by_hand_learns_from_its_bundle_that_it_is_a_device() {
+    let mut fleet = Fleet::of(&["a"]);
+    let node = fleet.json("identity --data k/data")["node"].as_str().unwrap().to_owned();
+    fleet.ok(&format!("fleet enrol {node} --device @a"));
+    fleet.write("k/agent.toml", "data = 'data'\nfleet = '../fleet/fleet.bundle'\nlisten = []\n");
+    fleet.start_with("k", "agent --config k/agent.toml");
+    assert!(fleet.status("k").node.check_in.is_some());
+}

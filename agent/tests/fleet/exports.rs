@@ -65,4 +65,41 @@ fn an_approved_file_for_others_reaches_nobody_and_its_sequence_is_not_used_again
     fleet.fails("release import 1.swell @a", 6, "is for other labels");
     assert_eq!(fleet.status("a").node.rollouts.len(), 0);
     assert!(fleet.ok(&format!("{build} --release-version 2 --out 2.release @a")).contains("sequence 2"));
+    fleet.ok("fleet backup saved @a");
+    fleet.ok("fleet restore saved --dir again");
+    assert_eq!(fleet.read("again/exported.json"), fleet.read("fleet/exported.json"));
+}
+
+#[test]
+fn a_file_that_came_too_early_is_tried_again_and_a_sequence_that_is_used_twice_is_shown() {
+    let mut fleet = with_devices(&["k"], OFTEN);
+    fleet.signal("k", Signal::TERM);
+    fleet.edit("k", "data = ", "import_from = ['media']\ndata = ");
+    fleet.write("plan.toml", "trial_s = 2\nbake_s = 0");
+    let build = |version: &str, more: &str| {
+        fleet.write(&format!("{version}/server"), &format!("#!/bin/sh\nexec sleep 600 # {version}\n"));
+        fleet.write(&format!("{version}/filler"), &(noise(1, 600_000) + version));
+        fleet.write(&format!("{version}/component.toml"), "run = ['./server']");
+        fleet.ok(&format!("release build --component web --release-version {version} --tree {version} --plan plan.toml --class kiosk --out {version}.release {more} @a"));
+        fleet.ok(&format!("release sign {version}.release --key fleet/keys/release.key"));
+    };
+    build("1", "");
+    fleet.ok("release export 1.release --approve --out 1.swell");
+    build("2", "--from 1.release");
+    // Nothing knows of 2 yet, so this gets its sequence.
+    build("other", "");
+    fleet.write("k/media/note.txt", "");
+    fleet.ok("release export 2.release --approve --delta --out k/media/2.swell");
+    fleet.signal("a", Signal::TERM);
+    fleet.start("k");
+    fleet.until_prints("status @k", "nor as a delta from nothing");
+    fleet.ok("release import 1.swell @k");
+    fleet.until_confirmed("web", "2");
+
+    fleet.signal("k", Signal::TERM);
+    fleet.start("a");
+    fleet.ok("release publish other.release @a");
+    fleet.start("k");
+    fleet.until_prints("status @k", "another release has its sequence");
+    fleet.until_prints("status @a", "two releases with one sequence");
 }

@@ -84,13 +84,12 @@ impl Fleet {
     }
 
     pub(crate) fn start(&mut self, name: &str) {
+        self.start_with(name, &format!("join --config {name}/agent.toml --run"));
+    }
+
+    pub(crate) fn start_with(&mut self, name: &str, line: &str) {
         let log = File::options().create(true).append(true).open(self.path(&format!("{name}/log"))).unwrap();
-        let agent = self
-            .command(&format!("join --config {name}/agent.toml --run"))
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn()
-            .unwrap();
+        let agent = self.command(line).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         self.agents.insert(name.to_owned(), agent);
         self.until_status(name, "an agent that answers", |_| true);
     }

@@ -6,6 +6,7 @@ mod devices;
 mod exports;
 mod fixture;
 mod joining;
+mod many_devices;
 mod moving_state;
 mod proxies;
 mod recovery;

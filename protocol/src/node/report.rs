@@ -360,10 +360,14 @@ impl Node {
 
     fn vote_status(&self, rollout: &Rollout, node: NodeId, rank: u32) -> VoteStatus {
         let vote = rollout.vote_of(&self.registers, node);
+        let only_asks = |vote: &Vote| {
+            let has_place = !rollout.is_juror || rollout.devices.view.has_place(rank);
+            vote.is_announcement() && rollout.roster.is_device(rank) && !has_place
+        };
         VoteStatus {
             rank,
             node,
-            state: vote.map(Vote::effective_state),
+            state: vote.map(|vote| if only_asks(vote) { VoteState::Staged } else { vote.effective_state() }),
             attempt: vote.map_or(0, |v| v.attempt),
             numbers: vote.map_or(HealthNumbers::default(), |v| v.numbers),
             note: vote.map(|v| v.note.clone()).unwrap_or_default(),

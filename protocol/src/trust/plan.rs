@@ -309,10 +309,11 @@ impl Plan {
             .clamp(MEASURE_EVERY_MIN, longest)
     }
 
-    /// False if it has a comparison, but its first step leaves fewer than two of `members` electors waiting.
-    pub fn can_compare(&self, members: u32) -> bool {
+    /// False if it has a comparison, but its first step leaves fewer than two of `members` waiting. Only jurors wait
+    /// for each other.
+    pub fn can_compare(&self, members: u32, are_electors: bool) -> bool {
         let mut first = self.targets(members).first().copied().unwrap_or(members);
-        if members as usize <= JURY_MAX && !self.whole_waves {
+        if are_electors && members as usize <= JURY_MAX && !self.whole_waves {
             first = first.min(members.saturating_sub(Quorum::of(members).quorum).max(1));
         }
         members.saturating_sub(first) >= 2 || !self.rules.iter().any(Rule::is_comparison)

@@ -277,3 +277,17 @@ fn a_busy_machine_switches_when_it_is_free_or_at_the_signed_limit() {
     fleet.await_version(2..3, "1");
     assert!((360..430).contains(&(fleet.now.since(began).0 / 1000)), "{:?}", fleet.now.since(began));
 }
+
+#[test]
+fn a_device_that_only_asks_for_a_place_is_not_shown_as_trying() {
+    let mut fleet = Fleet::with_devices(3, 12, |_, _| {});
+    let rollout = fleet.publish_to_devices(1, Plan { bake_s: 60, ..waves() }, for_kiosks);
+    fleet.advance(MINUTE);
+    fleet.switch_on(3..15);
+    fleet.advance(Span::seconds(40));
+    let votes = fleet.rollout(0, rollout).unwrap().votes;
+    let shown =
+        votes.iter().filter(|vote| matches!(vote.state, Some(VoteState::Trying | VoteState::Healthy)));
+    assert!(shown.count() <= fleet.devices_of(rollout).begun() as usize, "{votes:?}");
+    assert!(fleet.entered(rollout, Stage::Announcing).len() > fleet.devices_of(rollout).begun() as usize);
+}

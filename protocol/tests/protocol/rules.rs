@@ -13,6 +13,7 @@ use groundswell_protocol::node::event::{Event, Hold, Stage};
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{Input, InputVerdict, Refusal};
 use groundswell_protocol::time::Span;
+use groundswell_protocol::trust::builds::Build;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::version::AgentVersion;
@@ -199,6 +200,44 @@ fn a_comparison_stops_what_is_worse_and_passes_machines_that_merely_differ() {
                 if what.starts_with("queue is 40 % higher on 4 machines than on 8 machines without it (odds "))
             };
             assert!(fleet.first_event(said).is_some(), "{}", status.measured.unwrap().rules[0]);
+        }
+    }
+}
+
+#[test]
+fn machines_are_compared_only_with_those_that_run_the_same_build() {
+    for (is_worse, is_stopped) in [(false, false), (true, true)] {
+        let mut fleet = Fleet::bare(16);
+        let platform_of = |node: usize| ["amd64", "arm64"][node % 2];
+        (0..16).for_each(|node| fleet.machines[node].platform = Some(platform_of(node)));
+        fleet.network.exchanges_versions = true;
+        fleet.install_first();
+        fleet.start_all();
+        assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
+        let rollout = publish(&mut fleet, COMPARE, |manifest| {
+            let build =
+                |platform: &str| Build { platform: platform.to_owned(), ..manifest.all_builds().remove(0) };
+            *manifest = manifest.clone().with_builds(build("amd64"), vec![build("arm64")]);
+        });
+        // When the second wave is in, all machines of the first canary's kind get busier, with the release or without.
+        let order = fleet.rank_order(rollout);
+        let of_kind = |kind| order[..4].iter().filter(|node| platform_of(**node) == kind).count();
+        let busier = if of_kind("arm64") >= 2 { "arm64" } else { "amd64" };
+        let queue = |factor| {
+            move |node: usize, is_new: bool| {
+                let own = 1_000 + 10 * i64::try_from(node).unwrap();
+                Some(
+                    own * if platform_of(node) == busier { factor } else { 1 }
+                        * (1 + i64::from(is_new && is_worse)),
+                )
+            }
+        };
+        run(&mut fleet, 200, queue(1), |fleet| exposed(fleet) >= 4);
+        assert!(run(&mut fleet, 300, queue(5), |fleet| status(fleet, rollout).ending.is_some()));
+        let status = status(&fleet, rollout);
+        assert_eq!(status.stopped_why.is_some(), is_stopped, "{:?}", status.measured);
+        for vote in status.votes.iter().filter(|vote| vote.readings.is_some()) {
+            assert_eq!(usize::from(vote.readings.as_ref().unwrap().build), order[vote.rank as usize] % 2);
         }
     }
 }

@@ -73,10 +73,10 @@ fn add_plan(scenario: &mut Scenario, mut draw: Generator) {
         let (for_s, optional) = (between(&mut draw, 0, plan.trial_s), draw.chance(300));
         plan.rules.push(Rule { metric, test: Test::Above(limit), for_s, then, optional });
     }
-    if draw.chance(600) && plan.can_compare(scenario.nodes) {
+    if draw.chance(600) && plan.can_compare(scenario.nodes, true) {
         let then = if draw.chance(800) { Action::Stop } else { Action::Hold };
         plan.rules.push(Rule { then, ..comparison(Metric::Latency(950)) });
-        if !plan.can_compare(scenario.nodes) {
+        if !plan.can_compare(scenario.nodes, true) {
             plan.rules.pop();
         }
     }

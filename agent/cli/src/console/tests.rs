@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use groundswell_api::messages::{AgentStatus, Counters, EventLine, ServiceView, StreamLine, SwarmView};
+use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::event::Event;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -129,6 +130,22 @@ fn assert_snapshot(name: &str, picture: &str) {
 #[test]
 fn renders_an_idle_fleet() {
     TestConsole::new(12).assert_looks_like("idle");
+}
+
+#[test]
+fn devices_that_are_off_are_neither_alive_nor_reached() {
+    let mut console = TestConsole::new(4);
+    console.publish("1.0", 1, false);
+    for member in &mut console.fleet.status.members[2..] {
+        member.enrolment.set_device(true);
+    }
+    let rollout = &mut console.fleet.status.rollouts[0];
+    rollout.open = 4;
+    rollout.gates.devices =
+        vec![DeviceTally { first_rank: 2, devices: 2, is_open: true, ..DeviceTally::default() }];
+    console.deliver(Vec::new());
+    let screen = render(&console.model, 120, 36);
+    assert!(screen.contains("2 of 4 alive  2 off") && screen.contains(" 2/4"), "{screen}");
 }
 
 #[test]

@@ -194,7 +194,11 @@ fn judge<'a>(parts: &[&'a RolloutStatus], status: &Status) -> Option<(Outcome, &
         Some(Ending::Superseded) => Some(Outcome::Superseded),
         _ if is_failing(part) => Some(Outcome::Failed),
         Some(Ending::Done) => None,
-        None if devices::is_held(part) || devices::waits_for_absent(status, part) => Some(Outcome::Waiting),
+        None if groundswell_api::promotion::are_devices_held(part)
+            || devices::waits_for_absent(status, part) =>
+        {
+            Some(Outcome::Waiting)
+        }
         None => matches!(part.hold, Hold::Approval | Hold::Window | Hold::Pinned | Hold::Paused)
             .then_some(Outcome::Waiting),
     };

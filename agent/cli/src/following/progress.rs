@@ -5,6 +5,7 @@ use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
 use groundswell_explain::describe::describe_hold;
+use groundswell_explain::devices::machines_reached;
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -90,7 +91,7 @@ impl Progress {
         let left = self.time_left(last);
         for part in parts {
             let of = if parts.len() > 1 { format!("{}: ", part.component) } else { String::new() };
-            let (open, is_small) = (part.open.min(part.members), part.members <= MACHINES_NAMED_MAX);
+            let (open, is_small) = (machines_reached(part), part.members <= MACHINES_NAMED_MAX);
             if self.open.insert(part.rollout, open).unwrap_or(0) < open && !is_small {
                 self.say(&format!("{of}open on {open} of {} machines{left}", part.members));
             }

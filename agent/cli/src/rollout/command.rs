@@ -213,7 +213,7 @@ fn send_command(
     let daemon = context.daemon()?;
     let status = daemon.status()?.node;
     let claimed = args.which.find_for_command(&status, || past::records(context))?;
-    if !(is_promotion && groundswell_explain::devices::is_held(claimed)) {
+    if !(is_promotion && promotion::are_devices_held(claimed)) {
         check_live(claimed)?;
     }
     let (keys, own) = operator::keys_and_bundle(&args.own, status.fleet, context)?;

@@ -10,6 +10,7 @@ use groundswell_explain::describe::gates::pins_of;
 use groundswell_explain::describe::{
     describe_ending, describe_rollout_state, describe_waiting, needs_operator,
 };
+use groundswell_explain::devices::machines_reached;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
@@ -82,7 +83,7 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
         rollout: rollout.rollout,
         release: format!("{} {}{}", rollout.component, rollout.version, marks_suffix(rollout)),
         state: describe_rollout_state(rollout),
-        open: format!("{}/{}", rollout.open.min(rollout.members), rollout.members) + &ring_suffix(rollout),
+        open: format!("{}/{}", machines_reached(rollout), rollout.members) + &ring_suffix(rollout),
         why: why(status, rollout, &wording),
         began: began(&rollout.rollout),
         sequence: rollout.order.sequence,

@@ -66,7 +66,9 @@ pub(super) fn render(
     let (names, behind) = (release_names(status, history), by_machine(status));
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
-        let heard = match member.silent_ms {
+        let answered =
+            status.check_in.as_ref().filter(|own| own.hubs.first() == Some(&member.enrolment.node));
+        let heard = match answered.and_then(|own| own.answered_ms_ago).or(member.silent_ms) {
             _ if me => "here".to_owned(),
             Some(ms) => format!("{} ago", span(ms)),
             None => "never".to_owned(),
@@ -74,10 +76,7 @@ pub(super) fn render(
         let link = match swarm.routes.iter().find(|route| route.node == member.enrolment.node) {
             Some(route) => format!("up, {route}"),
             None if member.linked => "up".to_owned(),
-            None if member.enrolment.is_device() && !me => {
-                if devices::is_on(member) { "checks in" } else { "off" }.to_owned()
-            }
-            None => "-".to_owned(),
+            None => devices::describe_link(member).filter(|_| !me).unwrap_or("-").to_owned(),
         };
         let mut runs: Vec<(bool, String)> = member
             .installed
@@ -109,15 +108,8 @@ pub(super) fn render(
             runs,
         ]
     };
-    // A device knows nothing of the others. Elsewhere devices come last, the longest unseen first.
-    let mut members: Vec<&MemberStatus> = status
-        .members
-        .iter()
-        .filter(|one| status.check_in.is_none() || one.linked || one.enrolment.node == status.node)
-        .collect();
-    members.sort_by_key(|one| {
-        one.enrolment.is_device().then(|| std::cmp::Reverse(one.silent_ms.unwrap_or(u64::MAX)))
-    });
+    let mut members: Vec<&MemberStatus> = devices::known_members(status).collect();
+    members.sort_by_key(|one| devices::unseen_order(one));
     let rows: Vec<[String; 7]> = members.iter().take(most).map(|member| row(member)).collect();
     let mut text = table(screen, ["MEMBER", "ZONE", "RING", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
     let more = members.len().saturating_sub(most);

@@ -18,6 +18,7 @@ use groundswell_api::messages::{AgentStatus, WrittenView};
 use groundswell_api::network::NoticeKind;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::describe_waiting;
+use groundswell_explain::devices::machines_reached;
 use groundswell_explain::gates::wrong_clocks;
 use groundswell_explain::{Wording, describe_error, missing_lines};
 use groundswell_protocol::facts::health::Health;
@@ -366,7 +367,7 @@ fn health(component: &ComponentStatus, views: &[ComponentView]) -> String {
 
 /// A one-line summary with a progress bar.
 pub(crate) fn rollout_line(rollout: &RolloutStatus, screen: Screen) -> String {
-    let open = rollout.open.min(rollout.members);
+    let open = machines_reached(rollout);
     let name = format!("{} {}", rollout.component, rollout.version);
     let state = match rollout.ending {
         Some(Ending::Done) => screen.good("done"),

@@ -10,6 +10,7 @@ use groundswell_explain::describe::{describe_waiting, needs_operator};
 use groundswell_explain::gates::Gates;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::rollout::derived::Stop;
 use groundswell_release::audiences;
 
 use super::rollout_line;
@@ -46,6 +47,16 @@ pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Sc
             "behind  {}",
             screen.faint(&format!("and {} more: --all shows them", waits.len() - most))
         );
+    }
+    let is_in_conflict = |one: &RolloutStatus| one.stopped_why.as_deref() == Some(Stop::Conflict.message());
+    let is_followed =
+        |one: &RolloutStatus| status.rollouts.iter().any(|later| audiences::follows(later, one));
+    for rollout in status.rollouts.iter().filter(|one| is_in_conflict(one) && !is_followed(one)) {
+        let line = format!(
+            "{} {} is stopped, since another release has its sequence: release again",
+            rollout.component, rollout.version
+        );
+        let _ = writeln!(text, "alarm   {}", screen.bad(&line));
     }
     for (component, slot) in audiences::kept_from_other_labels(status) {
         let line = format!(

@@ -177,11 +177,14 @@ impl Agent {
 
     /// A change of role needs a new agent. Its services go on running.
     pub(super) fn follow_role(&mut self) {
-        let is_supervised = self.launched.is_some() || std::env::var_os("NOTIFY_SOCKET").is_some();
-        if is_supervised && self.hand_over_at.is_none() && self.role_notice().is_some() {
+        if self.is_supervised() && self.hand_over_at.is_none() && self.role_notice().is_some() {
             tracing::info!("The agent starts again, since this machine's role has changed.");
             self.begin_handover();
         }
+    }
+
+    fn is_supervised(&self) -> bool {
+        self.launched.is_some() || std::env::var_os("NOTIFY_SOCKET").is_some()
     }
 
     pub(super) fn role_notice(&self) -> Option<Notice> {
@@ -190,7 +193,10 @@ impl Agent {
             kind: NoticeKind::Device,
             node: None,
             what: format!("this machine is {} a device", if should { "now" } else { "no longer" }),
-            todo: "end its agent with SIGHUP, and start it again".to_owned(),
+            todo: match self.is_supervised() {
+                true => "wait a moment: its agent restarts by itself".to_owned(),
+                false => "end its agent with SIGHUP, and start it again".to_owned(),
+            },
         })
     }
 

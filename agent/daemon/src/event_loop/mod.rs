@@ -153,6 +153,8 @@ struct Agent {
     hand_over_at: Option<Instant>,
     is_drill: bool,
     journal: Writer,
+    /// It is retried every few seconds, and the log may be on the same full disk.
+    is_journal_failing: bool,
     fetcher: Fetcher,
     choices: Choices,
     slots: Arc<Slots>,
@@ -307,11 +309,18 @@ impl Agent {
     fn handle_journal_outcome(&mut self, outcome: Option<WriteOutcome>) {
         match outcome {
             Some(WriteOutcome::Persisted(id)) => {
+                if std::mem::take(&mut self.is_journal_failing) {
+                    tracing::info!("The journal can be written again.");
+                }
                 self.answer_submissions(|write| write <= id, &InputVerdict::Accepted);
                 self.feed(Input::Persisted(id));
             }
             Some(WriteOutcome::Failed { first, error }) => {
-                tracing::error!("The journal cannot be written: {error}.");
+                if !std::mem::replace(&mut self.is_journal_failing, true) {
+                    tracing::error!(
+                        "The journal cannot be written: {error}. This machine signs nothing until it can."
+                    );
+                }
                 self.answer_submissions(|write| write >= first, &InputVerdict::Refused(Refusal::NotKept));
                 self.feed(Input::PersistFailed(first));
             }

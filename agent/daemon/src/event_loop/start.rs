@@ -278,6 +278,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         proxy_notice,
         launched,
         has_synced: false,
+        is_journal_failing: false,
         hand_over_at: None,
         is_drill: options.drill,
         journal,
@@ -377,7 +378,9 @@ fn first_documents(
                 ..problem
             },
         })?;
-    Ok((bundle.fleet(), bundle.facts().into_iter().chain(later).collect()))
+    // It says which members are devices.
+    let inventory = bundle.inventory().map(|(_, fact)| fact.signed.clone());
+    Ok((bundle.fleet(), bundle.facts().into_iter().chain(inventory).chain(later).collect()))
 }
 
 fn identity(config: &Config, has_token: bool) -> Result<KeyPair, Problem> {

@@ -1,5 +1,6 @@
 //! The agent's status and its counters, for the control API.
 
+use groundswell_api::maintenance::Resource;
 use groundswell_api::messages::{
     AgentStatus, BackgroundLimitView, Counters, MembershipView, SiteView, SwarmView,
 };
@@ -49,19 +50,24 @@ impl Agent {
     }
 
     pub(super) fn status(&self) -> AgentStatus {
+        let (node, mut maintenance) = (self.node.status(self.clock.now()), self.maintenance.view());
+        // That warning goes by this machine's clock.
+        if node.clock.wrong.iter().any(|(machine, _)| *machine == node.node) {
+            maintenance.warnings.retain(|warning| warning.of != Resource::Policy);
+        }
         AgentStatus {
             version: self.about.version.clone(),
             pid: self.about.pid,
             started_unix_ms: self.about.started_unix_ms,
             now_unix_ms: groundswell_units::clock::unix_ms(),
-            node: self.node.status(self.clock.now()),
+            node,
             services: self.components.views(),
             written: self.fetcher.watch.views(),
             components: self.components.list(),
             transfers: self.fetcher.views(),
             swarm: self.swarm(),
             membership: MembershipView { busy: self.who_is_busy(), ..self.membership.view() },
-            maintenance: self.maintenance.view(),
+            maintenance,
             history: self.reporting.audit.view(),
             receivers: self.reporting.notifier.views(),
             counters: self.counters(),

@@ -38,6 +38,7 @@ use crate::definition::{Definition, DefinitionSource, check_ring_programs};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
 use crate::files::ProgressTree;
+use crate::plan_file::Fleet;
 use crate::plan_file::rules;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
@@ -180,7 +181,9 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     limits::check_plan(policy, request.kind, &request.plan, count, "cannot build the release")?;
     let definition = request.definition.map(|source| &source.definition);
     limits::check_contents(policy, definition, &request.plan, "cannot build the release")?;
-    rules::check_controls(&request.plan, count, "cannot build the release")?;
+    let chosen =
+        Fleet::with_replicas(members, (&request.select, request.placement.as_ref()), &left_out, None);
+    rules::check_controls(&request.plan, &chosen, "cannot build the release")?;
     for tree in request.other_trees.iter().map(|one| one.path.as_path()).chain([request.tree]) {
         check_ring_programs(&request.plan, tree)?;
         reject_release_as_tree(tree)?;

@@ -41,7 +41,8 @@ pub struct Fleet {
     pub(super) electors: u32,
     pub(super) old_electors: u32,
     /// Among the chosen machines.
-    chosen_electors: u32,
+    pub(super) chosen_electors: u32,
+    pub(super) chosen_devices: u32,
     pub(super) limits: ReleaseLimits,
 }
 
@@ -59,13 +60,14 @@ impl Fleet {
         limits: Option<&ReleaseLimits>,
     ) -> Self {
         let mut counts: BTreeMap<(u16, u16, bool), u32> = BTreeMap::new();
-        let (mut electors, mut old_electors, mut chosen_electors) = (0, 0, 0);
+        let (mut electors, mut old_electors, mut chosen_electors, mut chosen_devices) = (0, 0, 0, 0);
         for (index, member) in census.members.iter().enumerate() {
             let is_old = left_out.contains(index);
             let has_replica = placement.is_none_or(|placement| placement.members.contains(index));
             *if is_old { &mut old_electors } else { &mut electors } += u32::from(member.elector);
             let is_chosen = !is_old && has_replica && select.includes(census, member);
             chosen_electors += u32::from(is_chosen && member.elector);
+            chosen_devices += u32::from(is_chosen && census.is_device(member));
             *counts.entry((member.ring, member.zone, is_chosen)).or_default() += 1;
         }
         let (mut chosen, mut zones) = (BTreeMap::new(), BTreeMap::new());
@@ -77,7 +79,7 @@ impl Fleet {
             }
         }
         let (rings, limits) = (Some(census.rings.clone()), limits.cloned().unwrap_or_default());
-        Self { chosen, zones, rings, electors, old_electors, chosen_electors, limits }
+        Self { chosen, zones, rings, electors, old_electors, chosen_electors, chosen_devices, limits }
     }
 
     /// So many electors, whose rings and zones are unknown.
@@ -89,6 +91,7 @@ impl Fleet {
             electors: machines,
             old_electors: 0,
             chosen_electors: machines,
+            chosen_devices: 0,
             limits: ReleaseLimits::default(),
         }
     }

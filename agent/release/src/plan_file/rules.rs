@@ -9,6 +9,7 @@ use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::probe::ProbeAction;
 use toml::{Table, Value};
 
+use super::fleet::Fleet;
 use super::{Mistake, Place, check_not_misplaced, tables, unknown_field};
 use crate::definition::Definition;
 use crate::diagnostics::describe_type_mismatch;
@@ -203,11 +204,16 @@ fn reversed(rule: &Rule) -> Option<String> {
 }
 
 /// Refuses a comparison that could never have machines to compare with.
-pub fn check_controls(plan: &Plan, members: u32, what: &str) -> Result<(), Problem> {
+pub fn check_controls(plan: &Plan, fleet: &Fleet, what: &str) -> Result<(), Problem> {
+    let members = fleet.machines() - fleet.chosen_devices;
     let comparison = plan.rules.iter().find(|rule| rule.is_comparison());
-    let Some(rule) = comparison.filter(|_| !plan.can_compare(members)) else { return Ok(()) };
+    let Some(rule) = comparison.filter(|_| !plan.can_compare(members, fleet.chosen_electors == members))
+    else {
+        return Ok(());
+    };
+    let devices = if fleet.chosen_devices > 0 { "; devices are not compared" } else { "" };
     let why = format!(
-        "comparing {} needs 2 machines without the release, and the first wave leaves fewer ({members} in all)",
+        "comparing {} needs 2 machines without the release, and the first wave leaves fewer ({members} in all{devices})",
         rule.metric
     );
     let limit = "give the rule a limit (`above` or `below`) instead of `compare`";
@@ -356,7 +362,7 @@ mod tests {
     fn a_comparison_without_controls_is_refused() {
         let check = |ladder: &str, members| {
             let plan = parse(&format!("ladder = [{ladder}]\nrules = [{{ metric = 'cpu', compare = true }}]"));
-            check_controls(&plan.unwrap(), members, "no").map_err(|problem| problem.todo)
+            check_controls(&plan.unwrap(), &Fleet::of_size(members), "no").map_err(|problem| problem.todo)
         };
         assert_eq!(check("{ nodes = 1 }", 3), Ok(()));
         assert!(check("{ nodes = 1 }", 2).unwrap_err().contains("fewer than 3 machines"));

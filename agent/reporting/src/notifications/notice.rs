@@ -24,8 +24,8 @@ use serde::{Deserialize, Serialize};
 const DAY: u64 = 86_400;
 const BY_RELEASE: &str = "rollback";
 const MACHINES_SHOWN: usize = 12;
-/// Machines that die together sent their last beacons up to a minute apart.
-const LOST_TOGETHER: Duration = Duration::from_secs(75);
+/// Machines that die together sent their last beacons up to two minutes apart.
+const LOST_TOGETHER: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
@@ -171,6 +171,9 @@ fn waiting_rollout(status: &Status, one: &RolloutStatus) -> Option<Notice> {
     };
     match one.hold {
         _ if !needs_operator(one) => None,
+        // Nobody waits for a release that a later one has followed.
+        _ if one.ending.is_some() => (!status.rollouts.iter().any(|later| audiences::follows(later, one)))
+            .then(|| about(EventKind::Held, "is held: no more devices begin")),
         Hold::Approval => {
             let ring = &next_unapproved(one)?.plan.name;
             Some(Notice {

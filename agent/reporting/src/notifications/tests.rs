@@ -6,6 +6,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_config::Config;
 use groundswell_config::receivers::{EventKind, Receiver, Severity};
 use groundswell_http::post::SendError;
+use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Status;
@@ -199,4 +200,25 @@ fn text_of_users_stays_text() {
         (&raised["dedup_key"], resolved["event_action"].as_str()),
         (&resolved["dedup_key"], Some("resolve"))
     );
+}
+
+#[test]
+fn a_done_rollout_whose_devices_do_not_come_back_is_told_until_a_later_one_follows() {
+    let mut web = sample::rollout("web", 1);
+    let tally = DeviceTally {
+        devices: 9,
+        is_open: true,
+        wave: 1,
+        missing: 2,
+        hold_at: 2,
+        stop_at: 2,
+        ..DeviceTally::default()
+    };
+    (web.ending, web.hold, web.gates.devices) = (Some(Ending::Done), Hold::Ended, vec![tally]);
+    let told = found(&sample::status(vec![web.clone()]));
+    assert!(
+        told[0].title.ends_with("is held: no more devices begin") && told[0].text.contains("cut them off"),
+        "{told:?}"
+    );
+    assert_eq!(found(&sample::status(vec![web, sample::rollout("web", 2)])), []);
 }

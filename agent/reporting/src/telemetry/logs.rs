@@ -33,7 +33,6 @@ fn level_of(event: &Event) -> Level {
     match event {
         Event::Conflict { .. }
         | Event::Cloned
-        | Event::PersistFailed
         | Event::FreezeSuspected { .. }
         | Event::Trouble { .. }
         | Event::Stopped { .. }
@@ -56,6 +55,8 @@ fn level_of(event: &Event) -> Level {
         | Event::NeedsAgent { .. }
         | Event::Stage { to: Stage::Stuck, .. } => Level::WARN,
         Event::Vote { state: VoteState::Failed(_), .. } | Event::Service { .. } => Level::INFO,
+        // The agent logs the first of a series, with its cause.
+        Event::PersistFailed => Level::DEBUG,
         // Each node of a large fleet votes several times on each release.
         Event::Vote { .. } => Level::DEBUG,
         // A peer can cause as many of these as it likes; the metrics count them.

@@ -3,6 +3,7 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::silence::{SILENT_AFTER_MS, silent_for_ms};
 use groundswell_explain::behind::{by_machine, describe};
+use groundswell_explain::devices::{describe_link, known_members, unseen_order, why_behind};
 use groundswell_explain::member_health::MemberHealth;
 use groundswell_explain::past::release_names;
 use groundswell_protocol::node::status::MemberStatus;
@@ -34,10 +35,11 @@ pub(super) fn sections(view: &View<'_>, address: &Address) -> Sections {
                 || texts.any(|text| text.to_lowercase().contains(&search))
                 || one.node.to_string().starts_with(&search))
     };
-    let mut members: Vec<&MemberStatus> = status.members.iter().filter(is_wanted).collect();
+    let mut members: Vec<&MemberStatus> = known_members(status).filter(is_wanted).collect();
     let behind = by_machine(status);
     members.sort_by_key(|member| {
-        (is_silent(agent, member) != Some(true), !behind.contains_key(&member.enrolment.node))
+        let is_behind = behind.contains_key(&member.enrolment.node) || why_behind(member, None).is_some();
+        (is_silent(agent, member) != Some(true), !is_behind, unseen_order(member))
     });
     let names = release_names(status, &view.snapshot.records);
     let row = |member: &&MemberStatus| {
@@ -61,13 +63,18 @@ pub(super) fn sections(view: &View<'_>, address: &Address) -> Sections {
             cell(&member.enrolment.zone),
             cell(&member.enrolment.ring),
             html! { (heard) @if is_silent(agent, member) == Some(true) { " " (badge(Tone::Bad, "silent")) } },
-            cell(if member.linked { "up" } else { "-" }),
+            cell(match describe_link(member).filter(|_| member.enrolment.node != status.node) {
+                Some(link) => link,
+                None if member.linked => "up",
+                None => "-",
+            }),
             cell(member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string())),
             html! {
                 (truncated_list(&runs.into_iter().map(|(_, name)| name).collect::<Vec<_>>(), RUNS_SHOWN))
                 @for one in behind.get(&member.enrolment.node).into_iter().flatten().take(RUNS_SHOWN) {
                     div { (badge(Tone::Warn, "behind")) " " (sentence(&format!("It {}", describe(one)))) }
                 }
+                @if let Some(why) = why_behind(member, None) { div { (badge(Tone::Warn, "behind")) " " (why) } }
             },
         ]
     };

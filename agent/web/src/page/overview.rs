@@ -6,6 +6,7 @@ use groundswell_explain::describe::gates::marks;
 use groundswell_explain::describe::{
     describe_health, describe_rollout_state, describe_waiting, needs_operator,
 };
+use groundswell_explain::devices::machines_reached;
 use groundswell_explain::member_health::MemberHealth;
 use groundswell_explain::past::release_names;
 use groundswell_explain::rules::unwatched_here;
@@ -139,7 +140,7 @@ fn rollouts(view: &View<'_>) -> Markup {
         [
             name(one),
             state_badges(one),
-            cell(format!("{} of {}", one.open.min(one.members), one.members)),
+            cell(format!("{} of {}", machines_reached(one), one.members)),
             cell(why),
         ]
     };

@@ -15,8 +15,10 @@ use crate::bounds::{
 use crate::device::message::{Answer, CheckIn, Held, Line, Message, Orders, Report, prefix};
 use crate::device::patch::{Patch, Sketch, Table};
 use crate::facts::health::Health;
+use crate::facts::{BeaconBehind, BehindReason};
 use crate::facts::{BeaconInstalled, Fact, Key, RolloutId, SignedFact, Statement, VoteState};
 use crate::identity::NodeId;
+use crate::rollout::derived::Stop;
 use crate::time::{Span, Time};
 use crate::wire::frame::Frame;
 
@@ -213,8 +215,21 @@ impl Node {
                 && (rollout.install.is_blocked()
                     || rollout.install.stage == Stage::Staged && self.busy_time_left(rollout, now).is_some())
         });
-        let behind = self.lacking().chain(cannot_begin).take(BEACON_BEHIND_MAX);
-        let behind = behind.map(|rollout| self.why_lacking(rollout, now));
+        // A hub may never have seen a release that came from a file.
+        let is_newest = |one: &Rollout| {
+            self.rollouts
+                .of_component(&one.manifest.component)
+                .all(|other| other.manifest.order <= one.manifest.order)
+        };
+        let conflicts =
+            self.rollouts.iter().filter(|one| one.derived.stop == Some(Stop::Conflict) && is_newest(one));
+        let conflicts = conflicts.map(|one| BeaconBehind {
+            rollout: one.id,
+            reason: BehindReason::Blocked,
+            note: "it has two releases with one sequence: release again".to_owned(),
+        });
+        let behind = self.lacking().chain(cannot_begin).map(|rollout| self.why_lacking(rollout, now));
+        let behind = behind.chain(conflicts).take(BEACON_BEHIND_MAX);
         Report {
             agent: self.versions.own(),
             line,

@@ -4,6 +4,7 @@ use groundswell_explain::describe::gates::{describe_wait, marks};
 use groundswell_explain::describe::{
     CONCERN_SERIOUS, describe_rollout_state, describe_stage, describe_waiting, is_planned_wait, rule_concern,
 };
+use groundswell_explain::devices::machines_reached;
 use groundswell_explain::rules::unwatched_in;
 use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::node::record::Ending;
@@ -61,7 +62,7 @@ fn list_line(rollout: &RolloutStatus, chosen: bool, columns: usize, palette: Pal
     let wave_columns = if columns < WIDE_COLUMNS { 0 } else { 14 };
     let name_columns = columns.saturating_sub(21 + wave_columns).max(8);
     let name_style = if chosen { palette.chosen() } else { Style::new() };
-    let open = rollout.open.min(rollout.members);
+    let open = machines_reached(rollout);
     let waves = rollout.targets.len();
     let wave = match rollout.ending {
         None if open > 0 => format!("wave {} of {waves}", waves::current_wave(rollout)),

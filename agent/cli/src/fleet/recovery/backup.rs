@@ -129,6 +129,7 @@ impl Run<'_> {
     /// Builds on the backup of before, so that an agent that has lost its data cannot empty it.
     fn begin(&self, mut bundle: FleetBundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
         let (mut machines, mut releases) = (Admitted::read(directory)?, Vec::new());
+        let mut exported = directory.all_exported()?;
         let mut history = self.daemon.request(async |client| client.rollouts().await)?;
         if let Some(before) = self.folder.contents()? {
             if let Ok(saved) = self.folder.bundle(&before) {
@@ -137,6 +138,9 @@ impl Run<'_> {
                 })?;
             }
             machines.merge(&before.machines);
+            for (component, order) in before.exported {
+                exported.entry(component).and_modify(|known| *known = order.max(*known)).or_insert(order);
+            }
             let known: BTreeSet<_> = history.iter().map(|record| record.rollout).collect();
             history.extend(before.history.into_iter().filter(|record| !known.contains(&record.rollout)));
             history.truncate(ROLLOUTS_MAX);
@@ -149,6 +153,7 @@ impl Run<'_> {
             releases,
             history,
             machines,
+            exported,
             gaps: Vec::new(),
             uncopied: Vec::new(),
         })

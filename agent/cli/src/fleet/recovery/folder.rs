@@ -49,6 +49,9 @@ pub(super) struct Contents {
     /// The newest first.
     pub(super) history: Vec<RolloutRecord>,
     pub(super) machines: Admitted,
+    /// The sequences of releases that only files have carried.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) exported: BTreeMap<String, ReleaseOrder>,
     /// What could not be saved.
     pub(super) gaps: Vec<String>,
     /// Components that had state, and no copy of it.

@@ -69,6 +69,7 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     match &backup {
         Some((folder, contents)) => {
             restore_directory(directory, &folder.bundle(contents)?, &contents.machines)?;
+            directory.merge_exported(&contents.exported)?;
         }
         None => restore_directory(
             directory,

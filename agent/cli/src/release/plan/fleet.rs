@@ -41,7 +41,7 @@ impl KnownFleet {
         let (what, machines) =
             (format!("cannot use the plan {}", file.path.display()), self.fleet.machines());
         let warnings = file.check(&self.fleet, now, expires)?;
-        rules::check_controls(&file.plan, machines, &what)?;
+        rules::check_controls(&file.plan, &self.fleet, &what)?;
         if let Some(policy) = self.bundle.as_ref().map(FleetBundle::newest_policy) {
             // A plan has no kind, so any that is allowed will do.
             let kind = policy.limits.as_ref().and_then(|limits| limits.kinds.first().copied());
