@@ -120,6 +120,26 @@ fn a_release_beyond_the_budget_waits_until_that_is_raised() {
 }
 
 #[test]
+fn a_fetch_that_the_budget_ends_keeps_what_has_arrived() {
+    let fleet =
+        with_devices(&["k"], &format!("{OFTEN}monthly_budget = '1 GB'\n{METERED}download = '500 kB/s'\n"));
+    publish(&fleet, "1", &noise(1, 6_000_000));
+    let whole = fleet
+        .until_status("k", "a third of it", |status| status.counters.downloaded_bytes > 1_500_000)
+        .transfers[0]
+        .bytes;
+    fleet.edit("k", "'1 GB'", "'1 MB'");
+    fleet.ok("reload @k");
+    fleet.until_prints("status @k", "of the month's budget are left");
+    fleet.ok("component clean web @k");
+    fleet.edit("k", "'1 MB'", "'1 GB'");
+    fleet.ok("reload @k");
+    fleet.until_confirmed("web", "1");
+    let downloaded = fleet.status("k").counters.downloaded_bytes;
+    assert!(downloaded < whole + 1_000_000, "{downloaded} of {whole}");
+}
+
+#[test]
 fn a_retired_device_says_why_nobody_answers() {
     let mut fleet = Fleet::of(&["a"]);
     fleet.new_token("--device");

@@ -123,6 +123,7 @@ fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
             describe_waiting(rollout).trim_start_matches("held: ").to_owned()
                 + &outlook(status, rollout, wording)
         }
+        Some(_) if needs_operator(rollout) => "no more devices begin".to_owned(),
         Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
     };
     let number = pins_of(status, rollout).len() as u64;
