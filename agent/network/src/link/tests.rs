@@ -380,7 +380,9 @@ async fn peer_that_dies_without_closing_is_detected() {
         introduce(&one, &two);
         wait_for_links(&one, 1).await;
         apart.shutdown_background();
-        one.event("Down", |event| (event == LinkEvent::Down { node: node(2) }).then_some(())).await;
+        let down = async { while one.events.recv().await.unwrap() != (LinkEvent::Down { node: node(2) }) {} };
+        // An idle QUIC link takes up to 48 s.
+        timeout(Duration::from_secs(70), down).await.expect("the link goes down");
         drop(two);
     }
 }
