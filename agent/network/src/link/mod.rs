@@ -8,12 +8,12 @@
 //! - Dialling: `dialer` for proxies and WebSockets, `securing` for the handshake, `meter` for a device's bytes.
 //! - Admission: `gate` refuses unknown keys before reading from them; `handshake_limit` bounds handshakes.
 //!   `strangers` hears their join requests and `check_ins`, each one `exchange`.
-//! - Discovery: `address_book`, `peer_cache` (on disk), `dial_limits`, `announcing` (our own addresses), `peers` and
-//!   `query_schedule` (peer exchange).
+//! - Discovery: `address_book`, `peer_cache` (on disk), `dial_limits`, `announcing` (our own addresses), `peers`,
+//!   `query_schedule` and `lookups` (peer exchange).
 //! - Data: `streams` opens substreams for `frames`, `pieces` and `peers`; `receive_budget` bounds memory.
 //! - Queues: `outgoing` to a peer, `unpublished` to a topic, `backlog` to the driver.
 //! - Reporting: `notices` and `route` for the operator, `traffic` for metrics.
-//! - `swarm` is the event loop that ties these together, using `connections`, `starvation` and `random`.
+//! - `swarm` is the event loop that ties these together, using `connections`, `usage`, `starvation` and `random`.
 //!
 //! # Guarantees
 //! - The interface uses node ids and byte frames. The only libp2p type in it is the address in the settings.
@@ -39,6 +39,7 @@ mod gate;
 mod handshake_limit;
 mod identity;
 mod listeners;
+mod lookups;
 mod meter;
 mod notices;
 mod outgoing;
@@ -63,6 +64,7 @@ mod topics;
 mod traffic;
 mod transport;
 mod unpublished;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -194,6 +196,7 @@ struct SharedLink {
     notices: watch::Receiver<Arc<Vec<Notice>>>,
     streams: libp2p_stream::Control,
     /// One permit per byte of outgoing frames.
+    usage: usage::Usage,
     send_budget: Arc<Semaphore>,
     counters: Arc<TrafficCounters>,
     registry: Registry,
@@ -299,7 +302,7 @@ impl Link {
         }
     }
 
-    /// Opens a stream for pieces to one node, dialling it when it is not linked and an address is known.
+    /// Opens a stream for pieces to one node, dialling it when it is not linked. Links are asked for an unknown address.
     ///
     /// # Errors
     /// `NotConnected` if there is no link within 5 s, `ConnectionRefused` if the peer is at its stream limit,
@@ -316,12 +319,16 @@ impl Link {
     /// The streams that peers open for calls. `None` if they were taken already.
     pub fn accept_calls(&self) -> Option<IncomingPieces> {
         let (taken, incoming) = mpsc::channel(settings::INCOMING_PIECES_MAX);
-        tokio::spawn(pieces::accept(self.shared.streams.clone().accept(CALLS).ok()?, taken));
+        tokio::spawn(pieces::accept(
+            self.shared.streams.clone().accept(CALLS).ok()?,
+            self.shared.usage.clone(),
+            taken,
+        ));
         Some(incoming)
     }
 
     async fn open(&self, to: NodeId, protocol: StreamProtocol) -> io::Result<PieceStream> {
-        let mut linked = self.shared.linked.clone();
+        let (mut linked, in_use) = (self.shared.linked.clone(), self.shared.usage.begin(to));
         if !linked.borrow_and_update().contains_key(&to) {
             self.command(LinkCommand::Connect(to));
             let up =
@@ -333,7 +340,7 @@ impl Link {
             }
         }
         let mut streams = self.shared.streams.clone();
-        streams::open(&mut streams, to, protocol).await.map(PieceStream::new)
+        streams::open(&mut streams, to, protocol).await.map(|stream| PieceStream::new(stream, in_use))
     }
 
     /// The linked nodes, in key order.

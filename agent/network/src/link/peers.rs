@@ -4,7 +4,10 @@
 //! [`ANSWER_BYTES_MAX`]) and the list in the core's codec; then the stream ends. The address book treats the answer as
 //! unverified hints.
 //!
-//! `query_schedule` decides whom to ask and when; `swarm/peer_exchange` decides what to share and accept.
+//! `/groundswell/lookup/1` asks for certain nodes: after the greeting the asker sends their number as one byte, and their
+//! keys. The answer is the same.
+//!
+//! `query_schedule` and `lookups` decide whom to ask and when; `swarm/peer_exchange` decides what to share and accept.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, StreamExt as _};
 use groundswell_config::addresses::node_of;
-use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::wire::codec;
 use libp2p::{Stream, StreamProtocol};
 use libp2p_stream::{Control, IncomingStreams};
@@ -25,12 +28,13 @@ use super::settings::ADDRESSES_MAX;
 use super::streams;
 
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/peers/1");
+pub(super) const LOOKUP: StreamProtocol = StreamProtocol::new("/groundswell/lookup/1");
 pub(super) const ANSWER_NODES_MAX: usize = 32;
 /// Longest answer, bytes: 32 nodes with four addresses of 80 bytes.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// One peer is answered at most this often.
-const ANSWER_PAUSE: Duration = Duration::from_millis(200);
+pub(super) const ANSWER_PAUSE: Duration = Duration::from_millis(200);
 /// Answers in flight over all peers.
 const ANSWERS_MAX: usize = 64;
 
@@ -47,6 +51,8 @@ pub(super) enum PeerExchangeEvent {
     /// Dropping `reply` closes the stream.
     Request {
         by: NodeId,
+        /// `None` asks for any.
+        wanted: Option<Vec<NodeId>>,
         reply: oneshot::Sender<Vec<NodeAddresses>>,
     },
     Response {
@@ -68,12 +74,34 @@ pub(super) enum QueryError {
     Stream(#[from] io::Error),
 }
 
-/// Asks a peer once.
-pub(super) async fn ask(peer: NodeId, mut control: Control) -> Result<Vec<NodeAddresses>, QueryError> {
-    let mut stream = streams::open(&mut control, peer, PROTOCOL).await?;
-    timeout(ANSWER_TIMEOUT, read_answer(&mut stream))
-        .await
-        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+/// Asks a peer once, for any nodes or for at most [`ANSWER_NODES_MAX`] `wanted` ones.
+pub(super) async fn ask(
+    peer: NodeId,
+    wanted: Option<&[NodeId]>,
+    mut control: Control,
+) -> Result<Vec<NodeAddresses>, QueryError> {
+    let mut stream =
+        streams::open(&mut control, peer, if wanted.is_some() { LOOKUP } else { PROTOCOL }).await?;
+    let exchange = async {
+        if let Some(wanted) = wanted {
+            let number = u8::try_from(wanted.len()).map_err(io::Error::other)?;
+            let keys = wanted.iter().flat_map(|node| node.0);
+            stream.write_all(&Vec::from_iter([number].into_iter().chain(keys))).await?;
+            stream.flush().await?;
+        }
+        read_answer(&mut stream).await
+    };
+    timeout(ANSWER_TIMEOUT, exchange).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+}
+
+async fn read_wanted(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<NodeId>> {
+    let mut number = [0];
+    stream.read_exact(&mut number).await?;
+    let mut wanted = vec![PublicKey([0; 32]); number[0].into()];
+    for node in &mut wanted {
+        stream.read_exact(&mut node.0).await?;
+    }
+    Ok(wanted)
 }
 
 async fn read_answer(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<NodeAddresses>, QueryError> {
@@ -92,7 +120,11 @@ async fn read_answer(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<NodeAd
 }
 
 /// Serves requests until the link shuts down.
-pub(super) async fn accept(mut incoming: IncomingStreams, task: mpsc::Sender<PeerExchangeEvent>) {
+pub(super) async fn accept(
+    mut incoming: IncomingStreams,
+    is_lookup: bool,
+    task: mpsc::Sender<PeerExchangeEvent>,
+) {
     let mut answers = JoinSet::new();
     let mut answered = AnswerLimiter::default();
     loop {
@@ -101,7 +133,7 @@ pub(super) async fn accept(mut incoming: IncomingStreams, task: mpsc::Sender<Pee
                 let Some(node) = node_of(&peer) else { continue };
                 // Dropping the stream tells the peer that we are busy.
                 if answers.len() < ANSWERS_MAX && answered.try_acquire(node, Instant::now()) {
-                    answers.spawn(answer(node, stream, task.clone()));
+                    answers.spawn(answer(node, stream, is_lookup, task.clone()));
                 }
             }
             Some(_) = answers.join_next() => {}
@@ -126,11 +158,12 @@ impl AnswerLimiter {
     }
 }
 
-async fn answer(to: NodeId, mut stream: Stream, task: mpsc::Sender<PeerExchangeEvent>) {
+async fn answer(to: NodeId, mut stream: Stream, is_lookup: bool, task: mpsc::Sender<PeerExchangeEvent>) {
     let outcome = timeout(ANSWER_TIMEOUT, async {
         streams::greet(&mut stream).await?;
+        let wanted = if is_lookup { Some(read_wanted(&mut stream).await?) } else { None };
         let (reply, entries) = oneshot::channel();
-        task.send(PeerExchangeEvent::Request { by: to, reply }).await.map_err(io::Error::other)?;
+        task.send(PeerExchangeEvent::Request { by: to, wanted, reply }).await.map_err(io::Error::other)?;
         write_answer(&mut stream, entries.await.map_err(io::Error::other)?).await
     })
     .await;
@@ -162,7 +195,6 @@ fn encode(mut entries: Vec<NodeAddresses>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use futures::io::Cursor;
-    use groundswell_protocol::identity::PublicKey;
     use proptest::prelude::*;
 
     use super::*;

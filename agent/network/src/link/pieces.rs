@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
 
 use super::streams;
+use super::usage::{InUse, Usage};
 
 pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/pieces/1");
 
@@ -25,11 +26,14 @@ pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/pi
 pub type IncomingPieces = mpsc::Receiver<(NodeId, PieceStream)>;
 
 /// A stream of piece traffic with one peer. Closing it or dropping it ends only this stream.
-pub struct PieceStream(Compat<Stream>);
+pub struct PieceStream {
+    stream: Compat<Stream>,
+    _in_use: InUse,
+}
 
 impl PieceStream {
-    pub(super) fn new(stream: Stream) -> Self {
-        Self(stream.compat())
+    pub(super) fn new(stream: Stream, in_use: InUse) -> Self {
+        Self { stream: stream.compat(), _in_use: in_use }
     }
 }
 
@@ -45,26 +49,30 @@ impl AsyncRead for PieceStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf)
+        Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for PieceStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, buf)
+        Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 
 /// Accepts, greets and forwards incoming streams until the link shuts down.
-pub(super) async fn accept(mut incoming: IncomingStreams, taken: mpsc::Sender<(NodeId, PieceStream)>) {
+pub(super) async fn accept(
+    mut incoming: IncomingStreams,
+    usage: Usage,
+    taken: mpsc::Sender<(NodeId, PieceStream)>,
+) {
     let mut greetings = JoinSet::new();
     loop {
         tokio::select! {
@@ -72,10 +80,11 @@ pub(super) async fn accept(mut incoming: IncomingStreams, taken: mpsc::Sender<(N
                 let Some(node) = node_of(&peer) else { continue };
                 // If the queue is full, drop the stream; the peer sees it end without a greeting.
                 let Ok(permit) = taken.clone().try_reserve_owned() else { continue };
+                let in_use = usage.begin(node);
                 greetings.spawn(async move {
                     let mut stream = stream;
                     if streams::greet(&mut stream).await.is_ok() {
-                        permit.send((node, PieceStream::new(stream)));
+                        permit.send((node, PieceStream::new(stream, in_use)));
                     }
                 });
             }

@@ -23,6 +23,7 @@ use super::strangers::Screening;
 use super::swarm::{Channels, DeviceLinks, SwarmTask, SwarmTaskSetup};
 use super::topics::Topics;
 use super::traffic::TrafficCounters;
+use super::usage::Usage;
 use super::{IncomingPieces, Link, LinkEvent, SharedLink, frames, peers, pieces, transport};
 
 /// Effectively disabled: idle links stay open.
@@ -65,6 +66,7 @@ pub(super) async fn start(
         book.add_cached(node, addresses.into_iter(), now);
     }
     let streams = swarm.behaviour().streams.new_control();
+    let usage = Usage::default();
     let counters = Arc::new(TrafficCounters::default());
     let (commands, from_driver) = mpsc::channel(COMMANDS_MAX);
     let (events, to_driver) = mpsc::channel(EVENTS_MAX);
@@ -87,6 +89,7 @@ pub(super) async fn start(
         links_max: links_max(&settings),
         meter: settings.dialer.meter.clone(),
         book,
+        usage: usage.clone(),
         peer_cache: settings.peer_cache.map(|path| PeerCache::new(path, now)),
         listeners,
         random,
@@ -115,12 +118,13 @@ pub(super) async fn start(
         inbound,
         Arc::clone(&counters),
     ));
-    task.spawn_helper(peers::accept(
-        streams.clone().accept(peers::PROTOCOL).expect(registered),
-        exchange_sender,
-    ));
+    for (protocol, is_lookup) in [(peers::PROTOCOL, false), (peers::LOOKUP, true)] {
+        let incoming = streams.clone().accept(protocol).expect(registered);
+        task.spawn_helper(peers::accept(incoming, is_lookup, exchange_sender.clone()));
+    }
     task.spawn_helper(pieces::accept(
         streams.clone().accept(pieces::PROTOCOL).expect(registered),
+        usage.clone(),
         pieces_taken,
     ));
     tokio::spawn(task.run());
@@ -137,6 +141,7 @@ pub(super) async fn start(
         check_ins: Some(check_ins).into(),
         dialer: settings.dialer,
         streams,
+        usage,
         send_budget: Arc::new(Semaphore::new(OUTGOING_BYTES_MAX)),
         counters,
         registry,

@@ -37,6 +37,7 @@ use super::connections::{CloseOutcome, Connection, Connections, OpenOutcome};
 use super::frames::{self, Inbound};
 use super::gate::Direction;
 use super::listeners::Listeners;
+use super::lookups::Lookups;
 use super::meter::Meter;
 use super::notices::Notices;
 use super::outgoing::{QueuedFrame, SendQueues};
@@ -49,6 +50,7 @@ use super::starvation::Starvation;
 use super::topics::Topics;
 use super::traffic::TrafficCounters;
 use super::unpublished::Unpublished;
+use super::usage::Usage;
 use super::{LinkCommand, LinkEvent, Via};
 use crate::link::route::kind_of;
 
@@ -88,7 +90,9 @@ pub(super) struct SwarmTask {
     channels: Channels,
     book: AddressBook,
     connections: Connections,
+    usage: Usage,
     queries: QuerySchedule,
+    lookups: Lookups,
     dialling: BTreeSet<NodeId>,
     relaying: Relaying,
     /// By mDNS, whether members or not.
@@ -129,6 +133,7 @@ pub(super) struct SwarmTaskSetup {
     pub(super) is_device: bool,
     pub(super) meter: Option<Meter>,
     pub(super) book: AddressBook,
+    pub(super) usage: Usage,
     pub(super) peer_cache: Option<PeerCache>,
     pub(super) listeners: Listeners,
     pub(super) random: Random,
@@ -164,7 +169,9 @@ impl SwarmTask {
             counters,
             book,
             connections: Connections::new(own),
+            usage: setup.usage,
             queries: QuerySchedule::new(now),
+            lookups: Lookups::default(),
             dialling: BTreeSet::new(),
             relaying: Relaying::default(),
             discovered: BTreeSet::new(),
@@ -264,9 +271,7 @@ impl SwarmTask {
                 self.book.add_cached(node, [address].into_iter(), Instant::now());
             }
             LinkCommand::Close => {}
-            LinkCommand::Connect(node) => {
-                self.dial_on_demand(node);
-            }
+            LinkCommand::Connect(node) => self.connect(node),
         }
     }
 

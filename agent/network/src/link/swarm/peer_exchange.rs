@@ -4,6 +4,7 @@
 //! otherwise find by their beacons. A hint causes at most a dial, which verifies the key. Only configured and
 //! self-reported addresses are shared, so a wrong hint does not spread.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use groundswell_protocol::identity::NodeId;
@@ -21,23 +22,43 @@ impl SwarmTask {
         let missing = self.is_missing_links();
         for node in self.queries.due(now, missing, self.random.next()) {
             self.counters.peers_asked.add_one();
-            let control = self.swarm.behaviour().streams.new_control();
-            let sender = self.channels.exchange_sender.clone();
-            self.spawn_helper(async move {
-                let answer = peers::ask(node, control).await;
-                // Fails only when the swarm task is shutting down.
-                let _ = sender.send(PeerExchangeEvent::Response { by: node, answer }).await;
-            });
+            self.query(node, None);
         }
-        missing.then(|| self.queries.next_due())
+        let wanted = self.lookups.take_due(now);
+        if !wanted.is_empty() {
+            let linked = self.connections.iter().map(|(node, _)| *node).filter(|node| self.is_meshed(node));
+            for node in BTreeSet::from_iter(linked) {
+                self.query(node, Some(wanted.clone()));
+            }
+        }
+        missing.then(|| self.queries.next_due()).into_iter().chain(self.lookups.next_due(now)).min()
+    }
+
+    fn query(&mut self, node: NodeId, wanted: Option<Vec<NodeId>>) {
+        let control = self.swarm.behaviour().streams.new_control();
+        let sender = self.channels.exchange_sender.clone();
+        self.spawn_helper(async move {
+            let answer = peers::ask(node, wanted.as_deref(), control).await;
+            // Fails only when the swarm task is shutting down.
+            let _ = sender.send(PeerExchangeEvent::Response { by: node, answer }).await;
+        });
+    }
+
+    /// Dials a node for a call, or first looks for its address.
+    pub(super) fn connect(&mut self, node: NodeId) {
+        let is_unknown = !self.dial_on_demand(node) && self.book.addresses(&node).is_empty();
+        if is_unknown && self.is_meshed(&node) {
+            self.lookups.want(node, Instant::now());
+            self.upkeep_soon();
+        }
     }
 
     pub(super) fn on_peer_exchange(&mut self, event: PeerExchangeEvent) {
         match event {
-            PeerExchangeEvent::Request { by, reply } => {
+            PeerExchangeEvent::Request { by, wanted, reply } => {
                 if self.may_link(&by) {
                     // The requester may have disconnected.
-                    let _ = reply.send(self.addresses_for(&by));
+                    let _ = reply.send(self.addresses_for(&by, wanted.as_deref()));
                 }
             }
             PeerExchangeEvent::Response { by, answer } => {
@@ -59,11 +80,12 @@ impl SwarmTask {
     }
 
     /// The answer for `asker`. Linked nodes come first, since they are known to be up.
-    fn addresses_for(&mut self, asker: &NodeId) -> Vec<NodeAddresses> {
+    fn addresses_for(&mut self, asker: &NodeId, wanted: Option<&[NodeId]>) -> Vec<NodeAddresses> {
         let gate = &self.swarm.behaviour().gate;
         let (mut chosen, mut others): (Vec<_>, Vec<_>) = self
             .book
             .shareable_nodes()
+            .filter(|node| wanted.is_none_or(|wanted| wanted.contains(node)))
             .filter(|node| *node != asker && self.is_meshed(node) && gate.allows(node, Direction::Outbound))
             .copied()
             .partition(|node| self.connections.is_linked(node));
@@ -85,6 +107,9 @@ impl SwarmTask {
             if self.may_link(&node) {
                 let addresses = addresses.into_iter().filter_map(|bytes| Multiaddr::try_from(bytes).ok());
                 self.book.learn(node, addresses, AddressSource::Hint, now);
+                if self.lookups.is_awaited(&node, now) {
+                    self.dial_on_demand(node);
+                }
             }
         }
         self.upkeep_soon();

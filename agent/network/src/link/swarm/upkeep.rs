@@ -215,6 +215,7 @@ impl SwarmTask {
     }
 
     fn close_idle_on_demand(&mut self, now: Instant) {
+        let in_use = self.usage.recent(ON_DEMAND_IDLE_TIMEOUT, now);
         if self.mesh_links() <= self.target || self.starvation.is_starved() {
             return;
         }
@@ -226,6 +227,7 @@ impl SwarmTask {
                     && connections
                         .iter()
                         .all(|connection| now.duration_since(connection.since) >= ON_DEMAND_IDLE_TIMEOUT)
+                    && in_use.binary_search(node).is_err()
                     && self.outgoing.idle_for(node, now).is_none_or(|idle| idle >= ON_DEMAND_IDLE_TIMEOUT)
             })
             .map(|(node, _)| *node)

@@ -53,6 +53,54 @@ async fn twelve_nodes_with_three_bootstrap_peers_form_a_full_mesh_and_stop_query
     timeout(SOON, silence).await.expect("nobody asks when no link is missing");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_address_only_a_neighbour_knows_can_be_called() {
+    let (members, mut peers) = (nodes(1..=4), Vec::new());
+    for number in 1..=3 {
+        // As in a large fleet: with enough links, a node asks for no more addresses.
+        let peer = start_with(LinkSettings { connections_target: 1, ..settings(number) }).await;
+        peer.link.admit(members.clone());
+        peers.push(peer);
+    }
+    let [one, two, three] = &mut peers[..] else { panic!("three") };
+    for outer in [&*one, &*three] {
+        introduce(outer, two);
+        wait_for_links(outer, 1).await;
+    }
+    introduce(two, three);
+    let (known, unknown) = tokio::join!(one.link.open_pieces(node(3)), one.link.open_pieces(node(4)));
+    assert_eq!(known.map(drop).map_err(|error| error.kind()), Ok(()));
+    assert_eq!(unknown.map(drop).map_err(|error| error.kind()), Err(io::ErrorKind::NotConnected));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_beyond_the_target_is_closed_when_idle_but_not_while_a_stream_is_open() {
+    let (members, mut peers) = (nodes(1..=5), Vec::new());
+    for number in 1..=5 {
+        let peer = start_with(LinkSettings { connections_target: 1, ..settings(number) }).await;
+        peer.link.admit(members.clone());
+        peers.push(peer);
+    }
+    let [one, two, called, calling, idle] = &mut peers[..] else { panic!("five") };
+    introduce(one, two);
+    wait_for_links(one, 1).await;
+    for (other, links) in [(&*called, 2), (&*calling, 3), (&*idle, 4)] {
+        introduce(one, other);
+        one.link.send(other.link.own_node(), b"a frame".to_vec());
+        wait_for_links(one, links).await;
+    }
+    wait_for("the other end of a link", || calling.link.connected().contains(&node(1)).then_some(())).await;
+    let opened =
+        [one.link.open_pieces(node(3)).await.unwrap(), calling.link.open_pieces(node(1)).await.unwrap()];
+    let accepted = [called.pieces.recv().await.unwrap().1, one.pieces.recv().await.unwrap().1];
+    let is_closed = async { while one.events.recv().await != Some(LinkEvent::Down { node: node(5) }) {} };
+    timeout(4 * SOON, is_closed).await.expect("the idle link is closed");
+    for (mut opened, mut accepted) in opened.into_iter().zip(accepted) {
+        opened.write_u8(7).await.unwrap();
+        assert_eq!(accepted.read_u8().await.unwrap(), 7);
+    }
+}
+
 /// Starts a member that replies to every peer exchange request with `answer`.
 async fn start_scripted_peer(
     number: u8,
