@@ -12,7 +12,6 @@ use groundswell_api::calls::{Answers, Call, Caller, CopyStep};
 use groundswell_api::components::Action;
 use groundswell_api::logs::LogRequest;
 use groundswell_api::network::Waiting;
-use groundswell_api::reports::Troubles;
 use groundswell_components::logs;
 use groundswell_config::{Config, LogReader};
 use groundswell_http::budget::Budget;
@@ -30,7 +29,6 @@ use groundswell_secrets::mask::SECRET_BYTES_MAX;
 use groundswell_secrets::redact::Redactor;
 use groundswell_storage::copies::{Cipher, StateCopy, blocking, fetching, transfer};
 use groundswell_storage::snapshots::Snapshots;
-use groundswell_units::clock::unix_ms;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -157,7 +155,7 @@ impl AgentBackend {
                 self.exchange.take_troubles(caller, troubles);
                 answer((), &[])
             }
-            Call::Troubles => answer(Troubles { unix_ms: unix_ms(), all: self.exchange.troubles(own) }, &[]),
+            Call::Troubles => answer(self.exchange.collected(own), &[]),
             Call::Past { component, period } => answer(
                 self.ask(|answer| Request::Past(component, period, answer))
                     .await

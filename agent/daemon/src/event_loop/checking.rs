@@ -12,8 +12,8 @@ use groundswell_api::reports::{
 use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::ComponentStatus;
+use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::bundle::FleetBundle;
 use groundswell_reporting::notifications::claims::Witnesses;
 use groundswell_units::clock::unix_ms;
 use tokio::time::{Instant, sleep};
@@ -161,8 +161,8 @@ impl Members for AgentBackend {
         self.link.own_node()
     }
 
-    fn documents(&self) -> Option<Arc<FleetBundle>> {
-        self.membership.bundle()
+    fn census(&self) -> Option<Arc<Census>> {
+        self.membership.bundle()?.census().cloned()
     }
 
     fn linked(&self) -> Vec<NodeId> {

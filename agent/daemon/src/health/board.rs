@@ -51,8 +51,8 @@ impl Member {
 #[derive(Default)]
 pub(crate) struct Board {
     members: BTreeMap<NodeId, Member>,
-    /// In a large fleet: what those know whom all machines tell.
-    collected: Vec<Trouble>,
+    /// In a large fleet: what the collectors have been told, by machine.
+    collected: BTreeMap<NodeId, Vec<Trouble>>,
 }
 
 /// Bounded, and with times on this machine's clock, which is `ahead_ms` behind the sender's.
@@ -78,6 +78,11 @@ fn ahead_ms(theirs: u64, (before, after): (u64, u64)) -> i64 {
     i64::try_from(difference).ok().filter(|ms| ms.unsigned_abs() > CLOCK_SLACK_MS.unsigned_abs()).unwrap_or(0)
 }
 
+/// Whatever their words.
+pub(super) fn are_same(some: &[Trouble], others: &[Trouble]) -> bool {
+    some.iter().map(|one| (one.kind, &one.component)).eq(others.iter().map(|one| (one.kind, &one.component)))
+}
+
 /// A machine speaks only for itself.
 fn own_troubles(node: NodeId, Troubles { unix_ms, mut all }: Troubles, around: (u64, u64)) -> Vec<Trouble> {
     all.retain(|trouble| trouble.node == node);
@@ -97,8 +102,27 @@ impl Board {
         }
     }
 
-    pub(super) fn take_collected(&mut self, troubles: Troubles, unix_ms: u64) {
-        self.collected = received(troubles.all, ahead_ms(troubles.unix_ms, (unix_ms, unix_ms)), TROUBLES_MAX);
+    /// One answer of each collector. All count, since one that has restarted knows less than the others.
+    pub(super) fn take_collected(&mut self, answers: Vec<Troubles>, unix_ms: u64) {
+        self.collected.clear();
+        let mut room = TROUBLES_MAX;
+        for Troubles { unix_ms: theirs, mut all } in answers {
+            all.retain(|one| !self.collected.contains_key(&one.node));
+            for one in received(all, ahead_ms(theirs, (unix_ms, unix_ms)), room) {
+                self.collected.entry(one.node).or_default().push(one);
+                room -= 1;
+            }
+        }
+    }
+
+    /// Machines of which the collectors say something else than they did themselves; those asked longest ago first.
+    pub(super) fn disputed(&self) -> Vec<NodeId> {
+        let mut all = Vec::from_iter(self.members.iter().filter(|(node, member)| {
+            let collected = self.collected.get(node).map_or(&[][..], Vec::as_slice);
+            member.told_at.is_some() && !are_same(&member.troubles, collected)
+        }));
+        all.sort_by_key(|(_, member)| member.asked_at);
+        all.into_iter().map(|(node, _)| *node).collect()
     }
 
     pub(super) fn expect_change(&mut self, node: NodeId) {
@@ -161,11 +185,16 @@ impl Board {
             .is_some_and(|one| one.is_being_asked() && (one.unanswered.is_none() || is_back))
     }
 
-    /// The urgent troubles, as last told.
+    /// The urgent troubles that machines have told this one themselves.
+    pub(super) fn told(&self) -> impl Iterator<Item = &Trouble> {
+        self.members.values().flat_map(|member| &member.troubles)
+    }
+
+    /// With those that only the collectors know of.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
         let has_told = |node| self.members.get(node).is_some_and(|member| member.told_at.is_some());
-        let collected = self.collected.iter().filter(|trouble| !has_told(&trouble.node));
-        self.members.values().flat_map(|member| &member.troubles).chain(collected).cloned().collect()
+        let collected = self.collected.iter().filter(|(node, _)| !has_told(node)).flat_map(|(_, all)| all);
+        self.told().chain(collected).cloned().collect()
     }
 
     /// With the reports of those that were just `asked`, which must be sorted.

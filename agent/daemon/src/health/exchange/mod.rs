@@ -1,25 +1,27 @@
 //! Tells other members of this machine's troubles, and asks them for their reports.
 //!
 //! Up to 64 machines, each tells and asks all others. In a larger fleet each tells the first few electors, and a reader
-//! asks one of those, some machines in trouble and some neighbours. Devices and guests take no part.
+//! asks those, some machines in trouble and some neighbours. Devices and guests take no part.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use groundswell_api::calls::{Call, Caller, message};
 use groundswell_api::reports::{FleetHealth, Trouble, Troubles};
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
-use groundswell_release::bundle::FleetBundle;
+use groundswell_protocol::trust::census::Census;
 use groundswell_units::clock::unix_ms;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::board::{Answer, Board};
+use super::board::{Answer, Board, are_same};
 
 /// How long a reader waits for a machine that answered last time, and for one that did not but has a link.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -39,7 +41,7 @@ const SAMPLE: usize = 24;
 /// What the exchange needs of the agent.
 pub(crate) trait Members: Caller + Clone + Send + 'static {
     fn own_node(&self) -> NodeId;
-    fn documents(&self) -> Option<Arc<FleetBundle>>;
+    fn census(&self) -> Option<Arc<Census>>;
     fn linked(&self) -> Vec<NodeId>;
 }
 
@@ -50,8 +52,7 @@ enum Others {
 
 impl Others {
     fn of(members: &impl Members) -> Self {
-        let (documents, own) = (members.documents(), members.own_node());
-        let census = documents.as_ref().and_then(|documents| documents.census());
+        let (census, own) = (members.census(), members.own_node());
         let Some(census) = census.filter(|census| census.always_on().any(|member| member.node == own)) else {
             return Self::All(Vec::new());
         };
@@ -81,13 +82,7 @@ impl Exchange {
     /// Others are told when one begins or ends, and not when only its words change.
     pub(crate) fn set_own(&self, mut troubles: Vec<Trouble>) {
         troubles.retain(|one| one.kind.is_urgent());
-        self.own.send_if_modified(|known| {
-            let before = std::mem::replace(known, troubles);
-            before
-                .iter()
-                .map(|one| (one.kind, &one.component))
-                .ne(known.iter().map(|one| (one.kind, &one.component)))
-        });
+        self.own.send_if_modified(|known| !are_same(&std::mem::replace(known, troubles), known));
     }
 
     pub(crate) fn take_troubles(&self, node: NodeId, troubles: Troubles) {
@@ -105,19 +100,26 @@ impl Exchange {
         self.own.borrow().iter().cloned().chain(others).collect()
     }
 
+    /// A collector's answer. It leaves out what other collectors have said, which would otherwise go round for ever.
+    pub(crate) fn collected(&self, own: NodeId) -> Troubles {
+        let others = Vec::from_iter(self.board.borrow().told().filter(|one| one.node != own).cloned());
+        Troubles { unix_ms: unix_ms(), all: self.own.borrow().iter().cloned().chain(others).collect() }
+    }
+
     pub(crate) async fn ask_all(&self, members: &impl Members) -> FleetHealth {
         let linked = members.linked();
         let mut asked: BTreeSet<NodeId> = match Others::of(members) {
             Others::All(all) => all.into_iter().collect(),
-            Others::Large { .. } => {
-                self.ask_collectors(members).await;
-                let troubled: BTreeSet<NodeId> =
-                    self.board.borrow().troubles().iter().map(|one| one.node).collect();
-                let documents = members.documents();
-                let census = documents.as_ref().and_then(|documents| documents.census());
-                let on = census.into_iter().flat_map(|census| census.always_on().map(|member| member.node));
+            Others::Large { collectors, .. } => {
+                let disputed = self.ask_collectors(members).await;
+                let mut troubled = Vec::from_iter(self.board.borrow().troubles().iter().map(|one| one.node));
+                troubled.dedup();
+                let census = members.census();
+                let on = census.iter().flat_map(|census| census.always_on().map(|member| member.node));
                 let neighbours = on.filter(|node| linked.binary_search(node).is_ok());
-                troubled.into_iter().take(SAMPLE).chain(neighbours.take(SAMPLE)).collect()
+                let sample = disputed.into_iter().chain(troubled).take(SAMPLE).chain(neighbours.take(SAMPLE));
+                // A reader must learn that the collectors are gone.
+                sample.chain(collectors).collect()
             }
         };
         asked.insert(members.own_node());
@@ -164,19 +166,26 @@ impl Exchange {
         });
     }
 
-    /// Does nothing in a small fleet, where each machine is told.
-    pub(crate) async fn ask_collectors(&self, members: &impl Members) {
-        let Others::Large { collectors, .. } = Others::of(members) else { return };
-        if collectors.len() < COLLECTORS {
-            // It is one of them.
-            return;
-        }
-        for node in collectors {
-            if let Ok(Ok(troubles)) = timeout(PATIENCE, members.call::<Troubles>(node, Call::Troubles)).await
-            {
-                return self.board.send_modify(|board| board.take_collected(troubles, unix_ms()));
+    /// Does nothing in a small fleet, where each machine is told. Returns the machines that it has asked as well, because
+    /// their own last word differs from that of the collectors.
+    pub(crate) async fn ask_collectors(&self, members: &impl Members) -> Vec<NodeId> {
+        let Others::Large { collectors, .. } = Others::of(members) else { return Vec::new() };
+        let ask = |node| members.call::<Troubles>(node, Call::Troubles);
+        let mut calls: FuturesUnordered<_> = collectors.into_iter().map(ask).collect();
+        let (mut answers, mut deadline) = (Vec::new(), Instant::now() + PATIENCE);
+        while let Ok(Some(answer)) = timeout_at(deadline, calls.next()).await {
+            if let Ok(troubles) = answer {
+                answers.push(troubles);
+                deadline = deadline.min(Instant::now() + SHORT_PATIENCE);
             }
         }
+        if !answers.is_empty() {
+            self.board.send_modify(|board| board.take_collected(answers, unix_ms()));
+        }
+        let mut disputed = self.board.borrow().disputed();
+        disputed.truncate(SAMPLE);
+        disputed.iter().for_each(|node| self.ask(members, *node));
+        disputed
     }
 
     pub(crate) async fn run(self, members: impl Members) {
@@ -212,12 +221,13 @@ impl Exchange {
     async fn keep_tidy(&self, members: &impl Members) {
         loop {
             sleep(REPEAT_EVERY / 4).await;
-            let (documents, silence) = (members.documents(), Others::of(members).repeat_every() * 3 / 2);
-            let census = documents.as_ref().and_then(|documents| documents.census());
+            let (census, silence) = (members.census(), Others::of(members).repeat_every() * 3 / 2);
             let mut overdue = Vec::new();
             self.board.send_if_modified(|board| {
-                overdue =
-                    board.tidy(|node| census.is_some_and(|census| census.member(node).is_some()), silence);
+                overdue = board.tidy(
+                    |node| census.as_ref().is_some_and(|census| census.member(node).is_some()),
+                    silence,
+                );
                 false
             });
             overdue.into_iter().take(JURY_MAX).for_each(|node| self.ask(members, node));
@@ -239,3 +249,6 @@ async fn tell(members: impl Members, listeners: Vec<NodeId>, all: Vec<Trouble>) 
     }))
     .await;
 }
+
+#[cfg(test)]
+mod tests;
