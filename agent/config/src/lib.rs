@@ -54,6 +54,8 @@ use crate::prometheus::PrometheusServer;
 
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 const DEFAULT_LINKS_MAX: u32 = 72;
+/// Of the store, and of copies.
+const DEFAULT_BYTES_MAX: u64 = 8 << 30;
 /// Required keys, each with a placeholder that lets the rest be checked when it is missing.
 const REQUIRED_KEYS: [(&str, &str); 2] = [("data", "data"), ("fleet", "fleet.bundle")];
 
@@ -212,10 +214,9 @@ struct ConfigFile {
     /// levels down.
     #[serde(default)]
     import_from: Vec<Spanned<PathBuf>>,
-    /// The most space, in bytes, for data that is being fetched or is kept for other machines. A release's download must
-    /// fit in it. Default: 8589934592, which is 8 GiB.
-    #[serde(default = "default_store_bytes_max")]
-    store_bytes_max: u64,
+    /// The most space for data that is being fetched or is kept for other machines. A release's download must fit in it.
+    /// Default: `"8 GiB"`.
+    store_bytes_max: Option<Size>,
     /// How many components may be on trial on this machine at once. Set it to 1 if components can break each other in
     /// ways that they do not declare. Default: 128.
     #[serde(default = "default_trials_at_once")]
@@ -237,10 +238,6 @@ struct ConfigFile {
 /// With fewer, a hundred components would not pass the default plan of a small fleet in ten minutes.
 fn default_trials_at_once() -> NonZeroU16 {
     const { NonZeroU16::new(128).expect("not zero") }
-}
-
-fn default_store_bytes_max() -> u64 {
-    8 * 1024 * 1024 * 1024
 }
 
 /// Why a configuration cannot be used.
@@ -385,7 +382,7 @@ impl Config {
             links_max: file.links_max.map_or(DEFAULT_LINKS_MAX, |most| most.get().into()),
             log_readers: file.log_readers,
             recovery_key: file.recovery_key.map(|key| key.0),
-            copies_bytes_max: file.copies_bytes_max.map_or_else(default_store_bytes_max, |size| size.0),
+            copies_bytes_max: file.copies_bytes_max.map_or(DEFAULT_BYTES_MAX, |size| size.0),
             metrics: file.metrics.map(Spanned::into_inner),
             flags: file.flags,
             dns: file.dns,
@@ -400,7 +397,7 @@ impl Config {
             ),
             device: file.device,
  import_from,
-            store_bytes_max: file.store_bytes_max,
+            store_bytes_max: file.store_bytes_max.map_or(DEFAULT_BYTES_MAX, |size| size.0),
             trials_at_once: file.trials_at_once,
             log: check_log(file.log, diagnostics),
             components,

@@ -172,7 +172,7 @@ fn type_mismatches_are_described_in_toml_terms() {
             "write an IP address and a port, like \"127.0.0.1:9746\" (localhost is",
         ),
         ("run='./s'", "it belongs below a heading [[component]]"),
-        ("store_bytes_max='8 GiB'", "expected a whole number"),
+        ("store_bytes_max='much'", "is not a size"),
     ] {
         let error = parse(&format!("data='d'\nfleet='f'\n{line}\n")).expect_err(line);
         assert!(error.starts_with(": line 3: ") && error.contains(message), "{line}: {error}");
@@ -218,4 +218,12 @@ fn a_bootstrap_address_needs_a_peer_id() {
 fn bad_addresses_are_named() {
     let error = parse("data='d'\nfleet='f'\nlisten=['localhost:1']\n").expect_err("no multiaddr");
     assert!(error.contains("localhost:1"), "{error}");
+}
+
+#[test]
+fn the_limit_of_the_store_is_a_size_or_any_number_of_bytes() {
+    for (text, bytes) in [("'2 GiB'", 2 << 30), ("0", 0), ("9_223_372_036_854_775_807", u64::MAX / 2)] {
+        let config = parse(&format!("data='d'\nfleet='f'\nstore_bytes_max={text}\n")).unwrap();
+        assert_eq!(config.store_bytes_max, bytes);
+    }
 }
