@@ -9,6 +9,7 @@ mod joining;
 mod many_devices;
 mod moving_state;
 mod on_call;
+mod on_call_at_scale;
 mod proxies;
 mod recovery;
 mod relays;

@@ -1,16 +1,16 @@
 //! Trouble on one machine, as it is seen, read, mended and told from another.
 
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
-use std::time::Instant;
 
 use rustix::process::Signal;
 
 use crate::fixture::Fleet;
 
 /// It is ready unless its state has the file `ill`, which a start and the task remove.
-const SERVER: &str = r#"rm -f "$STATE_DIRECTORY/ill"; echo "Started with a timeout"; echo other"#;
-const DEFINITION: &str = r#"
+pub(crate) const SERVER: &str = r#"rm -f "$STATE_DIRECTORY/ill"; echo "Started with a timeout"; echo other"#;
+pub(crate) const DEFINITION: &str = r#"
 ready = { exec = ["sh", "-c", "! test -e \"$STATE_DIRECTORY/ill\""], failures = 1, timeout = "30 s" }
 tasks.cure = ["sh", "-c", "rm \"$STATE_DIRECTORY/ill\""]
 "#;
@@ -61,6 +61,7 @@ fn trouble_is_seen_from_any_member_and_mended_by_the_command_that_it_names() {
 
     fleet.signal("c", Signal::TERM);
     fleet.until_prints("status", "! c does not answer");
+    assert!(fleet.ok("status web").contains("! c does not answer"));
     fleet.fails("doctor", 1, "there is none to spare");
     fleet.fails("status wbe", 4, "did you mean web?");
 }
@@ -78,6 +79,12 @@ fn logs_are_merged_by_time_and_a_machine_that_is_off_is_named_and_followed_when_
     assert_eq!(fleet.ok("logs web --on all --grep TIMEOUT"), "");
     fleet.fails("logs web --on all --grep (", 2, r"write \(");
     fleet.fails("logs web --on all --key fleet/keys/release.key", 6, "log_readers");
+    fleet.write("locked.key", &fleet.read("fleet/keys/operator.key"));
+    std::fs::set_permissions(fleet.path("locked.key"), PermissionsExt::from_mode(0o600)).unwrap();
+    fleet.write("passphrase", "a long passphrase");
+    fleet.ok("fleet passphrase locked.key --new-passphrase-file passphrase");
+    fleet.fails("logs web --on all --key locked.key", 3, "--passphrase-file");
+    assert!(fleet.ok("logs web --on all --key locked.key --passphrase-file passphrase").contains("Started"));
 
     fleet.signal("b", Signal::TERM);
     fleet.fails("logs web --on all", 1, "cannot read the output on b");
@@ -124,6 +131,42 @@ fn one_message_tells_of_a_trouble_after_its_silence_and_one_of_its_end() {
 }
 
 #[test]
+fn a_receiver_that_takes_no_messages_is_seen_from_another_machine() {
+    let fleet = Fleet::of(&["a", "b"]);
+    let receiver =
+        format!("[[receiver]]\nname = 'pager'\nrun = ['test', '-e', '{}']", fleet.path("up").display());
+    fleet.write("b/agent.toml", &format!("{}\n{receiver}", fleet.read("b/agent.toml")));
+    fleet.ok("reload @b");
+    fleet.release_web("1", SERVER, DEFINITION);
+    fleet.until_prints("status @a", "! b cannot send notifications");
+    fleet.until_prints("doctor @a", "the receiver pager does not take its messages");
+    fleet.write("up", "");
+    fleet.ok("reload @b");
+    fleet.until_prints("status @a", "nothing needs attention\n");
+}
+
+#[test]
+fn a_stopped_replica_is_named_and_its_output_is_found_after_it_has_moved() {
+    let fleet = Fleet::of(&["a", "b", "c"]);
+    let definition = "replicas = 1\nrun = ['sh', '-c', 'echo started; exec sleep 600']";
+    fleet.publish("web", "1", &[("component.toml", definition)]);
+    fleet.until_prints("rollout list", "done");
+    fleet.until_prints("status", "1 of 1  ");
+    let first = fleet.json("logs web --on all")["machine"].as_str().unwrap().to_owned();
+    fleet.ok(&format!("component stop web --machine {first}"));
+    fleet.until_prints("status", &format!("it is stopped on {first}, and a stopped replica is not replaced"));
+    // The manual's way to have it replaced.
+    fleet.ok(&format!("fleet drain {first}"));
+    fleet.until_prints("status", "nothing needs attention\n");
+    assert!(!fleet.ok(&format!("status {first}")).contains("\nweb "));
+    let logs = fleet.ok("logs web --on all");
+    assert!(
+        logs.lines().count() == 2 && logs.lines().next().unwrap().contains(&format!(" {first} ")),
+        "{logs}"
+    );
+}
+
+#[test]
 fn the_doctor_remembers_a_backup_of_the_keys_until_there_is_a_new_one() {
     let fleet = Fleet::of(&["a"]);
     let found = fleet.ok("doctor");
@@ -139,44 +182,4 @@ fn the_doctor_remembers_a_backup_of_the_keys_until_there_is_a_new_one() {
     assert!(fleet.ok("doctor").contains("a copy of each key was seen"));
     fleet.ok("fleet rotate --new operator");
     fleet.fails("doctor", 1, "the backup has no copy of fleet/keys/operator-2.key");
-}
-
-/// For docs/measured/on-call.md. `MACHINES` gives the fleet's size, and `COMPONENTS` how many each machine runs.
-#[test]
-#[ignore = "long"]
-#[allow(clippy::print_stdout)]
-fn a_change_of_health_is_known_across_a_fleet_of_any_size() {
-    let number = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
-    let (machines, components): (usize, usize) = (number("MACHINES", 64), number("COMPONENTS", 1));
-    let others: Vec<String> = (1..machines).map(|number| format!("m{number}")).collect();
-    let names: Vec<&str> = ["a"].into_iter().chain(others.iter().map(String::as_str)).collect();
-    let mut fleet = Fleet::new();
-    fleet.new_token(&format!("--machines {machines}"));
-    for name in &names {
-        fleet.prepare(name, "");
-        let more =
-            (1..components).map(|number| format!("[[component]]\nname = 'job-{number}'\nrunner = 'agent'\n"));
-        let file = format!("{name}/agent.toml");
-        fleet.write(&file, &format!("{}\n{}", fleet.read(&file), more.collect::<String>()));
-        fleet.start(name);
-    }
-    fleet.admit(&names);
-    for number in 1..components {
-        fleet.publish(&format!("job-{number}"), "1", &[("component.toml", "run = ['sleep', '3600']")]);
-    }
-    (1..components).for_each(|number| fleet.until_confirmed(&format!("job-{number}"), "1"));
-    fleet.release_web("1", SERVER, DEFINITION);
-    for round in 0..5 {
-        let (ill, reader) = (names[machines - 1 - round % 2], names[round * machines / 8]);
-        let status = format!("status @{reader}");
-        let began = Instant::now();
-        fleet.write(&format!("{ill}/data/state/web/ill"), "");
-        fleet.until_prints(&status, &format!("! web is unhealthy on {ill}\n"));
-        let (seen, began) = (began.elapsed(), Instant::now());
-        std::fs::remove_file(fleet.path(&format!("{ill}/data/state/web/ill"))).unwrap();
-        fleet.until("its end", || !fleet.ok(&status).contains("is unhealthy"));
-        let (over, began) = (began.elapsed(), Instant::now());
-        fleet.ok(&status);
-        println!("seen after {seen:.1?}, over after {over:.1?}; one status takes {:.1?}", began.elapsed());
-    }
 }

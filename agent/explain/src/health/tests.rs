@@ -1,5 +1,6 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::Unanswered;
+use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_release::sample;
 
@@ -70,6 +71,16 @@ fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
     agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
     assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "4 of 5");
     assert_eq!(attention(&agent)[0].title, "m2 does not answer");
+}
+
+#[test]
+fn a_service_that_is_neither_ready_nor_in_trouble_is_not_called_well() {
+    let mut agent = fleet();
+    agent.health.reports[2].components[0].health = Some(Health::Unknown);
+    assert!(attention(&agent).is_empty());
+    assert_eq!(coverage(&agent).unwrap(), "web is not ready yet on m2");
+    fail(&mut agent, 2);
+    assert_eq!(coverage(&agent), None);
 }
 
 #[test]

@@ -325,19 +325,19 @@ impl Notifier {
         }
     }
 
+    pub(super) fn due(&self, receiver: &Receiver) -> Vec<Message> {
+        let state = self.state();
+        let mut due = state.stored.outbox.due(&receiver.name, receiver.is_quiet(unix_seconds()), state.now());
+        // One that was queued before a restart may be over, and another machine may have said so.
+        due.retain(|one| {
+            one.resolved || !one.notice.event.is_trouble() || state.troubles.was_just_seen(&one.notice.key)
+        });
+        due
+    }
+
     async fn serve(self, name: String, fleet: impl Witnesses) {
         while let Some((receiver, origin)) = self.receiver(&name) {
-            let due = {
-                let state = self.state();
-                let mut due = state.stored.outbox.due(&name, receiver.is_quiet(unix_seconds()), state.now());
-                // One that was queued before a restart may be over, and another machine may have said so.
-                due.retain(|one| {
-                    one.resolved
-                        || !one.notice.event.is_trouble()
-                        || state.troubles.was_just_seen(&one.notice.key)
-                });
-                due
-            };
+            let due = self.due(&receiver);
             if due.is_empty() {
                 tokio::time::sleep(POLL).await;
             } else if fleet.stands_by(&name).await {

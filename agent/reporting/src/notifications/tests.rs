@@ -2,9 +2,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use groundswell_api::receivers::{Answer, Item, Step};
+use groundswell_api::reports::TroubleKind;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_config::Config;
-use groundswell_config::receivers::{EventKind, Receiver, Severity};
+use groundswell_config::receivers::{EventKind, NotificationsConfig, Receiver, Severity};
+use groundswell_explain::health::sample::{fail, fleet};
 use groundswell_http::post::SendError;
 use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::node::event::Hold;
@@ -16,6 +18,7 @@ use super::claims::{Board, Claim, LEASE, decide};
 use super::formats::{self, Origin};
 use super::notice::{Notice, conditions};
 use super::outbox::{Fate, GIVE_UP_AFTER_S, Message, Outbox, WAITING_MAX};
+use super::sender::Notifier;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -240,4 +243,34 @@ fn a_machine_that_was_just_admitted_is_not_lost() {
         all.iter().any(|one| one.event == EventKind::MachineLost)
     };
     assert_eq!([is_lost(MINUTE), is_lost(6 * MINUTE)], [false, true]);
+}
+
+#[test]
+fn a_message_about_a_release_names_its_audience() {
+    let mut record = RolloutRecord::of(&sample::rollout("web", 1));
+    (record.began_unix_ms, record.select.rings) = (Some(1), vec!["staging".to_owned()]);
+    let text = Notice::of_record(&record, &sample::status(Vec::new())).unwrap().text;
+    assert!(text.starts_with("Only for ring staging.\n"), "{text}");
+    assert!(!of_record(1, None).text.contains("Only for"));
+}
+
+#[test]
+fn a_trouble_that_was_queued_before_a_restart_is_sent_only_if_it_is_seen_again() {
+    let (data, well, mut ill) = (tempfile::tempdir().unwrap(), fleet(), fleet());
+    fail(&mut ill, 1);
+    ill.health.troubles[0].kind = TroubleKind::Behind;
+    let config = NotificationsConfig { receivers: receivers(), lost_after: Duration::ZERO, page: None };
+    let start = || Notifier::open(data.path(), config.clone(), &well.node, &[]);
+    let due =
+        |notifier: &Notifier| Vec::from_iter(notifier.due(&config.receivers[0]).iter().map(formats::title));
+    let first = start();
+    first.observe_troubles(&ill, true);
+    assert_eq!(due(&first), ["m1 is behind with web"]);
+    first.save().unwrap();
+    for (status, knows_all, messages) in [(&well, false, 0), (&well, true, 0), (&ill, false, 1)] {
+        let restarted = start();
+        assert_eq!(due(&restarted).len(), 0);
+        restarted.observe_troubles(status, knows_all);
+        assert_eq!(due(&restarted).len(), messages);
+    }
 }
