@@ -15,6 +15,8 @@ use std::fmt;
 use crate::messages::AgentStatus;
 
 const MARKER: &str = "; its last output: ";
+/// Stands in the place of the output in a vote.
+pub const OUTPUT_ELSEWHERE: &str = "; its output is on the machine where it ran";
 
 /// A failure, and the last that the program printed. It is displayed with the output.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use groundswell_api::calls::permit::Order;
+use groundswell_api::output::OUTPUT_ELSEWHERE;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::describe_hold;
 use groundswell_explain::devices;
@@ -43,8 +44,6 @@ const ABSENCE_MAX: Duration = Duration::from_secs(60);
 const HOLD_MIN: Duration = Duration::from_secs(3);
 /// The fleet stops a release once the version before has proved healthy where it failed.
 const STOP_WITHIN: Duration = Duration::from_secs(45);
-/// How agents end the note of a failure.
-const OUTPUT_ELSEWHERE: &str = "; its output is on the machine where it ran";
 pub(crate) const MACHINES_SHOWN: usize = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -3,13 +3,26 @@
 use std::fmt::Write;
 
 use groundswell_api::components::{ComponentState, ComponentView};
+use groundswell_api::messages::AgentStatus;
 use groundswell_explain::describe::{describe_budget_left, notable_rules};
 use groundswell_explain::rules::unwatched_here;
-use groundswell_protocol::measure::RuleState;
 use groundswell_protocol::measure::condition::{AlertLevel, Condition};
+use groundswell_protocol::measure::{Metric, RuleState};
 use groundswell_protocol::node::status::ComponentStatus;
 
 use crate::screen::{Screen, literal, table};
+
+/// Its errors have ended, and only its rules still have them in their windows.
+pub(super) fn is_mended(one: &ComponentStatus, agent: &AgentStatus) -> bool {
+    let rules = one.condition.iter().flat_map(|condition| &condition.rules);
+    let mut raised = rules.filter(|rule| rule.level() >= AlertLevel::Warning).peekable();
+    let mut troubles = agent.health.troubles.iter().filter(|trouble| trouble.node == agent.node.node);
+    raised.peek().is_some()
+        && raised.all(|raised| raised.rule.metric == Metric::ErrorRatio)
+        && one.installed.trial.is_none()
+        && agent.health.report_of(&agent.node.node).is_some()
+        && troubles.all(|trouble| trouble.component.as_ref() != Some(&one.component))
+}
 
 /// Without `shows_all`, only what is not well.
 pub(super) fn render(
@@ -87,6 +100,7 @@ fn details(name: &str, condition: &Condition, screen: Screen) -> String {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_explain::health::sample::{fail, fleet};
     use groundswell_release::sample;
 
     use super::*;
@@ -107,5 +121,19 @@ mod tests {
             ["COMPONENT", "web", "pending", "firing", "unknown", "no", "values", "measure", "advice"]
         );
         assert!(text.contains("web        20     worsening  warning  40 % left\n"), "{text}");
+    }
+
+    #[test]
+    fn a_rule_on_errors_is_left_out_only_if_the_machine_reports_that_they_have_ended() {
+        let (mut agent, mut web, mut condition) =
+            (fleet(), sample::component("web", "2"), sample::condition());
+        condition.rules.retain(|one| one.rule.metric == Metric::ErrorRatio);
+        (condition.rules[0].state, web.installed.trial) = (RuleState::Firing, None);
+        web.condition = Some(condition);
+        assert!(is_mended(&web, &agent));
+        fail(&mut agent, 0);
+        assert!(!is_mended(&web, &agent));
+        agent.health = Default::default();
+        assert!(!is_mended(&web, &agent), "an old agent reports nothing");
     }
 }

@@ -169,7 +169,9 @@ fn render(
     let table = (!shown.is_empty()).then(|| components(&shown, &agent.components, screen));
     let own = [table.unwrap_or_default(), errors(status, screen), service_warnings(agent, screen)].concat();
     text.extend((!own.is_empty()).then(|| format!("\n{own}")));
-    text.push_str(&conditions::render(&shown, &agent.components, shows_all, screen));
+    let current: Vec<_> =
+        shown.into_iter().filter(|one| shows_all || !conditions::is_mended(one, agent)).collect();
+    text.push_str(&conditions::render(&current, &agent.components, shows_all, screen));
     text.push_str(&replicas::render(&status.placement, wording, shows_all, screen));
     text.push_str(&rollouts::render(status, wording, most, screen));
     text.push_str(&members::behind(status, &overview.attention, wording, most, screen));

@@ -97,8 +97,8 @@ impl Board {
             let member = self.members.entry(node).or_default();
             member.troubles = own_troubles(node, troubles, (unix_ms, unix_ms));
             member.troubles.truncate(room);
-            // The next reader asks anew.
-            (member.told_at, member.report, member.unanswered) = (Some(Instant::now()), None, None);
+            // The next reader asks anew. One that is waiting for others still needs this machine's answer.
+            member.told_at = Some(Instant::now());
         }
     }
 
@@ -167,10 +167,12 @@ impl Board {
         }
     }
 
-    /// A reader's patience has ended. Later ones do not wait for the same machines again.
-    pub(super) fn give_up_on(&mut self, nodes: &[NodeId], unix_ms: u64) {
+    /// The patience of a reader who `asked_at` that time has ended. Later ones do not wait for the same machines again.
+    pub(super) fn give_up_on(&mut self, nodes: &[NodeId], asked_at: Instant, unix_ms: u64) {
+        // Another reader may just have asked one that has answered this reader.
+        let is_late = |one: &Member| one.is_being_asked() && one.asked_at <= Some(asked_at);
         for (node, member) in
-            self.members.iter_mut().filter(|(node, one)| nodes.contains(node) && one.is_being_asked())
+            self.members.iter_mut().filter(|(node, one)| nodes.contains(node) && is_late(one))
         {
             let why = "its agent has not answered in time".to_owned();
             member.unanswered.get_or_insert(Unanswered { node: *node, since_unix_ms: unix_ms, why });
@@ -266,7 +268,7 @@ mod tests {
         let mut board = Board::default();
         board.take_troubles(ONE, troubles(&[ONE], 5_000), 5_000);
         assert!(board.begin_asking(ONE) && !board.begin_asking(ONE) && board.awaits(&ONE, false));
-        board.give_up_on(&[ONE], 7_000);
+        board.give_up_on(&[ONE], Instant::now(), 7_000);
         assert!(!board.awaits(&ONE, false));
         board.take_answer(ONE, Answer::None("no link".to_owned()), (9_000, 9_500));
         let health = board.health(&[ONE]);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use groundswell_api::components::{ComponentState, ComponentView, HistoryEntry, InstanceState};
 use groundswell_api::maintenance::{MaintenanceView, Resource};
-use groundswell_api::output::without_output;
+use groundswell_api::output::{OUTPUT_ELSEWHERE, without_output};
 use groundswell_api::reports::{Change, ComponentReport, Figures, Period, Traits, Trouble, TroubleKind};
 use groundswell_explain::behind;
 use groundswell_explain::rules::without_data;
@@ -12,7 +12,7 @@ use groundswell_protocol::facts::BehindReason;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::RuleState;
-use groundswell_protocol::measure::condition::{AlertLevel, Condition};
+use groundswell_protocol::measure::condition::Condition;
 use groundswell_protocol::measure::rule::Action;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::node::status::{BehindStatus, ComponentStatus};
@@ -20,7 +20,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::bytes;
 
 use super::charts::{Chart, POINTS};
-use super::rules::{broken_rule, figures};
+use super::rules::{broken_rule, describe, figures};
 
 /// Every start waits for a moment, and so does a single crash. Nor does a single failed request count.
 const WAITING_PATIENCE_S: u64 = 8;
@@ -203,16 +203,12 @@ fn symptom(seen @ Seen { status, view, .. }: &Seen, before: Option<&Trouble>) ->
         ),
         _ => {
             let worst = broken_rule(seen.own_condition()?, before.is_some())?;
-            let kind = if worst.level() == AlertLevel::Critical {
-                TroubleKind::Unhealthy
-            } else {
-                TroubleKind::Warning
-            };
+            let (kind, why) = describe(worst, seen.own_condition()?);
             let patience_s = if worst.state == RuleState::Firing { 0 } else { WAITING_PATIENCE_S };
             Some(Symptom {
                 // Other rules are seen at once, and their time may include an earlier trouble.
                 lasted_ms: worst.beyond_ms.filter(|_| worst.rule.then == Action::Warn).unwrap_or(0),
-                ..found(kind, &worst.to_string(), patience_s)?
+                ..found(kind, &why, patience_s)?
             })
         }
     }
@@ -225,7 +221,8 @@ fn lag(one: &BehindStatus) -> Option<Symptom> {
         BehindReason::Failed | BehindReason::Blocked | BehindReason::AgentTooOld => 0,
         _ => CATCHING_UP_PATIENCE_S,
     };
-    let why = without_output(&format!("it {}", behind::cause(one)));
+    let why =
+        without_output(&format!("it {}", behind::cause(one))).replace(OUTPUT_ELSEWHERE, "; see its logs");
     Some(Symptom {
         subject: (TroubleKind::Behind, Some(one.component.clone())),
         why,

@@ -3,20 +3,44 @@
 //! A rule stays pending for minutes after its cause is gone, so that a rollout adds up bursts. Somebody who has just
 //! mended the cause needs to know sooner whether that has helped.
 
-use groundswell_api::reports::Figures;
-use groundswell_protocol::measure::Metric;
+use groundswell_api::reports::{Figures, TroubleKind};
 use groundswell_protocol::measure::condition::{AlertLevel, Condition, RuleCondition};
+use groundswell_protocol::measure::metric::Unit;
+use groundswell_protocol::measure::rule::Action;
+use groundswell_protocol::measure::words::amount;
+use groundswell_protocol::measure::{Metric, Value};
 
 /// The time that a condition's figures cover.
 const RECENT_S: i128 = 15;
 /// If so many errors were to be expected and they did not come, that is no chance.
 const ERRORS_MISSED: i128 = 5;
+/// A share of errors, in millionths.
+const OUTAGE: Value = 500_000;
 
 pub(super) fn figures(condition: &Condition) -> Figures {
     let value = |name: &str| condition.values.iter().find(|one| one.metric == name).map(|one| one.value);
     let [requests, errors, latency, cpu, memory] =
         ["requests", "error_ratio", "latency_p95", "cpu", "memory_bytes"].map(value);
+    // While nothing is served, the last share of errors would look like health.
+    let [errors, latency] = [errors, latency].map(|value| value.filter(|_| requests != Some(0)));
     Figures { requests, errors, latency, cpu, memory }
+}
+
+/// In words. Most requests failing is an outage, even before the rule fires.
+pub(super) fn describe(broken: &RuleCondition, condition: &Condition) -> (TroubleKind, String) {
+    let recent = figures(condition).errors.filter(|_| broken.rule.metric == Metric::ErrorRatio);
+    let is_outage = broken.rule.then != Action::Warn && recent.is_some_and(|share| share > OUTAGE);
+    let is_critical = is_outage || broken.level() == AlertLevel::Critical;
+    let why = match recent {
+        Some(share) => {
+            format!(
+                "{} of its requests failed in the last {RECENT_S} s; over a longer time, {broken}",
+                amount(share, Unit::Share)
+            )
+        }
+        None => broken.to_string(),
+    };
+    (if is_critical { TroubleKind::Unhealthy } else { TroubleKind::Warning }, why)
 }
 
 /// The worst. A rule that would stop a rollout counts before it fires. Disks have a trouble of their own.
@@ -38,20 +62,37 @@ pub(super) fn broken_rule(condition: &Condition, is_ongoing: bool) -> Option<&Ru
 
 #[cfg(test)]
 mod tests {
+    use groundswell_protocol::measure::RuleState;
     use groundswell_protocol::measure::condition::MetricValue;
     use groundswell_release::sample;
 
     use super::*;
 
     /// Shares are in per cent: over the rule's window, and of the last seconds.
-    fn is_broken((window, recent): (i64, i64), requests: i64, is_ongoing: bool) -> bool {
+    fn with_errors((window, recent): (i64, i64), requests: i64) -> Condition {
         let mut condition = sample::condition();
         condition.rules.retain(|one| one.rule.metric == Metric::ErrorRatio);
         condition.rules[0].value = Some(window * 10_000);
         condition.values = [("error_ratio", recent * 10_000), ("requests", requests * 1_000_000)]
             .map(|(metric, value)| MetricValue { metric: metric.to_owned(), value, text: String::new() })
             .into();
-        broken_rule(&condition, is_ongoing).is_some()
+        condition
+    }
+
+    fn is_broken(shares: (i64, i64), requests: i64, is_ongoing: bool) -> bool {
+        broken_rule(&with_errors(shares, requests), is_ongoing).is_some()
+    }
+
+    #[test]
+    fn most_requests_failing_is_unhealthy_before_the_rule_fires_and_no_requests_give_no_share() {
+        let described = |recent| {
+            let mut condition = with_errors((20, recent), 3);
+            condition.rules[0].state = RuleState::Pending;
+            describe(&condition.rules[0], &condition)
+        };
+        assert_eq!([described(30).0, described(94).0], [TroubleKind::Warning, TroubleKind::Unhealthy]);
+        assert!(described(94).1.starts_with("94 % of its requests failed"), "{:?}", described(94));
+        assert_eq!(figures(&with_errors((0, 0), 0)).errors, None);
     }
 
     #[test]

@@ -309,7 +309,7 @@ impl Survey<'_> {
                 let lines: Vec<_> =
                     item.tasks.iter().map(|one| format!("`{}`", one.command_line())).collect();
                 format!(
-                    "a task of {name}, whose folder that is, if one makes room: {}",
+                    "that folder belongs to {name}; if one of its tasks makes room, run it: {}",
                     truncated_list(&lines, 3)
                 )
             }

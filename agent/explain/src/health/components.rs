@@ -373,16 +373,24 @@ pub fn coverage(agent: &AgentStatus) -> Option<String> {
         }
         () if unknown == 0 => return undecided(agent),
         () if health.reports.is_empty() => {
-            "this agent is too old to ask the others, and goes by their beacons".to_owned()
+            "this agent is too old to ask the others, and knows only whether they are healthy".to_owned()
         }
         () if machines > groundswell_protocol::bounds::JURY_MAX => format!(
             "figures are from {} of {machines} machines; the others report only trouble, and a dead one reports nothing",
             health.reports.len()
         ),
-        () => format!(
-            "{} too old to report: only what beacons say is known",
-            count(unknown as u64, "agent") + if unknown == 1 { " is" } else { " are" }
-        ),
+        () => {
+            let names = Wording::of(status);
+            let nodes =
+                status.members.iter().filter(|one| !one.enrolment.is_device()).map(|one| one.enrolment.node);
+            let old = Vec::from_iter(
+                nodes.filter(|one| health.report_of(one).is_none() && !health.is_unanswered(one)),
+            );
+            format!(
+                "the agent on {} is too old to report more than whether it is healthy",
+                names.machines(&old)
+            )
+        }
     })
 }
 

@@ -67,7 +67,7 @@ fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
     agent.node.members[2].installed =
         vec![groundswell_protocol::facts::BeaconInstalled { rollout: release.rollout, healthy: true }];
     agent.node.rollouts.push(release);
-    assert!(coverage(&agent).unwrap().starts_with("1 agent is too old"));
+    assert!(coverage(&agent).unwrap().starts_with("the agent on m2 is too old"));
     agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
     assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "4 of 5");
     assert_eq!(attention(&agent)[0].title, "m2 does not answer");

@@ -143,7 +143,9 @@ async fn serve(
             }
             _ = terminate.recv() => break,
             status = server.wait() => {
-                status.iter().for_each(|status| print_error(&format_args!("the server has ended: {status}")));
+                // An exit code is passed on, and the server's own last line says more.
+                let killed = status.iter().filter(|status| status.code().is_none());
+                killed.for_each(|status| print_error(&format_args!("the server has ended: {status}")));
                 proxy.finish(LAST_ANSWERS_TIME).await;
                 return status;
             }

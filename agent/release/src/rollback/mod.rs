@@ -47,6 +47,13 @@ const SHORT_TRIAL_S: u32 = 10;
 const SEQUENCE_GAP_MAX: u64 = 1_000_000;
 const WHAT: &str = "cannot make the rollback";
 
+/// A release's note, for a place beside versions, where the sequence of a rollback would be taken for one.
+pub fn without_sequence(note: &str) -> String {
+    let reason =
+        note.strip_prefix(NOTE).map(|rest| rest.trim_start_matches(|letter: char| letter.is_ascii_digit()));
+    reason.map_or_else(|| note.to_owned(), |reason| format!("a rollback{reason}"))
+}
+
 pub struct Rollback<'a> {
     pub bundle: &'a FleetBundle,
     pub past: &'a Past,

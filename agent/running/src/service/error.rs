@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use groundswell_api::output::WithOutput;
+use groundswell_api::output::{OUTPUT_ELSEWHERE, WithOutput};
 
 /// Why a service could not be opened, started or switched.
 #[derive(Debug, thiserror::Error)]
@@ -88,12 +88,10 @@ impl ServiceError {
     pub fn redacted_message(&self) -> String {
         match self {
             Self::EndedEarly { name, exit, .. } => {
-                format!(
-                    "{name} ended before it was ready ({exit}); its output is on the machine where it ran"
-                )
+                format!("{name} ended before it was ready ({exit}){OUTPUT_ELSEWHERE}")
             }
             Self::Command { name, exit, .. } => {
-                format!("{name} failed ({exit}); its output is on the machine where it ran")
+                format!("{name} failed ({exit}){OUTPUT_ELSEWHERE}")
             }
             _ => self.to_string(),
         }

@@ -69,6 +69,8 @@ fn card(view: &View<'_>, item: &Item) -> Markup {
     let tone = if item.is_severe() && item.silenced_until.is_none() { Tone::Bad } else { Tone::Warn };
     let operations: Vec<Operation> =
         item.remedies.iter().chain(&item.tasks).cloned().chain(item.silence(view.wording)).collect();
+    let mut linked = Vec::from_iter(item.machines.iter().take(MACHINES_LINKED));
+    linked.sort_by_cached_key(|node| view.wording.machine(node));
     html! {
         article.notice.trouble.(tone.class()) {
             h3 { (item.title) @if !item.environment.is_empty() { " " (badge(Tone::Plain, &item.environment)) } }
@@ -85,7 +87,7 @@ fn card(view: &View<'_>, item: &Item) -> Markup {
                     dd.links {
                         @if let Some(rollout) = item.rollout { (view.rollout_link(rollout, "the rollout")) }
                         @if let Some(component) = &item.component { (view.component_link(component)) }
-                        @for node in item.machines.iter().take(MACHINES_LINKED) { (view.machine_link(node)) }
+                        @for node in linked { (view.machine_link(node)) }
                     }
                 }
             }

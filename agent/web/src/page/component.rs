@@ -8,6 +8,7 @@ use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::replicas;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
+use groundswell_release::rollback::without_sequence;
 use maud::{Markup, html};
 
 use super::attention::{Health, buttons, installation_table, items, row_table};
@@ -149,7 +150,8 @@ fn releases(view: &View<'_>, name: &ComponentName) -> Markup {
     let own = view.snapshot.records.iter().filter(|one| one.component == *name).take(RELEASES_SHOWN);
     let rows = own.map(|one| {
         let state = one.ending.map_or("in progress", describe_ending);
-        let note = view.wording.names.add_names(one.stopped_why.as_deref().unwrap_or(&one.note));
+        let note =
+            view.wording.names.add_names(one.stopped_why.as_deref().unwrap_or(&without_sequence(&one.note)));
         let began = one.began_unix_ms.map(|began| view.time(began)).unwrap_or_default();
         [
             view.rollout_link(one.rollout, &one.version),

@@ -2,6 +2,7 @@
 
 use groundswell_api::reports::MachineReport;
 use groundswell_explain::devices::describe_link;
+use groundswell_explain::health::attention::only_behind;
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::health::resources;
 use groundswell_explain::{behind, replicas};
@@ -44,7 +45,7 @@ pub(super) fn sections(
     let warnings = html! {
         (items(view, health.items.iter().filter(|item| item.machines.contains(&node))))
         @for warning in report.iter().flat_map(|report| &report.warnings) { (notice(Tone::Warn, warning)) }
-        @for one in agent.node.behind.iter().filter(|one| one.node == node) { (notice(Tone::Plain, &format!("It {}.", behind::cause(one)))) }
+        @for one in only_behind(&agent.node, &health.items).into_iter().filter(|one| one.node == node) { (notice(Tone::Plain, &format!("It {}.", behind::cause(one)))) }
         @if is_drained { (notice(Tone::Plain, "It is drained, and takes no replicas.")) }
         @if report.is_none() {
             @let heard = member.silent_ms.map_or_else(|| "never".to_owned(), |ms| format!("{} ago", span(ms / 10_000 * 10_000)));

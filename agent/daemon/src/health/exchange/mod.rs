@@ -125,8 +125,9 @@ impl Exchange {
         asked.insert(members.own_node());
         let (asked, began_unix_ms) = (Vec::from_iter(asked), unix_ms());
         asked.iter().for_each(|node| self.ask(members, *node));
+        let asked_at = Instant::now();
         tokio::join!(self.wait(&asked, &[], PATIENCE), self.wait(&asked, &linked, SHORT_PATIENCE));
-        self.board.send_modify(|board| board.give_up_on(&asked, began_unix_ms));
+        self.board.send_modify(|board| board.give_up_on(&asked, asked_at, began_unix_ms));
         self.board.borrow().health(&asked)
     }
 

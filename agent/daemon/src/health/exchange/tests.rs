@@ -13,6 +13,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
 
+const LATENCY: Duration = Duration::from_millis(10);
+
 type Running = BTreeMap<NodeId, (Exchange, AbortOnDropHandle<()>)>;
 
 /// As one machine sees it. The machines 0 to 4 are the collectors.
@@ -21,11 +23,13 @@ struct Fleet {
     own: NodeId,
     census: Arc<Census>,
     running: Arc<Mutex<Running>>,
+    /// The machine that answers too late.
+    hanging: Option<usize>,
 }
 
 impl Caller for Fleet {
     async fn send(&self, node: NodeId, call: Vec<u8>) -> io::Result<Answers> {
-        sleep(Duration::from_millis(10)).await;
+        sleep(if self.census.index_of(&node) == self.hanging { CALL_TIMEOUT } else { LATENCY }).await;
         let exchange = self.exchange(node).ok_or(io::ErrorKind::NotConnected)?;
         let answer = match serde_json::from_slice(&call[4..call.len() - 4])? {
             Call::Troubled { troubles } => {
@@ -63,7 +67,7 @@ impl Fleet {
         let all =
             Vec::from_iter((0..machines).map(|number| Enrolment { node: node(number), ..first.clone() }));
         let census = Arc::new(Census::new(1, 1, Digest([0; 32]), &all));
-        let fleet = Self { own: node(0), census, running: Arc::default() };
+        let fleet = Self { own: node(0), census, running: Arc::default(), hanging: None };
         (0..machines).for_each(|number| fleet.restart(number));
         fleet
     }
@@ -141,4 +145,18 @@ async fn a_collector_that_has_restarted_hides_nothing_and_those_that_are_gone_ar
     }
     fleet.running.lock().unwrap().retain(|one, _| *one > node(4));
     assert_eq!(fleet.read_at(31).await.unanswered.len(), COLLECTORS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_who_waits_for_one_machine_keeps_the_answers_of_the_others() {
+    let fleet = Fleet { hanging: Some(4), ..Fleet::of(5) };
+    let second_reader = async {
+        sleep(PATIENCE.saturating_sub(LATENCY / 2)).await;
+        fleet.read_at(0).await
+    };
+    let (disturbed, _) = tokio::join!(fleet.read_at(0), second_reader);
+    let (told_meanwhile, ()) = tokio::join!(fleet.read_at(1), fleet.set_ill(2, true));
+    for health in [disturbed, told_meanwhile] {
+        assert_eq!((health.reports.len(), health.unanswered.len()), (4, 1));
+    }
 }
