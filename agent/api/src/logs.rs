@@ -1,5 +1,7 @@
 //! What a component's programs print, as the control API streams it.
 
+use std::sync::LazyLock;
+
 use regex::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
@@ -59,10 +61,31 @@ pub struct LogLine {
     pub text: String,
 }
 
+impl LogLine {
+    /// Goes by the text that is shown, which has no colours.
+    pub fn matches(&self, pattern: &Regex) -> bool {
+        static COLOURS: LazyLock<Regex> =
+            LazyLock::new(|| Regex::new(r"\x1b\[[0-?]*[ -/]*[@-~]").expect("BUG: it is a pattern"));
+        pattern.is_match(&COLOURS.replace_all(&self.text, ""))
+    }
+}
+
 /// A line of the response. An error is the last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum LogItem {
     Line(LogLine),
     Error { error: String },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_sees_no_colours() {
+        let line =
+            LogLine { source: String::new(), unix_ms: None, text: "\x1b[1;31mERROR\x1b[0m: red".to_owned() };
+        assert_eq!(["^ERROR: red", "31m"].map(|text| line.matches(&pattern(text).unwrap())), [true, false]);
+    }
 }

@@ -144,13 +144,7 @@ pub(crate) fn explained_command(
     what: &str,
     keys: &[AnySigner],
 ) -> Result<Call, CliError> {
-    let members = daemon.status()?.node.members;
-    let agent =
-        members.iter().find(|member| member.enrolment.node == machine.node).and_then(|member| member.agent);
-    if let Some(old) = agent.filter(|agent| *agent < AgentVersion::DEPLOY) {
-        let why = format!("it has agent {old}, and this needs {}", AgentVersion::DEPLOY);
-        return Err(CliError::new(Code::Refused, what, why, "update its agent"));
-    }
+    check_agent(machine, &daemon.status()?.node, what)?;
     let signers = choose_signers(daemon.bundle()?.newest_policy(), RoleName::Operator, keys, what)?;
     let permit = Permit { node: machine.node, challenge: challenge(daemon, machine, what)?, order };
     let permit = match reason {
@@ -158,6 +152,14 @@ pub(crate) fn explained_command(
         reason => Signed::new(&ExplainedPermit { permit, reason: reason.to_owned() }, &signers),
     };
     Ok(Call::Permitted { permit: permit? })
+}
+
+/// Refuses a machine whose agent is known to be too old for commands.
+pub(crate) fn check_agent(machine: &Named, status: &Status, what: &str) -> Result<(), CliError> {
+    let agent = member(status, &machine.node).and_then(|member| member.agent);
+    let Some(old) = agent.filter(|agent| *agent < AgentVersion::DEPLOY) else { return Ok(()) };
+    let why = format!("{machine} has agent {old}, and this needs {}", AgentVersion::DEPLOY);
+    Err(CliError::new(Code::Refused, what, why, "update its agent, or log in there and use its own commands"))
 }
 
 fn challenge(daemon: &Daemon, machine: &Named, what: &str) -> Result<Digest, CliError> {

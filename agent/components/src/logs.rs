@@ -51,7 +51,7 @@ impl LogSources {
         if let Some(unit) = definition.runs.existing_unit().or(config.agent.then_some("groundswell.service"))
         {
             // What the unit prints, and what systemd says of it.
-            for field in ["_SYSTEMD_UNIT", "UNIT"] {
+            for field in ["_SYSTEMD_UNIT", "UNIT", "OBJECT_SYSTEMD_UNIT"] {
                 matches.extend(["+".to_owned(), format!("{field}={unit}")]);
             }
         }
@@ -90,9 +90,11 @@ impl Wanted {
         })
     }
 
+    /// A note that lines are missing always does.
     fn matches(&self, line: &LogLine) -> bool {
         line.text == files::SKIPPED
-            || self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(&line.text))
+            || line.source.starts_with("systemd-journald[")
+            || self.pattern.as_ref().is_none_or(|pattern| line.matches(pattern))
     }
 }
 

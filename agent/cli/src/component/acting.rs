@@ -116,6 +116,7 @@ pub(crate) fn choose(
             "see `swell status`",
         ));
     }
+    machines.iter().try_for_each(|one| orders::check_agent(one, &agent.node, "nothing was done"))?;
     let nodes: Vec<NodeId> = machines.iter().map(|one| one.node).collect();
     let mut effects = effects_of(action, component, &nodes, agent, context);
     effects.lines.extend((!left_out.is_empty()).then(|| format!("left out: {why}")));

@@ -27,6 +27,7 @@ pub(super) fn check(all: &mut Findings, agent: &AgentStatus, context: &Context) 
     check_quorum(all, agent, &wording);
     check_expiry(all, agent, &wording);
     check_agents(all, agent, &wording);
+    check_names(all, agent, &wording);
     if let Some(coverage) = coverage(agent) {
         all.add(
             "coverage",
@@ -138,6 +139,26 @@ fn check_agents(all: &mut Findings, agent: &AgentStatus, wording: &Wording) {
         );
     }
     all.otherwise("agents", format!("{newest} on {}", count(known().count() as u64, "machine")));
+}
+
+/// A fleet from before 0.3.0 has its names only in the fleet directory. An old agent shows none.
+fn check_names(all: &mut Findings, agent: &AgentStatus, wording: &Wording) {
+    let members = agent.node.members.iter().map(|member| &member.enrolment);
+    let unnamed = Vec::from_iter(members.filter(|one| one.description.name.is_none()).map(|one| one.node));
+    if unnamed.is_empty() || agent.health.reports.is_empty() {
+        return;
+    }
+    let known = unnamed.iter().filter(|node| wording.names.name(node).is_some()).take(FINDINGS_MAX);
+    let remedy = match &Vec::from_iter(known.map(|node| wording.names.argument(node)))[..] {
+        [] => format!("`swell fleet enrol {} --name NAME`", unnamed[0]),
+        known => format!("`swell fleet enrol {}` tells the fleet their names", known.join(" ")),
+    };
+    all.add(
+        "names",
+        Level::Warning,
+        format!("messages give only the ids of {}", wording.machines(&unnamed)),
+        remedy,
+    );
 }
 
 /// Against the fleet's median, since the agent that was asked may be the one that is wrong.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_api::calls::Call;
+use groundswell_api::messages::AgentStatus;
 use groundswell_explain::replicas::{name, problems};
 use groundswell_protocol::bounds::DIRECTIVES_MAX;
 use groundswell_protocol::facts::Statement;
@@ -22,6 +23,7 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::keys::sign_statement;
 use groundswell_release::nearest::nearest;
@@ -120,7 +122,11 @@ pub(crate) fn direct(
     what: &str,
     context: &Context,
 ) -> Result<Directive, CliError> {
-    let status = daemon.status()?.node;
+    let AgentStatus { node: status, version, .. } = daemon.status()?;
+    if version.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::DEPLOY) {
+        let why = format!("the agent has version {version}, and this needs {}", AgentVersion::DEPLOY);
+        return Err(CliError::new(Code::Refused, what, why, "update it, or name a newer one with --agent"));
+    }
     let (keys, bundle) = keys_and_documents(own, daemon, status.fleet, context)?;
     let policy = bundle.newest_policy();
     let signers = choose_signers(policy, RoleName::Operator, &keys, what)?;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use groundswell_explain::health::attention::Item;
-use groundswell_explain::health::components::{Figure, Installation};
+use groundswell_explain::health::components::{Figure, Installation, coverage};
 use groundswell_explain::health::member;
 use groundswell_explain::health::operation::Verb;
 use groundswell_explain::health::resources;
@@ -68,7 +68,7 @@ fn installations(heading: &str, all: &[(String, &Installation<'_>)], screen: Scr
             figure(Figure::Errors),
             figure(Figure::Latency),
             figure(Figure::Memory),
-            literal(one.report.map_or("", |report| &report.note)),
+            literal(one.report.map_or("as it last told", |report| &report.note)),
         ]
     };
     let heading = [heading, "VERSION", "STATE", "RESTARTS", "REQUESTS", "ERRORS", "P95", "MEMORY", "NOTE"];
@@ -100,6 +100,11 @@ fn component(name: &str, overview: &Overview<'_>, shows_all: bool, screen: Scree
     text.extend(
         (!rest.is_empty())
             .then(|| screen.faint(&format!("and {} more: --all shows them", rest.len())) + "\n"),
+    );
+    text.extend(
+        coverage(overview.agent)
+            .filter(|_| all.iter().any(|(_, one)| one.report.is_none()))
+            .map(|words| literal(&words) + "\n"),
     );
     if let Some(report) = all.iter().find_map(|(_, one)| one.report) {
         let settings: Vec<String> = report.traits.settings.iter().map(ToString::to_string).collect();

@@ -142,7 +142,11 @@ impl OwnHealth {
         recent.iter_mut().for_each(|point| (point.latency, point.cpu, point.memory) = (None, None, None));
         recent.drain(..recent.iter().take_while(|point| point.requests.is_none()).count());
         let running = view.instances.iter().filter(|one| one.state == InstanceState::Running).count();
-        let note = view.note.as_deref().or(status.health.as_ref().map(|report| &*report.note));
+        // That of a switch which has failed stays, also when the version before it runs well.
+        let is_well = view.state == ComponentState::Running
+            && status.health.as_ref().is_some_and(|report| report.health == Health::Healthy);
+        let note =
+            view.note.as_deref().filter(|_| !is_well).or(status.health.as_ref().map(|report| &*report.note));
         Some(ComponentReport {
             component: view.component.clone(),
             // Healing may run another than the core has installed.

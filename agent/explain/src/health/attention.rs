@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::components::ComponentState;
 use groundswell_api::messages::AgentStatus;
+use groundswell_api::output::without_output;
 use groundswell_api::reports::{Change, Trouble, TroubleKind};
 use groundswell_api::silence::{SILENT_AFTER_MS, silent_for_ms};
 use groundswell_protocol::bounds::JURY_MAX;
@@ -215,6 +216,10 @@ impl Survey<'_> {
         let item = |((kind, component, environment, silenced_until), mut all): (_, Vec<&Trouble>)| {
             all.sort_by_key(|one| one.since_unix_ms);
             let machines: Vec<NodeId> = all.iter().map(|one| one.node).collect();
+            let why = match all.iter().all(|one| one.why == all[0].why) {
+                true => all[0].why.clone(),
+                false => format!("on {}: {}", self.wording.machine(&machines[0]), all[0].why),
+            };
             let mut item = Item {
                 component: Option::clone(component),
                 environment: str::to_owned(environment),
@@ -225,7 +230,7 @@ impl Survey<'_> {
                     .filter_map(|one| one.later_change.clone())
                     .max_by_key(|one| (one.is_switch, one.unix_ms)),
                 silenced_until,
-                ..Item::new(kind, self.title(kind, component.as_ref(), &machines), all[0].why.clone())
+                ..Item::new(kind, self.title(kind, component.as_ref(), &machines), why)
             };
             item.machines = machines;
             self.add_remedies(&mut item);
@@ -332,14 +337,21 @@ impl Survey<'_> {
             .iter()
             .filter(|one| matches!(one.standing, Standing::Unhealthy | Standing::NotReady));
         for one in unwell.filter(|one| is_untold(one.node(), one.component)) {
-            let why = || {
-                (
-                    Vec::new(),
+            // An old agent that is asked itself knows better than its beacon.
+            let own = status
+                .components
+                .iter()
+                .find(|own| one.node() == status.node && own.component == *one.component);
+            let own = own.and_then(|own| own.health.as_ref()).filter(|_| one.standing == Standing::Unhealthy);
+            let (kind, why) = match own {
+                Some(report) => (TroubleKind::Unhealthy, without_output(&report.note)),
+                None => (
+                    TroubleKind::Warning,
                     "it was not healthy when that machine was last heard; `swell status` there says why"
                         .to_owned(),
-                )
+                ),
             };
-            grouped.entry((TroubleKind::Warning, one.component)).or_insert_with(why).0.push(one.node());
+            grouped.entry((kind, one.component)).or_insert((Vec::new(), why)).0.push(one.node());
         }
         let stuck = status.behind.iter().filter(|one| {
             matches!(one.reason, BehindReason::Failed | BehindReason::Blocked | BehindReason::AgentTooOld)

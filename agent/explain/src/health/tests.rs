@@ -1,5 +1,6 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::Unanswered;
+use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_release::sample;
@@ -35,6 +36,8 @@ fn one_failing_machine_is_restarted_and_many_take_the_last_update_back() {
         (item.title.as_str(), item.remedies[0].command_line()),
         ("web is unhealthy on m1, m3, m4", "swell rollback site".to_owned())
     );
+    agent.health.troubles[0].why = "it hangs".to_owned();
+    assert_eq!(attention(&agent)[0].why, "on m1: it fails");
     // A second rollback would go further back.
     agent.health.troubles[0].later_change = agent.health.troubles[0].change.clone();
     assert_eq!(attention(&agent)[0].remedies[0].verb, Verb::Restart);
@@ -64,13 +67,23 @@ fn environments_are_counted_and_mended_apart() {
 fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
     let (mut agent, release) = (fleet(), sample::rollout("web", 1));
     let node = agent.health.reports.remove(2).node;
-    agent.node.members[2].installed =
-        vec![groundswell_protocol::facts::BeaconInstalled { rollout: release.rollout, healthy: true }];
+    agent.node.members[2].installed = vec![BeaconInstalled { rollout: release.rollout, healthy: true }];
     agent.node.rollouts.push(release);
     assert!(coverage(&agent).unwrap().starts_with("the agent on m2 is too old"));
     agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
     assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "4 of 5");
     assert_eq!(attention(&agent)[0].title, "m2 does not answer");
+}
+
+#[test]
+fn an_old_agent_that_is_asked_itself_says_that_its_service_is_unhealthy() {
+    let (mut agent, release, mut web) = (fleet(), sample::rollout("web", 1), sample::component("web", "1"));
+    web.installed.active.as_mut().unwrap().rollout = release.rollout;
+    web.health.as_mut().unwrap().health = Health::Unhealthy;
+    agent.node.members[0].installed = vec![BeaconInstalled { rollout: release.rollout, healthy: true }];
+    (agent.health, agent.node.components, agent.node.rollouts) =
+        (Default::default(), vec![web], vec![release]);
+    assert_eq!(attention(&agent)[0].title, "web is unhealthy on m0");
 }
 
 #[test]

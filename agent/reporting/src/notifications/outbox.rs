@@ -126,6 +126,16 @@ impl Queue {
 }
 
 impl Outbox {
+    /// What agent 0.2.0 can read.
+    pub(super) fn without_troubles(&self) -> Self {
+        let mut rest = self.clone();
+        rest.open.retain(|_, matter| !matter.notice.event.is_trouble());
+        for queue in rest.queues.values_mut() {
+            queue.waiting.retain(|one| !one.message.notice.event.is_trouble());
+        }
+        rest
+    }
+
     /// Takes what has happened, once.
     pub(super) fn add(&mut self, notice: Notice, receivers: &[Receiver], now: u64) {
         if self.seen.contains(&notice.key) {

@@ -45,6 +45,9 @@ struct Stored {
     /// When the status was last taken in; 0 without receivers.
     observed_unix_ms: u64,
     outbox: Outbox,
+    /// Only on the disk, where `outbox` then lacks the troubles: a rollback to agent 0.2.0 must not lose all messages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    whole_outbox: Option<Outbox>,
     board: Board,
 }
 
@@ -91,10 +94,11 @@ impl Notifier {
         records: &[RolloutRecord],
     ) -> Self {
         let path = data.join(FILE);
-        let stored: Stored = read_json(&path).map(Option::unwrap_or_default).unwrap_or_else(|problem| {
+        let mut stored: Stored = read_json(&path).map(Option::unwrap_or_default).unwrap_or_else(|problem| {
             tracing::warn!("Messages that waited are lost: {}: {}.", problem.what, problem.why);
             Stored::default()
         });
+        stored.outbox = stored.whole_outbox.take().unwrap_or(stored.outbox);
         let (since, fleet_name) = (stored.observed_unix_ms, status.fleet_name.clone());
         let origin = Origin {
             fleet: status.fleet,
@@ -287,7 +291,13 @@ impl Notifier {
         let bytes = {
             let mut state = self.state();
             state.stored.clock_s = state.now();
-            serde_json::to_vec(&state.stored).map_err(|error| error.to_string())?
+            let stored = &mut state.stored;
+            let rest = stored.outbox.without_troubles();
+            stored.whole_outbox =
+                (rest != stored.outbox).then(|| std::mem::replace(&mut stored.outbox, rest));
+            let bytes = serde_json::to_vec(stored);
+            stored.whole_outbox.take().into_iter().for_each(|whole| stored.outbox = whole);
+            bytes.map_err(|error| error.to_string())?
         };
         write_atomic(&self.path, &bytes, 0o600)
             .map_err(|problem| format!("{}: {}", problem.what, problem.why))

@@ -63,6 +63,8 @@ impl Tally {
                 format!("{}; {} of {} successes since", self.failure, self.successes, self.success_threshold)
             }
             1 => self.failure.clone(),
+            // It counts restarts itself, and a second number would be taken for that of its exits.
+            _ if self.is_of_process => self.failure.clone(),
             failures => format!("{}, {failures} times in a row", self.failure),
         }
     }

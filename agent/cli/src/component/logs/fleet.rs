@@ -325,9 +325,7 @@ async fn read(
         let order =
             Order::Logs { component: component.clone(), lines: request.lines, follow: request.follow };
         (answers, batch) = (open(client, key, node, order).await?, Ok(Some(Vec::new())));
-        if request.since_s.is_some() {
-            print_note("note: an agent before 0.3.0 sends its last lines, whatever --since says");
-        }
+        super::note_old_agent(request);
     }
     let is_wanted = merging::filter(request, is_old);
     while let Some(mut lines) = batch? {

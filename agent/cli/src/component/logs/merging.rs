@@ -11,7 +11,7 @@ const HELD_FOR: Duration = Duration::from_millis(400);
 /// For an agent before 0.3.0, which does not search itself.
 pub(super) fn filter(request: &LogRequest, is_old: bool) -> impl Fn(&LogLine) -> bool + use<> {
     let pattern = pattern(&request.grep).ok().filter(|_| is_old);
-    move |line| pattern.as_ref().is_none_or(|pattern| pattern.is_match(&line.text))
+    move |line| pattern.as_ref().is_none_or(|pattern| line.matches(pattern))
 }
 
 #[derive(Default)]

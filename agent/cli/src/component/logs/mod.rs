@@ -6,6 +6,7 @@ mod merging;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::process::ExitCode;
+use std::sync::Once;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
@@ -81,6 +82,18 @@ impl LogsArgs {
     }
 }
 
+/// Once, however many there are.
+fn note_old_agent(request: &LogRequest) {
+    static SAID: Once = Once::new();
+    SAID.call_once(|| {
+        print_note(&format!(
+            "note: an agent before 0.3.0 sends its last {} lines (-n), whatever --since says, and --grep searches only those; \
+             lines without a time come first",
+            request.lines
+        ));
+    });
+}
+
 pub(crate) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
     let own =
         (args.machine.is_empty() && args.audience.select().is_everybody()).then(|| context.machine_daemon());
@@ -121,13 +134,16 @@ async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<ExitC
         let more = if error.code == Code::NotFound { "; `--on all` asks the other machines" } else { "" };
         CliError { todo: error.todo + more, ..error }
     })?;
-    let is_old = !request.grep.is_empty()
+    let is_old = (!request.grep.is_empty() || request.since_s.is_some())
         && client
             .status()
             .await?
             .version
             .parse()
             .is_ok_and(|version: AgentVersion| version < AgentVersion::DEPLOY);
+    if is_old {
+        note_old_agent(&request);
+    }
     let (is_wanted, mut shown) = (merging::filter(&request, is_old), 0);
     while let Some(line) = reader.next().await? {
         shown += 1;

@@ -62,6 +62,9 @@ pub fn journal_arguments(component: &str, data: &Path) -> Vec<String> {
         format!("SYSLOG_IDENTIFIER={}", names.syslog_identifier()),
         "+".to_owned(),
         format!("_SYSTEMD_SLICE={}", names.slice()),
+        // journald's own note that it has dropped lines.
+        "+".to_owned(),
+        format!("OBJECT_SYSTEMD_SLICE={}", names.slice()),
     ]
 }
 
