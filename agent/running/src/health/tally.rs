@@ -109,11 +109,22 @@ mod tests {
     use proptest::prelude::*;
 
     fn tally(success_threshold: u32, failure_threshold: u32) -> Tally {
-        Tally::new(&Probe { success_threshold, failure_threshold, ..Probe::new(ProbeAction::Process) })
+        Tally::new(&Probe {
+            success_threshold,
+            failure_threshold,
+            ..Probe::new(ProbeAction::Tcp { port: 0 })
+        })
     }
 
     fn fail(tally: &mut Tally) {
         tally.failed("GET /health answered 500".to_owned());
+    }
+
+    #[test]
+    fn checks_of_a_process_are_not_counted_beside_its_restarts() {
+        let mut one = Tally::new(&Probe::new(ProbeAction::Process));
+        (0..3).for_each(|_| one.failed("the process ended, restart 9".to_owned()));
+        assert_eq!(one.describe_failure(), "the process ended, restart 9");
     }
 
     #[test]

@@ -108,10 +108,10 @@ impl Exchange {
 
     pub(crate) async fn ask_all(&self, members: &impl Members) -> FleetHealth {
         let linked = members.linked();
+        let disputed = self.ask_collectors(members).await;
         let mut asked: BTreeSet<NodeId> = match Others::of(members) {
             Others::All(all) => all.into_iter().collect(),
             Others::Large { collectors, .. } => {
-                let disputed = self.ask_collectors(members).await;
                 let mut troubled = Vec::from_iter(self.board.borrow().troubles().iter().map(|one| one.node));
                 troubled.dedup();
                 let census = members.census();
@@ -167,10 +167,14 @@ impl Exchange {
         });
     }
 
-    /// Does nothing in a small fleet, where each machine is told. Returns the machines that it has asked as well, because
+    /// Asks none in a small fleet, where each machine is told. Returns the machines that it has asked as well, because
     /// their own last word differs from that of the collectors.
     pub(crate) async fn ask_collectors(&self, members: &impl Members) -> Vec<NodeId> {
-        let Others::Large { collectors, .. } = Others::of(members) else { return Vec::new() };
+        let Others::Large { collectors, .. } = Others::of(members) else {
+            // The fleet may have been larger.
+            self.board.send_modify(|board| board.take_collected(Vec::new(), 0));
+            return Vec::new();
+        };
         let ask = |node| members.call::<Troubles>(node, Call::Troubles);
         let mut calls: FuturesUnordered<_> = collectors.into_iter().map(ask).collect();
         let (mut answers, mut deadline) = (Vec::new(), Instant::now() + PATIENCE);

@@ -160,3 +160,12 @@ async fn a_reader_who_waits_for_one_machine_keeps_the_answers_of_the_others() {
         assert_eq!((health.reports.len(), health.unanswered.len()), (4, 1));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_collectors_word_ends_when_the_fleet_becomes_small() {
+    let mut fleet = Fleet::of(65);
+    fleet.set_ill(64, true).await;
+    assert_eq!(fleet.known_at(30).await, [node(64)]);
+    fleet.census = Fleet::of(64).census;
+    assert_eq!(fleet.known_at(30).await, []);
+}
