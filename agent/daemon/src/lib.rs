@@ -13,3 +13,5 @@ pub mod event_loop;
 mod health;
 pub mod maintenance;
 mod migrations;
+
+pub use discovery::resolver;

@@ -32,6 +32,50 @@ pub fn existing(data: &Path) -> Option<PathBuf> {
     fs::read_link(data.join(LINK)).ok().filter(|folder| is_own(folder) && is_ours(folder))
 }
 
+/// Another mount namespace may not see the same data folders.
+fn name_prefix() -> String {
+    format!("swell-secrets-{:x}-", fs::metadata("/proc/self/ns/mnt").map_or(0, |found| found.ino()))
+}
+
+fn parents() -> impl Iterator<Item = &'static Path> {
+    PARENTS.iter().map(Path::new).filter(|parent| is_in_memory(parent))
+}
+
+/// The folders whose data folder has been deleted.
+fn abandoned() -> Vec<PathBuf> {
+    let prefix = name_prefix();
+    let entries = parents().flat_map(fs::read_dir).flatten().flatten();
+    let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
+    let is_abandoned = |folder: &PathBuf| {
+        let owner = folder.join(OWNER_LINK);
+        is_own(folder) && owner.is_symlink() && !owner.exists()
+    };
+    named.map(|entry| entry.path()).filter(is_abandoned).collect()
+}
+
+/// Like [`existing`], but also finds those of a data folder that has been deleted.
+pub fn folders_of(data: &Path) -> Vec<PathBuf> {
+    let mut all = abandoned();
+    all.retain(|folder| fs::read_link(folder.join(OWNER_LINK)).is_ok_and(|owner| owner == data));
+    all.extend(existing(data));
+    all
+}
+
+/// Removes the folder with all its secrets.
+pub fn remove(data: &Path) -> io::Result<()> {
+    for folder in folders_of(data) {
+        // The link to its owner goes last, so that an interrupted removal finds the folder again.
+        for entry in fs::read_dir(&folder)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?;
+            }
+        }
+        fs::remove_dir_all(folder)?;
+    }
+    Ok(())
+}
+
 /// Others may pass through it, and not list it.
 pub fn folder(data: &Path) -> io::Result<PathBuf> {
     static ALONE: Mutex<()> = Mutex::new(());
@@ -39,20 +83,10 @@ pub fn folder(data: &Path) -> io::Result<PathBuf> {
     if let Some(folder) = existing(data) {
         return Ok(folder);
     }
-    // Another mount namespace may not see the same data folders.
-    let prefix =
-        format!("swell-secrets-{:x}-", fs::metadata("/proc/self/ns/mnt").map_or(0, |found| found.ino()));
-    let parents = || PARENTS.iter().map(Path::new).filter(|parent| is_in_memory(parent));
-    for entry in parents().flat_map(fs::read_dir).flatten().flatten() {
-        let (path, owner) = (entry.path(), entry.path().join(OWNER_LINK));
-        if entry.file_name().to_string_lossy().starts_with(&prefix)
-            && is_own(&path)
-            && owner.is_symlink()
-            && !owner.exists()
-        {
-            let _ = fs::remove_dir_all(path);
-        }
+    for abandoned in abandoned() {
+        let _ = fs::remove_dir_all(abandoned);
     }
+    let prefix = name_prefix();
     let made = parents().find_map(|parent| {
         tempfile::Builder::new()
             .prefix(&prefix)

@@ -9,11 +9,13 @@
 //! | [`snapshots`] | a component's state folders, as they were |
 //! | [`copies`] | snapshots, encrypted, on other members |
 //! | [`join_record`] | what `swell join` was told |
+//! | [`leaving`] | the data folder of a machine that has left its fleet |
 
 pub mod access;
 pub mod archive;
 pub mod copies;
 pub mod join_record;
+pub mod leaving;
 pub mod slots;
 pub mod snapshots;
 pub mod store;

@@ -14,5 +14,5 @@
 pub(crate) mod directory;
 pub(crate) mod dns;
 mod names;
-pub(crate) mod resolver;
+pub mod resolver;
 pub(crate) mod telling;

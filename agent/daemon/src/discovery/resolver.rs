@@ -6,7 +6,7 @@
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_config::Dns;
@@ -28,6 +28,48 @@ pub(crate) async fn bind() -> io::Result<Sockets> {
     let address = format!("{}/32", Dns::SYSTEM_IP);
     run("ip", &["address", "replace", &address, "dev", "lo", "scope", "host"]).await?;
     dns::bind(Dns::System.address()).await
+}
+
+/// Whether any agent answers at the address now.
+pub fn is_answered() -> bool {
+    let IpAddr::V4(ip) = Dns::SYSTEM_IP else { return false };
+    // A trial `bind` would also fail beside a server that listens on all addresses.
+    let wanted = format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), Dns::System.address().port());
+    let sockets = fs::read_to_string("/proc/net/udp").unwrap_or_default();
+    sockets.lines().any(|line| line.split_whitespace().nth(1) == Some(&wanted))
+}
+
+async fn has_address() -> bool {
+    let address = Dns::SYSTEM_IP.to_string();
+    run("ip", &["address", "show", "dev", "lo", "to", &address])
+        .await
+        .is_ok_and(|said| !said.trim().is_empty())
+}
+
+fn is_listed() -> bool {
+    let text = fs::read_to_string(RESOLV_CONF).unwrap_or_default();
+    text.lines().any(|line| server_of(line) == Some(Dns::SYSTEM_IP))
+}
+
+/// Whether [`remove`] has anything to do.
+pub async fn has_traces() -> bool {
+    is_listed() || drop_in().exists() || has_address().await
+}
+
+/// Takes away all that an agent has set up, for a machine that leaves. The address goes last, when nobody asks there.
+pub async fn remove() -> io::Result<()> {
+    if is_listed() {
+        rewrite(|text| without_agent(text).collect())?;
+    }
+    if drop_in().exists() {
+        tell_resolved(false).await?;
+        // It stays if it has other files.
+        let _ = fs::remove_dir(DROP_IN_FOLDER);
+    }
+    if has_address().await {
+        run("ip", &["address", "delete", &format!("{}/32", Dns::SYSTEM_IP), "dev", "lo"]).await?;
+    }
+    Ok(())
 }
 
 async fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
@@ -88,8 +130,12 @@ async fn is_left_to_resolved(own: &str, of_resolved: &str) -> bool {
     })
 }
 
+fn drop_in() -> PathBuf {
+    Path::new(DROP_IN_FOLDER).join("groundswell.conf")
+}
+
 async fn tell_resolved(is_wanted: bool) -> io::Result<()> {
-    let file = Path::new(DROP_IN_FOLDER).join("groundswell.conf");
+    let file = drop_in();
     if file.exists() == is_wanted {
         return Ok(());
     }

@@ -1,19 +1,36 @@
-//! Makes the system user that a component asks for by a name like `swell-web`.
+//! Makes the system user that a component asks for by a name like `swell-web`, and removes it when the machine leaves.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use nix::unistd::User;
+use groundswell_release::definition::OWN_USER_PREFIX;
+use nix::unistd::{Group, User};
 
-use super::tool;
+use super::ownership::chown_folder;
+use super::{RunAs, proc, tool};
+
+/// With the prefix of the name, these two tell a user that an agent has made from an operator's.
+const HOME: &str = "/nonexistent";
+const SHELL: &str = "/bin/false";
 
 /// `PATH` may lack the folders of system tools.
 fn find(program: &str) -> Option<PathBuf> {
     std::env::split_paths(tool::SYSTEM_PATH).map(|folder| folder.join(program)).find(|path| path.is_file())
 }
 
-/// It gets a group of its own, and neither a home nor a login. It is never removed, since files may belong to it.
+fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
+    let program = find(program).ok_or_else(|| format!("there is no {program}"))?;
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| error.to_string())?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned())
+}
+
+/// It gets a group of its own, and neither a home nor a login. It outlasts its component, since files may belong to it.
 pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
     // The tools lock the user database, and fail if another has it.
     static ALONE: Mutex<()> = Mutex::new(());
@@ -22,27 +39,86 @@ pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
     if exists() {
         return Ok(());
     }
-    let run = |program: &str, options: &[&str]| {
-        let program = find(program).ok_or_else(|| "there is neither useradd nor adduser".to_owned())?;
-        let output = Command::new(program).args(options).arg(name).stdin(Stdio::null()).output();
-        let output = output.map_err(|error| error.to_string())?;
-        let why = String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned();
-        output.status.success().then_some(()).ok_or(why)
-    };
+    if find("useradd").is_none() && find("adduser").is_none() {
+        let why = "there is neither useradd nor adduser";
+        return Err(format!("the user {name} cannot be made ({why}): create it, or change `user`"));
+    }
     let made = if find("useradd").is_some() {
-        run(
-            "useradd",
-            &["--system", "--user-group", "-M", "--home-dir", "/nonexistent", "--shell", "/bin/false"],
-        )
+        run("useradd", &["--system", "--user-group", "-M", "--home-dir", HOME, "--shell", SHELL, name])
     } else {
         // BusyBox. The group may be left from an earlier attempt.
-        let _ = run("addgroup", &["-S"]);
-        run("adduser", &["-S", "-D", "-H", "-h", "/nonexistent", "-s", "/bin/false", "-G", name])
+        let _ = run("addgroup", &["-S", name]);
+        run("adduser", &["-S", "-D", "-H", "-h", HOME, "-s", SHELL, "-G", name, name])
     };
     match made {
         Err(why) if !exists() => {
             Err(format!("the user {name} cannot be made ({why}): create it, or change `user`"))
         }
         _ => Ok(()),
+    }
+}
+
+/// A user that an agent on this machine has made.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OwnUser {
+    pub name: String,
+    pub uid: u32,
+    gid: u32,
+}
+
+pub fn all() -> Vec<OwnUser> {
+    let text = std::fs::read("/etc/passwd").unwrap_or_default();
+    String::from_utf8_lossy(&text).lines().filter_map(OwnUser::parse).collect()
+}
+
+impl OwnUser {
+    fn parse(line: &str) -> Option<Self> {
+        let [name, _, uid, gid, _, HOME, SHELL] = line.split(':').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        if !name.starts_with(OWN_USER_PREFIX) {
+            return None;
+        }
+        Some(Self { name: name.to_owned(), uid: uid.parse().ok()?, gid: gid.parse().ok()? })
+    }
+
+    /// A process that runs as this user. In a container the same id is somebody else.
+    pub fn process(&self) -> Option<i32> {
+        let mut all = proc::all_processes();
+        let found = all.find(|pid| proc::user_of(*pid) == Some(self.uid) && proc::shares_namespace(*pid))?;
+        Some(found.as_raw_nonzero().get())
+    }
+
+    /// Removes the user and its own group, and none of its files.
+    pub fn remove(&self) -> Result<(), String> {
+        let is_busybox = find("userdel").is_none();
+        run(if is_busybox { "deluser" } else { "userdel" }, &[&self.name])?;
+        // Whether the group has gone with it depends on the machine's settings.
+        let group = Group::from_name(&self.name).ok().flatten();
+        if group.is_some_and(|group| group.gid.as_raw() == self.gid && group.mem.is_empty()) {
+            // This fails if it is the main group of another user, who still needs it.
+            let _ = run(if is_busybox { "delgroup" } else { "groupdel" }, &[&self.name]);
+        }
+        Ok(())
+    }
+}
+
+/// Takes a folder from its owner. An agent gives it to the service's user again.
+pub fn give_to_root(folder: &Path) -> io::Result<()> {
+    let root = RunAs::AGENT.look_up_blocking().map_err(io::Error::other)?;
+    chown_folder(folder, &root)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_users_as_an_agent_makes_them_are_its_own() {
+        let made = OwnUser::parse("swell-web:x:999:998::/nonexistent:/bin/false");
+        assert_eq!(made, Some(OwnUser { name: "swell-web".to_owned(), uid: 999, gid: 998 }));
+        assert_eq!(OwnUser::parse("swell-web:x:999:998::/home/swell-web:/bin/false"), None);
+        assert_eq!(OwnUser::parse("swell-web:x:999:998::/nonexistent:/usr/sbin/nologin"), None);
+        assert_eq!(OwnUser::parse("mysql:x:999:998::/nonexistent:/bin/false"), None);
     }
 }

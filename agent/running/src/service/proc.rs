@@ -40,6 +40,35 @@ fn parse_stat(text: &str) -> Option<ProcessStat> {
     })
 }
 
+/// Whether the process exists, and has not ended.
+pub fn is_running(pid: Pid) -> bool {
+    stat(pid).is_some_and(|stat| !stat.zombie)
+}
+
+pub fn parent(pid: Pid) -> Option<Pid> {
+    Pid::from_raw(stat(pid)?.parent)
+}
+
+/// Whether the process is in this one's pid namespace, and so not in a container of this machine.
+pub fn shares_namespace(pid: Pid) -> bool {
+    // It has an id in each namespace that it is nested in. Unlike `ns/pid`, this can be read of any process.
+    let depth = |pid| status_field(pid, "NSpid:").map(|ids| ids.split_whitespace().count());
+    depth(pid) == depth(rustix::process::getpid())
+}
+
+fn status_field(pid: Pid, field: &str) -> Option<String> {
+    let status = read_bounded(Path::new(&format!("/proc/{}/status", pid.as_raw_nonzero()))).ok()?;
+    status.lines().find_map(|line| line.strip_prefix(field)).map(str::to_owned)
+}
+
+/// The real user id of a process that has not ended.
+pub(super) fn user_of(pid: Pid) -> Option<u32> {
+    if !is_running(pid) {
+        return None;
+    }
+    status_field(pid, "Uid:")?.split_whitespace().next()?.parse().ok()
+}
+
 /// Identifies the current boot, from which start times are counted.
 pub(super) fn boot_id() -> io::Result<String> {
     Ok(read_bounded(Path::new("/proc/sys/kernel/random/boot_id"))?.trim().to_owned())
@@ -71,7 +100,7 @@ pub(super) fn descendants(ancestor: Pid) -> Vec<(Pid, ProcessStat)> {
 }
 
 /// The program and arguments of a process, as it was started.
-pub(super) fn command_line(pid: Pid) -> Vec<String> {
+pub fn command_line(pid: Pid) -> Vec<String> {
     let text =
         read_bounded(Path::new(&format!("/proc/{}/cmdline", pid.as_raw_nonzero()))).unwrap_or_default();
     text.split_terminator('\0').map(str::to_owned).collect()

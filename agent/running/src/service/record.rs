@@ -10,6 +10,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+const FOLDER: &str = "processes";
 /// Read limit. Enough for the most instances of several versions.
 const RECORDS_MAX: usize = 1_024;
 
@@ -22,9 +23,14 @@ pub(super) struct Records {
 impl Records {
     /// Creates the directory if it is missing.
     pub(super) fn open(state_directory: &Path) -> io::Result<Self> {
-        let directory = state_directory.join("processes");
+        let directory = state_directory.join(FOLDER);
         fs::create_dir_all(&directory)?;
         Ok(Self { directory })
+    }
+
+    /// Whether there is any record, even a stale one.
+    pub(super) fn exist_in(state_directory: &Path) -> bool {
+        fs::read_dir(state_directory.join(FOLDER)).is_ok_and(|mut entries| entries.next().is_some())
     }
 
     pub(super) fn directory(&self) -> &Path {

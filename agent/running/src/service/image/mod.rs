@@ -152,11 +152,25 @@ pub async fn load(path: &Path, component: &str, data: &Path) -> Result<String, L
 
 /// Gives up the component's images but those at `keep`. What fails is tried again next time.
 pub async fn prune(component: &str, data: &Path, keep: Vec<std::path::PathBuf>) {
-    if marker(component, data).exists()
+    if has_images(component, data)
         && let Err(error) = loading::prune(&Engine::of(component, data), data, keep).await
     {
         tracing::warn!(component, %error, "old container images were not removed");
     }
+}
+
+pub fn has_images(component: &str, data: &Path) -> bool {
+    marker(component, data).exists()
+}
+
+/// Removes the component's containers, firewall tables and images, and the agent's networks that no container uses. Its
+/// processes must have ended.
+pub async fn remove_all(component: &str, data: &Path) -> Result<(), String> {
+    let engine = Engine::of(component, data);
+    if engine.is_installed() {
+        loading::prune(&engine, data, Vec::new()).await?;
+    }
+    std::fs::remove_dir_all(marker(component, data)).map_err(|error| error.to_string())
 }
 
 pub use loading::LoadError;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Supervisor;
 use crate::service::deployment::{Deployment, OpenPort, Service, sockets_of};
 use crate::service::runner::{Runner, RunnerKind, SocketSpec};
-use crate::service::{ServiceError, proc};
+use crate::service::{ServiceError, image, proc};
 
 const FILE: &str = "running.json";
 /// How long to retry the lock: a child forked just before the previous agent exited holds it until its exec.
@@ -76,9 +76,7 @@ impl Supervisor {
 
     /// Takes over what the record names. What else an earlier agent has left is stopped or closed.
     pub(super) async fn adopt(&mut self) {
-        let record = fs::read(self.directory.join(FILE))
-            .ok()
-            .and_then(|bytes| serde_json::from_slice::<RunningRecord>(&bytes).ok());
+        let record = read(&self.directory);
         let record =
             record.filter(|record| proc::boot_id().is_ok_and(|boot| boot == record.boot)).unwrap_or_default();
         for SocketRecord { id, spec, port, runner } in record.sockets {
@@ -115,6 +113,17 @@ impl Supervisor {
         }
         (!instances.is_empty()).then_some(Deployment { service, ports, instances, was_ready: true })
     }
+}
+
+fn read(directory: &Path) -> Option<RunningRecord> {
+    serde_json::from_slice(&fs::read(directory.join(FILE)).ok()?).ok()
+}
+
+/// The longest grace period of the versions that ran last.
+pub(crate) fn recorded_grace(directory: &Path) -> Duration {
+    let record = read(directory).unwrap_or_default();
+    let running = record.current.into_iter().chain(record.previous);
+    running.map(|one| image::on_machine(one.service.program).grace).max().unwrap_or_default()
 }
 
 /// Two supervisors of one component would take each other's process for an orphan.

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+pub(super) use self::adoption::recorded_grace;
 use super::ServiceError;
 use super::deployment::{Deployment, OpenPort, Service, sockets_of, stop_instances, wait_until_running};
 use super::process::ProcessRunner;

@@ -83,6 +83,11 @@ impl Names {
     }
 }
 
+/// The only component that a unit of this name can belong to. [`Names::owns`] says whether it does.
+pub(super) fn component_of(unit: &str) -> Option<&str> {
+    unit.strip_prefix("swell-")?.rsplitn(3, '-').nth(2)
+}
+
 fn is_plain(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '.' | '_')
 }
@@ -114,6 +119,7 @@ mod tests {
                 assert!(owner.is_instance(&unit), "{unit}");
                 for unit in [owner.companion(&unit).expect("a pause"), unit] {
                     assert_eq!(all.iter().filter(|names| names.owns(&unit)).count(), 1, "{unit}");
+                    assert_eq!(component_of(&unit), Some(owner.component.as_str()));
                 }
             }
         }

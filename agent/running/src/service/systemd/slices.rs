@@ -37,6 +37,21 @@ pub(super) async fn update(manager: &std::sync::Arc<Manager>, names: &Names) -> 
         .await
 }
 
+/// Stops the slice that holds those of all components, of any agent.
+pub(super) async fn stop_parent(manager: &std::sync::Arc<Manager>) -> Result<(), CallError> {
+    if !manager.is_loaded(PARENT).await? {
+        return Ok(());
+    }
+    let mut watch = UnitWatch::open(manager, PARENT).await?;
+    manager.queue("StopUnit", PARENT).await?;
+    watch.job_done().await.map(drop)
+}
+
+/// The first value of a key in a unit's file.
+pub(super) fn setting(unit: &str, key: &str) -> Option<String> {
+    values(&read(unit), key).next().map(str::to_owned)
+}
+
 async fn configure(
     manager: &Manager,
     slice: &str,

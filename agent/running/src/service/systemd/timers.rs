@@ -91,15 +91,25 @@ impl Timer {
     }
 
     pub async fn remove(&self) {
-        for unit in [self.name(), self.units.names.only_unit("service")] {
-            let file = unit_file(&unit);
-            if !file.exists() || is_available().is_err() {
-                continue;
-            }
-            let stopped = self.units.stop(&unit).await.map_err(ServiceError::from);
-            if let Err(error) = stopped.and(delete(&file, |file| std::fs::remove_file(file))) {
-                tracing::warn!(unit, %error, "a unit could not be removed");
+        if is_available().is_err() {
+            return;
+        }
+        if let Err(error) = self.try_remove().await {
+            tracing::warn!(unit = self.name(), %error, "a unit could not be removed");
+        }
+    }
+
+    /// The timer's file goes last, since the job is found by it.
+    pub(super) async fn try_remove(&self) -> Result<(), ServiceError> {
+        let (timer, service) = (self.name(), self.units.names.only_unit("service"));
+        for unit in [&timer, &service] {
+            if unit_file(unit).exists() {
+                self.units.stop(unit).await?;
             }
         }
+        for unit in [&service, &timer] {
+            delete(&unit_file(unit), |file| std::fs::remove_file(file))?;
+        }
+        Ok(())
     }
 }

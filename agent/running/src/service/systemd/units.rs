@@ -136,6 +136,19 @@ impl Units {
         Ok(())
     }
 
+    /// Removes all of the component's units, and its slice. Services go before the sockets that they use.
+    pub(super) async fn remove_all(&self) -> Result<(), ServiceError> {
+        let (sockets, services): (Vec<String>, Vec<String>) =
+            all_units().filter(|unit| self.names.owns(unit)).partition(|unit| unit.ends_with(".socket"));
+        for units in [&services, &sockets] {
+            for outcome in join_all(units.iter().map(|unit| self.try_remove(unit))).await {
+                outcome?;
+            }
+        }
+        // An interrupted removal may have left it.
+        Ok(self.stop(&self.names.slice()).await?)
+    }
+
     /// Returns the number of instances among them.
     pub(super) async fn remove_unclaimed(&self) -> usize {
         let (sockets, services): (Vec<String>, Vec<String>) = {
