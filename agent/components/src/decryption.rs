@@ -50,7 +50,7 @@ pub(crate) async fn decrypt(
         return Ok(Slot { path, ..slot });
     }
     let failed =
-        |why: &dyn std::fmt::Display| WorkError::Failed(format!("{name} cannot be decrypted: {why}"));
+        |why: &dyn std::fmt::Display| WorkError::Failed(format!("version {name} cannot be decrypted: {why}"));
     let keys = tokio::fs::read(slot.path.join(KEYS_FILE)).await.map_err(|error| failed(&error))?;
     let envelope = Envelope::parse(&keys).ok_or_else(|| failed(&"its keys are damaged"))?;
     let key = keyring

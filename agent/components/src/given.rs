@@ -66,7 +66,7 @@ pub(crate) async fn note_secrets(
         .map(|(name, secret)| format!("{name} (value {:.8})", secret.about.id))
         .collect();
     for some in names.chunks(8) {
-        let what = format!("{} was given {} from {offer:?}", version.name, some.join(", "));
+        let what = format!("version {} was given {} from {offer:?}", version.name, some.join(", "));
         installed.note(ServiceStep::Secret, what).await;
     }
 }

@@ -179,9 +179,14 @@ impl Healer {
     }
 }
 
+/// A version may be called `1`, which nobody takes for one at the start of a sentence.
+fn keeps_failing(version: &str, exit: &str) -> String {
+    format!("version {version} keeps failing ({exit})")
+}
+
 async fn escalate(component: &mut Lifecycle, tree: Digest, steps: &[HealStep], exit: &str) {
     let installed = component.installed_mut();
-    let failing = format!("{} keeps failing ({exit})", installed.record().version_name(tree));
+    let failing = keeps_failing(&installed.record().version_name(tree), exit);
     if let Some(instead) = installed.substitute_for(tree).filter(|_| steps.contains(&HealStep::Previous)) {
         return component
             .run_instead(Replacement { failed: tree, instead, has_drifted: false }, &failing)
@@ -225,5 +230,10 @@ mod tests {
         (healer.repaired_at, healer.repair_failed) = (Some(now), true);
         assert!(healer.has_given_up(MISSING, true) && !healer.is_repair_due(MISSING, now));
         assert!(healer.is_repair_due(MISSING, now + REPAIR_PAUSE));
+    }
+
+    #[test]
+    fn a_version_is_called_one() {
+        assert_eq!(keeps_failing("1", "exit status: 7"), "version 1 keeps failing (exit status: 7)");
     }
 }

@@ -184,7 +184,7 @@ impl Processes {
         let is_wanted = version.definition.has_process() && installed.record().stopped.is_none();
         if let Some(why) = version.base.forbidden.as_ref().filter(|_| is_wanted) {
             let goes_on = self.keep_forbidden(installed, drivers, probes, version).await?;
-            let refused = WorkError::Blocked(format!("{} is not started: {why}", version.name));
+            let refused = WorkError::Blocked(format!("version {} is not started: {why}", version.name));
             return if goes_on && existing == Existing::Keep { Ok(()) } else { Err(refused) };
         }
         if self.running.replace(version.clone()).is_none() {
@@ -302,7 +302,7 @@ impl Processes {
         self.pause().await;
         if let Some(Program { version, grace, .. }) = old.filter(|old| began.elapsed() >= old.grace) {
             installed
-                .warn(format!("{version} did not end within its grace of {grace:?}, and was killed"))
+                .warn(format!("version {version} did not end within its grace of {grace:?}, and was killed"))
                 .await;
         }
     }
@@ -395,7 +395,9 @@ impl Processes {
         let version =
             self.supervisor.current().map(|service| service.program.version.clone()).unwrap_or_default();
         let (step, what) = match self.supervisor.set_share(percent, by) {
-            Ok(()) => (ServiceStep::Traffic, format!("{version} gets {percent} % of new connections")),
+            Ok(()) => {
+                (ServiceStep::Traffic, format!("version {version} gets {percent} % of new connections"))
+            }
             Err(error) => (ServiceStep::Failure, error.to_string()),
         };
         installed.note(step, what).await;

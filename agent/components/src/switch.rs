@@ -72,7 +72,8 @@ impl<'a> Switch<'a> {
             return;
         };
         if let Err(error) = async { self.start(&self.installed.load(old).await?).await }.await {
-            let what = format!("{} is tried without the old version beside it: {error}", version.name);
+            let what =
+                format!("version {} is tried without the old version beside it: {error}", version.name);
             self.installed.warn(what).await;
             self.processes.pause().await;
         }
@@ -143,7 +144,9 @@ impl<'a> Switch<'a> {
             && !self.installed.definition_of(tree).installs.is_preinstalled()
         {
             let name = self.installed.record().version_name(tree);
-            self.installed.warn(format!("{name} failed here, and there is no version to go back to")).await;
+            self.installed
+                .warn(format!("version {name} failed here, and there is no version to go back to"))
+                .await;
         }
         self.deactivate().await
     }

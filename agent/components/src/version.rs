@@ -331,7 +331,9 @@ impl Version {
     pub(crate) fn check_snapshot_permitted(&self) -> Result<(), WorkError> {
         let runs = self.definition.has_process() || self.has_hook(Hook::Backup);
         match self.base.forbidden.as_ref().filter(|_| runs) {
-            Some(why) => Err(WorkError::Blocked(format!("{} may start nothing here: {why}", self.name))),
+            Some(why) => {
+                Err(WorkError::Blocked(format!("version {} may start nothing here: {why}", self.name)))
+            }
             None => Ok(()),
         }
     }

@@ -97,6 +97,27 @@ pub fn describe_waiting(rollout: &RolloutStatus) -> &'static str {
     }
 }
 
+/// [`describe_waiting`] as it follows a rollout's name: "is held: it has expired", or "waits for approval".
+pub fn describe_waiting_after_name(rollout: &RolloutStatus) -> String {
+    let words = describe_waiting(rollout);
+    match rollout.hold {
+        _ if lacks_budget(rollout) => format!("is {words}"),
+        Hold::None => "goes on".to_owned(),
+        Hold::Ended => "has ended".to_owned(),
+        Hold::WaitingForHealth
+        | Hold::WaitingForLeader
+        | Hold::Window
+        | Hold::Pinned
+        | Hold::Approval
+        | Hold::Soak
+        | Hold::Check
+        | Hold::Bundle
+        | Hold::Devices
+        | Hold::BudgetUsedUp => words.to_owned(),
+        _ => format!("is {words}"),
+    }
+}
+
 /// `1a2b3c4d (release), 5e6f7a8b (approval:scan)`.
 pub fn describe_signers(signed_by: &[SignedBy]) -> String {
     signed_by.iter().map(SignedBy::to_string).collect::<Vec<_>>().join(", ")

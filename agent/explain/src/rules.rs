@@ -49,9 +49,25 @@ pub fn why_unwatched(one: &RuleSummary) -> Option<Missing> {
     one.missing.filter(|_| one.not_known == 0 && one.comparison.is_none())
 }
 
+/// Where nothing runs, as with settings that no service reads, such rules have nothing that they could miss.
+fn needs_process(why: Missing) -> bool {
+    matches!(why, Missing::NoProcess | Missing::NoProbe)
+}
+
+fn runs_nothing_here(condition: &Condition) -> bool {
+    condition.rules.iter().any(|one| one.state == RuleState::Unused(Missing::NoProcess))
+}
+
+/// Whether a rule lacks its data for this reason on all machines with the release.
+pub fn lacks_everywhere(rollout: &RolloutStatus, why: Missing) -> bool {
+    let mut rules = rollout.measured.iter().flat_map(|summary| &summary.rules);
+    rules.any(|one| why_unwatched(one) == Some(why))
+}
+
 /// `error_ratio, latency_p95 (no metrics endpoint answers)`: the limits that this machine cannot check.
 pub fn unwatched_here(condition: &Condition) -> Option<String> {
     let unused = |one: &RuleCondition| match one.state {
+        RuleState::Unused(why) if runs_nothing_here(condition) && needs_process(why) => None,
         RuleState::Unused(why) => Some((one.rule.metric.to_string(), why.to_string())),
         _ => None,
     };
@@ -61,6 +77,7 @@ pub fn unwatched_here(condition: &Condition) -> Option<String> {
 /// Also those that the plan insists on, but not those that only lack requests.
 pub fn without_data(condition: &Condition) -> Option<String> {
     let lacking = |one: &RuleCondition| match one.state {
+        RuleState::Unused(why) if runs_nothing_here(condition) && needs_process(why) => None,
         RuleState::Unused(Missing::TooFewRequests)
         | RuleState::NotKnown(Missing::TooFewRequests | Missing::NotMeasured) => None,
         RuleState::Unused(why) | RuleState::NotKnown(why) => {
@@ -78,11 +95,12 @@ pub fn unwatched_in(rollout: &RolloutStatus) -> Option<String> {
     };
     let passed = rollout.votes.iter().filter(|vote| vote.state == Some(VoteState::Healthy));
     let passed: Vec<_> = passed.filter_map(|vote| vote.readings.as_ref()).collect();
+    let runs_nothing = lacks_everywhere(rollout, Missing::NoProcess);
     let unwatched = |(index, one): (usize, &RuleSummary)| {
         let metric = &one.rule.metric;
         if let Some(comparison) = &one.comparison {
             let was_never_made = comparison.verdict == Verdict::NoControls && comparison.controls == 0;
-            return was_never_made.then(|| {
+            return (was_never_made && !runs_nothing).then(|| {
                 (format!("the comparison of {metric}"), "too few machines run an earlier version".to_owned())
             });
         }
@@ -90,6 +108,7 @@ pub fn unwatched_in(rollout: &RolloutStatus) -> Option<String> {
         let mut unused =
             states.filter_map(|state| if let RuleState::Unused(why) = state { Some(why) } else { None });
         Some(match why_unwatched(one) {
+            Some(why) if runs_nothing && needs_process(why) => return None,
             Some(why) => (metric.to_string(), why.to_string()),
             None => {
                 let why = unused.next()?;

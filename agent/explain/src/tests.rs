@@ -346,6 +346,30 @@ fn a_rule_without_enough_data_is_said_not_to_watch_while_it_runs_and_when_it_is_
 }
 
 #[test]
+fn a_release_that_runs_nothing_has_no_rules_that_miss_its_process() {
+    let mut rollout = measured(Hold::None);
+    let rules = &mut rollout.measured.as_mut().unwrap().rules;
+    for (index, rule) in rules.iter_mut().enumerate() {
+        rule.missing = Some(if index == 0 { Missing::NoProbe } else { Missing::NoProcess });
+        (rule.not_known, rule.comparison) = (0, None);
+    }
+    assert_eq!(crate::rules::unwatched_in(&rollout), None);
+}
+
+#[test]
+fn a_hold_is_said_once_after_the_name_of_its_rollout() {
+    for (hold, words) in [
+        (Hold::TooFewJurors, "is held: too few jurors can be heard"),
+        (Hold::Rule, "is held by a rule"),
+        (Hold::Paused, "is paused by an operator"),
+        (Hold::Window, "waits for its window"),
+        (Hold::BudgetUsedUp, "waits: the error budget is used up"),
+    ] {
+        assert_eq!(crate::describe::describe_waiting_after_name(&measured(hold)), words);
+    }
+}
+
+#[test]
 fn without_a_quorum_every_advice_says_what_else_it_takes() {
     for hold in [Hold::TooFewJurors, Hold::Paused, Hold::Failures, Hold::Bundle] {
         let mut rollout = held(hold);

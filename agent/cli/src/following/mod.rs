@@ -12,8 +12,9 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::describe_hold;
 use groundswell_explain::devices;
 use groundswell_explain::gates::Gates;
-use groundswell_explain::rules::unwatched_in;
+use groundswell_explain::rules::{lacks_everywhere, unwatched_in};
 use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
+use groundswell_protocol::measure::Missing;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::placement::REPLICA_HAS_MOVED;
@@ -89,6 +90,8 @@ pub(crate) struct Followed {
     #[serde(skip)]
     unread: Option<String>,
     unwatched: Option<String>,
+    #[serde(skip)]
+    has_probes: bool,
 }
 
 pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<Estimate> {
@@ -250,6 +253,7 @@ impl Followed {
             last_lines: Vec::new(),
             unread: None,
             unwatched: unwatched_in(part).filter(|_| outcome == Outcome::Done),
+            has_probes: !lacks_everywhere(part, Missing::NoProbe),
         }
     }
 
@@ -272,6 +276,7 @@ impl Followed {
             last_lines: Vec::new(),
             unread: None,
             unwatched: None,
+            has_probes: false,
         }
     }
 
@@ -370,7 +375,8 @@ impl Followed {
             let _ = writeln!(text, "        and {more} more");
         }
         if let Some(unwatched) = &self.unwatched {
-            let _ = writeln!(text, "{} {unwatched}; so the probes have decided", screen.warn("not watched:"));
+            let instead = if self.has_probes { "; so the probes have decided" } else { "" };
+            let _ = writeln!(text, "{} {unwatched}{instead}", screen.warn("not watched:"));
         }
         match self.outcome {
             Outcome::Done | Outcome::Superseded => text,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
-use groundswell_explain::describe::describe_hold;
+use groundswell_explain::describe::describe_waiting_after_name;
 use groundswell_explain::devices::machines_reached;
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -166,11 +166,9 @@ impl Progress {
             self.hold.filter(|(hold, ..)| *hold == held.hold).unwrap_or((held.hold, Instant::now(), false));
         let is_due = since.elapsed() >= HELD_NOTE_AFTER;
         if is_due && !is_said {
-            let (why, id) = (describe_hold(held.hold), held.rollout.0.short());
-            let state =
-                if held.hold == Hold::Devices { format!("it {why}") } else { format!("it is held ({why})") };
+            let (state, id) = (describe_waiting_after_name(held), held.rollout.0.short());
             self.say(&format!(
-                "{state}: `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
+                "it {state}; `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
             ));
         }
         self.hold = Some((held.hold, since, is_due));

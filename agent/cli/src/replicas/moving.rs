@@ -149,7 +149,7 @@ fn source(
     {
         let todo =
             format!("wait for that, or end it with `swell rollout abort {}`", rollout.rollout.0.short());
-        return refused(format!("{} is being rolled out", rollout.version), &todo);
+        return refused(format!("version {} is being rolled out", rollout.version), &todo);
     }
     // A machine that was retired has no name any more.
     let is_gone = |node: &&NodeId| status.members.iter().all(|member| member.enrolment.node != **node);

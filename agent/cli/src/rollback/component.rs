@@ -161,7 +161,7 @@ impl<'a> Component<'a> {
         let newest = self.rollouts().find(|one| one.select.overlaps(scope));
         if let Some(stopped) = newest.filter(|newest| newest.ending == Some(Ending::Stopped)) {
             return Err(unclear(
-                format!("{} was stopped, so machines leave it by themselves", stopped.version),
+                format!("version {} was stopped, so machines leave it by themselves", stopped.version),
                 NAME_IT,
             ));
         }

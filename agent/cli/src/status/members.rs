@@ -12,7 +12,7 @@ use groundswell_explain::member_health::MemberHealth;
 use groundswell_explain::past::release_names;
 use groundswell_explain::{Wording, devices};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::{MemberStatus, Status};
+use groundswell_protocol::node::status::{BehindStatus, MemberStatus, Status};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::{count, span, truncated_list};
 
@@ -112,8 +112,8 @@ pub(super) fn render(
         }
         let runs: Vec<String> = runs.into_iter().map(|(_, name)| name).collect();
         let mut runs = truncated_list(&runs, most_runs);
-        if behind.contains_key(&member.enrolment.node) {
-            runs = format!("{runs} (BEHIND)").trim_start().to_owned();
+        if let Some(lacking) = behind.get(&member.enrolment.node) {
+            runs = with_lacking(&runs, lacking, most_runs);
         }
         [
             Named::of(member.enrolment.node, admitted).with_id(),
@@ -151,6 +151,13 @@ pub(super) fn render(
     text
 }
 
+/// Names what the machine lacks, so that the mark is not taken for that of the last component that it runs.
+fn with_lacking(runs: &str, lacking: &[&BehindStatus], most: usize) -> String {
+    let names: Vec<String> = lacking.iter().map(|one| format!("{} {}", one.component, one.version)).collect();
+    let separator = if runs.is_empty() { "" } else { "; " };
+    format!("{runs}{separator}BEHIND: lacks {}", truncated_list(&names, most))
+}
+
 #[cfg(test)]
 mod tests {
     use groundswell_protocol::facts::BeaconInstalled;
@@ -165,5 +172,21 @@ mod tests {
         status.members[0].installed = vec![BeaconInstalled { rollout: old.rollout, healthy: true }];
         assert!(needs_history(&status));
         assert_eq!(release_names(&status, &[RolloutRecord::of(&old)])[&old.rollout], "db 1.4.0");
+    }
+
+    #[test]
+    fn the_mark_of_being_behind_names_its_component() {
+        let lacked = sample::rollout("web", 2);
+        let behind = BehindStatus {
+            node: sample::status(Vec::new()).node,
+            component: lacked.component,
+            version: "2".to_owned(),
+            rollout: lacked.rollout,
+            reason: groundswell_protocol::facts::BehindReason::Pinned,
+            note: String::new(),
+            retry_in_ms: None,
+        };
+        assert_eq!(with_lacking("web 1, worker 1", &[&behind], 3), "web 1, worker 1; BEHIND: lacks web 2");
+        assert_eq!(with_lacking("", &[&behind], 3), "BEHIND: lacks web 2");
     }
 }

@@ -132,7 +132,7 @@ impl Lifecycle {
             Err(error) => error,
         };
         if !error.is_shutdown() {
-            self.installed.warn(format!("{} was not started: {error}", release.version)).await;
+            self.installed.warn(format!("version {} was not started: {error}", release.version)).await;
         }
         Err(error)
     }

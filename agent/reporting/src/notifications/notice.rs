@@ -7,7 +7,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::rollouts::next_unapproved;
 use groundswell_api::silence::silent_for_ms;
 use groundswell_config::receivers::{EventKind, Receiver, Severity};
-use groundswell_explain::describe::{describe_signers, describe_waiting, needs_operator};
+use groundswell_explain::describe::{describe_signers, describe_waiting_after_name, needs_operator};
 use groundswell_explain::health::silences;
 use groundswell_explain::{explain, past};
 use groundswell_protocol::digest::Digest;
@@ -216,13 +216,7 @@ fn waiting_rollout(status: &Status, one: &RolloutStatus) -> Option<Notice> {
                 ..about(EventKind::ApprovalWanted, &format!("needs an approval for ring {ring}"))
             })
         }
-        _ => {
-            let why = describe_waiting(one);
-            Some(about(
-                EventKind::Held,
-                &if why.starts_with("held") { format!("is {why}") } else { format!("is held ({why})") },
-            ))
-        }
+        _ => Some(about(EventKind::Held, &describe_waiting_after_name(one))),
     }
 }
 

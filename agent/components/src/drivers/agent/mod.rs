@@ -142,7 +142,9 @@ async fn conclude(site: &mut Site<'_>, release: Option<&Release>, step: Result<S
             Flow::Done(Err(ServiceError::Closed.into()))
         }
         Err(error) => {
-            site.warn(format!("{} does not run: {error}", name.unwrap_or("the installed agent"))).await;
+            let name =
+                name.map_or_else(|| "the installed agent".to_owned(), |name| format!("version {name}"));
+            site.warn(format!("{name} does not run: {error}")).await;
             Flow::Done(Err(error))
         }
     }

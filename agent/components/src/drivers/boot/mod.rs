@@ -97,7 +97,7 @@ impl Boot {
         }
         if self.leaving_failed.is_some() || site.installed().record().warning.is_none() {
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            site.set_warning(Some(format!("{name} was taken back{why}")));
+            site.set_warning(Some(format!("version {name} was taken back{why}")));
         }
         (site.records_mut().boot, self.not_booted) = (None, None);
         Ok(())
@@ -170,7 +170,9 @@ impl Driver for Boot {
     ) -> Result<Flow, WorkError> {
         let (begun, name) = (begun(site, version).cloned(), &version.name);
         if let Some(BootStep::Leaving { why }) = begun.as_ref().map(|boot| &boot.step) {
-            return Err(WorkError::Failed(why.clone().unwrap_or_else(|| format!("{name} was taken back"))));
+            return Err(WorkError::Failed(
+                why.clone().unwrap_or_else(|| format!("version {name} was taken back")),
+            ));
         }
         self.not_booted = None;
         if Loader::of(site, version).is_booted().await? {
@@ -185,7 +187,7 @@ impl Driver for Boot {
             ));
         }
         record_step(site, version.tree, BootStep::Installing).await?;
-        site.installed().outbox().show_activity(format!("{name} is being installed"));
+        site.installed().outbox().show_activity(format!("version {name} is being installed"));
         Loader::of(site, version).install().await?;
         if release.stopped.is_cancelled() {
             return Err(WorkError::rollout_stopped());
@@ -245,10 +247,11 @@ impl Observer for Boot {
         } else if let Err(error) = Loader::of(site, version).confirm().await {
             self.confirm_at = None;
             (report.health, report.note) = (Health::Unhealthy, error.to_driver_error().words().to_owned());
-            site.warn(format!("{name} cannot be confirmed: {error}")).await;
+            site.warn(format!("version {name} cannot be confirmed: {error}")).await;
         } else {
             site.records_mut().boot = None;
-            site.note(ServiceStep::Switch, format!("{name} is confirmed, and boots from now on")).await;
+            site.note(ServiceStep::Switch, format!("version {name} is confirmed, and boots from now on"))
+                .await;
         }
         Judgement::Stands
     }

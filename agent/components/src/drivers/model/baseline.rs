@@ -76,7 +76,10 @@ impl Baseline {
             let what = format!("{DRIFTED} by {}, above {limit} for {time}", in_words(value));
             if let Some(instead) = site.installed().substitute_for(tree).filter(|_| rule.goes_back) {
                 let replacement = Replacement { failed: tree, instead, has_drifted: true };
-                return Some(Request::RunInstead { replacement, why: format!("{}: {what}", version.name) });
+                return Some(Request::RunInstead {
+                    replacement,
+                    why: format!("version {}: {what}", version.name),
+                });
             }
             site.warn(what).await;
         }

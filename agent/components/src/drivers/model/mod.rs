@@ -202,12 +202,12 @@ impl Observer for ModelServer {
             let (name, may_go_on) = (&version.name, is_healthy && can_take_steps(supervisor));
             match steps.follow([&round.served, &of_old], may_go_on.then_some(round.copies), Instant::now()) {
                 None => {}
-                Some(Progress::Failed(why)) => site.warn(format!("{name}: {why}")).await,
+                Some(Progress::Failed(why)) => site.warn(format!("version {name}: {why}")).await,
                 Some(Progress::Overdue(how)) => {
-                    site.note(ServiceStep::Traffic, format!("{name} {how}")).await;
+                    site.note(ServiceStep::Traffic, format!("version {name} {how}")).await;
                 }
                 Some(Progress::Passed(how)) => {
-                    site.note(ServiceStep::Traffic, format!("{name} {how}")).await;
+                    site.note(ServiceStep::Traffic, format!("version {name} {how}")).await;
                     requests.push(Request::BeginShares);
                 }
             }

@@ -34,7 +34,7 @@ pub(super) async fn validate(
         }
     };
     let (installed, supervisor, stop) = (site.installed(), site.supervisor(), CancellationToken::new());
-    installed.outbox().show_activity(format!("{} is being validated", version.name));
+    installed.outbox().show_activity(format!("version {} is being validated", version.name));
     let _ends_commands = stop.clone().drop_guard();
     let scoring = Scoring { installed, supervisor, version, validation, answers, cases, stop };
     scoring.compare_versions().await.map_err(WorkError::Failed)
@@ -60,14 +60,14 @@ impl Scoring<'_> {
         }
         let Some(new) = value else {
             return Ok(format!(
-                "{name} has answered {} requests, and has no score, since no line has `expect`",
+                "version {name} has answered {} requests, and has no score, since no line has `expect`",
                 self.cases.len()
             ));
         };
         let Validation { by, worse_by, at_least, .. } = self.validation;
         let unit = if matches!(by, ValidationBy::File(_)) { Unit::Share } else { Unit::Plain };
         let amount = |value: Value| words::amount(value, unit);
-        let scores = format!("{name} scores {} in validation", amount(new));
+        let scores = format!("version {name} scores {} in validation", amount(new));
         if let Some(least) = at_least.filter(|least| new < *least) {
             return Err(format!("{scores}, and must reach {}", amount(least)));
         }

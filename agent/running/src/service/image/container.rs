@@ -196,7 +196,7 @@ impl Container {
         if has_ignored {
             let Program { version, grace, .. } = &self.program;
             let note = format!(
-                "{version} ignored its stop signal for {grace:?}, and was killed: let it handle that, or give it the option --init, in Compose `init: true`"
+                "version {version} ignored its stop signal for {grace:?}, and was killed: let it handle that, or give it the option --init, in Compose `init: true`"
             );
             print_error(&note);
             self.setup().into_iter().for_each(|setup| leave_killed_note(setup, &note));
