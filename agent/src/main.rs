@@ -17,11 +17,11 @@ mod reference;
 mod run;
 #[cfg(test)]
 mod spellings;
+mod words;
 
-use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use groundswell_cli::CliError;
 use groundswell_cli::context::{CommonArgs, Context};
 use rustix::fs::Mode;
@@ -68,28 +68,8 @@ fn parse() -> Cli {
         let overview = help::overview(&command);
         command = command.override_help(overview);
     }
-    let words = common_options_last(&command, std::env::args_os());
-    Cli::from_arg_matches(&command.get_matches_from(words)).unwrap_or_else(|error| error.exit())
-}
-
-/// Moves the common options behind the command's name. Of one that stands on both sides, clap would keep only one side.
-fn common_options_last(all: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut words = words.peekable();
-    let (mut names, mut options, mut command) = (Vec::from_iter(words.next()), Vec::new(), all);
-    while let Some(word) = words.peek().map(|word| word.to_string_lossy().into_owned()) {
-        let name = word.split('=').next().and_then(|name| name.strip_prefix("--"));
-        let common = all.get_arguments().find(|arg| name.is_some() && arg.get_long() == name);
-        if let Some(arg) = common.filter(|_| command.has_subcommands()) {
-            let has_value = arg.get_action().takes_values() && !word.contains('=');
-            options.extend(words.by_ref().take(1 + usize::from(has_value)));
-        } else if let Some(inner) = command.find_subcommand(&word) {
-            names.extend(words.next());
-            command = inner;
-        } else {
-            break;
-        }
-    }
-    names.into_iter().chain(options).chain(words).collect()
+    let matches = words::parse(command, std::env::args_os()).unwrap_or_else(|error| error.exit());
+    Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
 
 fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
@@ -107,7 +87,7 @@ fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
+    use clap::Command;
 
     #[test]
     fn clap_definition_is_valid() {

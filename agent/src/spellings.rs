@@ -70,7 +70,7 @@ fn old_spellings_mean_what_the_new_ones_do() {
 fn common_options_count_on_both_sides_of_the_command() {
     let parse = |line: &str| {
         let line = format!("swell {line}");
-        let words = crate::common_options_last(&Cli::command(), line.split(' ').map(Into::into));
+        let words = crate::words::common_options_last(&Cli::command(), line.split(' ').map(Into::into));
         Cli::try_parse_from(words).map(|cli| format!("{cli:?}")).map_err(|error| error.kind())
     };
     let behind = parse("release sign r --key a --key b --key c --dir fleet --json");

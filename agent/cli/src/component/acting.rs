@@ -38,14 +38,13 @@ pub struct Target {
 }
 
 impl Target {
-    pub(super) fn new(component: ComponentName, machine: Option<String>, reason: ReasonArgs) -> Self {
-        Self {
-            component,
-            machine: Vec::from_iter(machine),
-            audience: AudienceArgs::default(),
-            reason,
-            yes: false,
-        }
+    pub(super) fn new(
+        component: ComponentName,
+        machine: Option<String>,
+        reason: ReasonArgs,
+        yes: bool,
+    ) -> Self {
+        Self { component, machine: Vec::from_iter(machine), audience: AudienceArgs::default(), reason, yes }
     }
 }
 

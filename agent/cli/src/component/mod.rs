@@ -83,6 +83,9 @@ pub struct ScaleArgs {
     /// Do not wait until the replicas are ready
     #[arg(long)]
     detach: bool,
+    /// Do not ask before downtime on another machine
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     reason: ReasonArgs,
     #[command(flatten)]
@@ -95,7 +98,7 @@ fn scale(args: ScaleArgs, context: &Context) -> Result<CommandOutput, CliError> 
             scale::run((&args.group, number), (&args.own, args.detach), &args.reason.reason, context)
         }
         None => {
-            let target = Target::new(args.group.component, args.machine, args.reason);
+            let target = Target::new(args.group.component, args.machine, args.reason, args.yes);
             act(&target, &args.instances.unwrap_or(Action::ScaleAuto), "scaling", context).map_err(|error| {
                 match error.code {
                     Code::Unreachable => CliError {

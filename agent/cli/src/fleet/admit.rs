@@ -39,6 +39,9 @@ pub struct AdmitArgs {
     /// Admit all whose tokens are good
     #[arg(long)]
     all: bool,
+    /// Do not ask: unless machines are named, this admits all whose tokens are good
+    #[arg(long)]
+    yes: bool,
     /// Labels to give them, instead of those that they ask for; keys besides zone, ring and class are your own
     #[arg(long, value_name = "KEY=VALUE,...")]
     labels: Vec<LabelChanges>,
@@ -103,7 +106,8 @@ impl AdmitArgs {
             .machines
             .iter()
             .map(|text| find(text, waiting.iter().map(Applicant::named), "waiting machine"));
-        let (named, mut all) = (named.collect::<Result<Vec<_>, _>>()?, self.all);
+        let named = named.collect::<Result<Vec<_>, _>>()?;
+        let mut all = self.all || self.yes && named.is_empty();
         let good = waiting.iter().filter(|one| one.problem.is_none()).count();
         if !all && named.is_empty() && good > 0 && !screen.json && prompt::is_interactive() {
             prompt::print_note(&rows(&[], &waiting, screen));

@@ -1,0 +1,101 @@
+//! Parses the command line, with the few things that clap's definitions cannot say.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue, Error};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+pub(crate) fn parse(all: Command, words: impl Iterator<Item = OsString>) -> Result<ArgMatches, Error> {
+    let words = common_options_last(&all, words);
+    let shown = commands_shown_after(&all, &words);
+    with_yes(all).try_get_matches_from(words).map_err(|error| suggest_only(&shown, error))
+}
+
+/// A script may say `--yes` to any command, without knowing which of them ask.
+fn with_yes(command: Command) -> Command {
+    if command.has_subcommands() {
+        return command.mut_subcommands(with_yes);
+    }
+    if command.get_arguments().any(|arg| arg.get_long() == Some("yes")) {
+        return command;
+    }
+    command.arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).hide(true))
+}
+
+/// The commands that the help lists for the last command in `words`.
+fn commands_shown_after(all: &Command, words: &[OsString]) -> Vec<String> {
+    let mut command = all;
+    for word in words.iter().skip(1) {
+        let Some(inner) = command.find_subcommand(word) else { break };
+        command = inner;
+    }
+    let shown = command.get_subcommands().filter(|inner| !inner.is_hide_set());
+    shown.map(Command::get_name).chain(["help"]).map(str::to_owned).collect()
+}
+
+/// For a mistyped command clap also suggests hidden ones, which only `swell` itself should start.
+fn suggest_only(shown: &[String], mut error: Error) -> Error {
+    if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
+        names.retain(|name| shown.contains(name));
+        if !names.is_empty() {
+            error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(names));
+        }
+    }
+    error
+}
+
+/// Moves the common options behind the command's name. Of one that stands on both sides, clap would keep only one side.
+pub(crate) fn common_options_last(all: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut words = words.peekable();
+    let (mut names, mut options, mut command) = (Vec::from_iter(words.next()), Vec::new(), all);
+    while let Some(word) = words.peek().map(|word| word.to_string_lossy().into_owned()) {
+        let name = word.split('=').next().and_then(|name| name.strip_prefix("--"));
+        let common = all.get_arguments().find(|arg| name.is_some() && arg.get_long() == name);
+        if let Some(arg) = common.filter(|_| command.has_subcommands()) {
+            let has_value = arg.get_action().takes_values() && !word.contains('=');
+            options.extend(words.by_ref().take(1 + usize::from(has_value)));
+        } else if let Some(inner) = command.find_subcommand(&word) {
+            names.extend(words.next());
+            command = inner;
+        } else {
+            break;
+        }
+    }
+    names.into_iter().chain(options).chain(words).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::Cli;
+
+    fn parse_line(line: &str) -> Result<ArgMatches, Error> {
+        parse(Cli::command(), line.split(' ').map(OsString::from))
+    }
+
+    #[test]
+    fn every_command_accepts_yes() {
+        fn check(command: &Command) {
+            let has_yes = command.get_arguments().any(|arg| arg.get_long() == Some("yes"));
+            assert!(has_yes || command.has_subcommands(), "{}", command.get_name());
+            command.get_subcommands().for_each(check);
+        }
+        check(&with_yes(Cli::command()));
+        with_yes(Cli::command()).debug_assert();
+        for line in ["fleet retire web-3", "component scale web 2", "fleet admit"] {
+            parse_line(&format!("swell {line} --yes")).expect(line);
+        }
+    }
+
+    #[test]
+    fn hidden_commands_are_never_suggested() {
+        let complaint = |line| parse_line(line).expect_err("mistyped").to_string();
+        assert!(!complaint("swell exec").contains("exec-service"));
+        assert!(!complaint("swell control").contains("control-bridge"));
+        assert!(!complaint("swell component neww").contains("'new'"));
+        assert!(complaint("swell stauts").contains("'status'"));
+        assert!(complaint("swell fleet retir").contains("'retire'"));
+    }
+}
