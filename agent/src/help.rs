@@ -38,7 +38,7 @@ EXAMPLES:
 const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "config", "logs", "fleet"];
 /// The others are only named.
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Set up", &["demo", "join", "agent", "identity", "default-config"]),
+    ("Set up", &["demo", "join", "leave", "agent", "identity", "default-config"]),
     ("Steer", &["release", "pin", "unpin", "pins", "flag", "secret", "console", "web"]),
     ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload", "busy"]),
     ("Check", &["doctor", "history", "incident"]),

@@ -14,11 +14,12 @@ use groundswell_running::service::systemd::PASS_SOCKETS_COMMAND;
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::{bench, join, run};
+use crate::{bench, join, leave, run};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum MachineVerb {
     Join(join::JoinArgs),
+    Leave(leave::LeaveArgs),
     Agent(run::AgentArgs),
     /// Prints the agent.toml that the packages and `swell join` begin with
     #[command(after_help = "EXAMPLES:\n  swell default-config > agent.toml")]
@@ -46,13 +47,14 @@ pub(crate) fn run_shim() -> Option<ExitCode> {
 
 pub(crate) fn run(verb: MachineVerb, context: &Context) -> Result<ExitCode, CliError> {
     let screen = context.screen;
-    if matches!(verb, MachineVerb::Join(_) | MachineVerb::Agent(_)) {
+    if matches!(verb, MachineVerb::Join(_) | MachineVerb::Leave(_) | MachineVerb::Agent(_)) {
         context.refuse_fleet_options()?;
         // Unlike operators, agents share no files with their group.
         umask(umask(Mode::WGRP) | Mode::WGRP);
     }
     match verb {
         MachineVerb::Join(args) => join::run(&args, screen),
+        MachineVerb::Leave(args) => leave::run(&args, screen),
         MachineVerb::Agent(args) => run::agent(&args, screen),
         MachineVerb::DefaultConfig => screen.print(&join::default_config()),
         MachineVerb::Demo(args) => run::demo(&args, screen.json),

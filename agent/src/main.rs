@@ -10,6 +10,7 @@ mod delta;
 mod examples;
 mod help;
 mod join;
+mod leave;
 mod machine;
 mod manual;
 #[cfg(all(test, target_os = "linux"))]

@@ -116,6 +116,7 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
         Config::read(&args.config).map_err(|error| agent_failure(&error.into(), &args.config))?;
         return Screen::new(true).print(&CommandOutput::new(String::new(), &Description::OWN));
     }
+    crate::leave::refuse_if_left(&args.config)?;
     // Started through /proc/self/exe, it would be called "exe" in `top`.
     let _ = rustix::thread::set_name(c"swell");
     if !args.launched

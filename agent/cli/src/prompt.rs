@@ -33,7 +33,7 @@ pub(crate) fn line(question: &str) -> Result<Option<String>, Problem> {
 }
 
 /// Fails with `otherwise` unless the answer is yes.
-pub(crate) fn confirm(question: &str, otherwise: &str) -> Result<(), Problem> {
+pub fn confirm(question: &str, otherwise: &str) -> Result<(), Problem> {
     let refuse = |why| Err(Problem::usage(otherwise, why, "use --yes to skip the confirmation"));
     if !is_interactive() {
         return refuse("this must be confirmed, and there is no terminal to ask on");

@@ -11,8 +11,8 @@ use groundswell_release::disk::{parent, write_atomic, write_new};
 use groundswell_release::problem::Problem;
 use groundswell_release::text;
 
-pub(super) const DEFAULT: &str = include_str!("agent.toml");
-pub(super) const SYSTEM_PATH: &str = "/etc/groundswell/agent.toml";
+pub(crate) const DEFAULT: &str = include_str!("agent.toml");
+pub(crate) const SYSTEM_PATH: &str = "/etc/groundswell/agent.toml";
 
 pub(super) fn read_or_make(
     path: &Path,

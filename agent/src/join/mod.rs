@@ -35,11 +35,14 @@ use groundswell_release::problem::Problem;
 use groundswell_release::{keys, text};
 use groundswell_running::service::OWN_BINARY;
 use groundswell_storage::join_record::JoinRecord;
+use groundswell_storage::leaving::{has_left, set_membership_aside};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
 
-use crate::check::check_kernel;
+pub(crate) use self::config::{DEFAULT as DEFAULT_CONFIG, SYSTEM_PATH};
+pub(crate) use self::start::{UNIT, is_systemd_running};
+use crate::check::{check_kernel, is_in_use};
 
 const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// If a token seems to have expired longer ago, this machine's clock is more likely wrong. Members judge it anyway.
@@ -91,7 +94,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "HOST[:PORT]", value_parser = |text: &str| parse_list(text, parse_peer))]
     peer: Vec<List<String>>,
     /// The agent's configuration; made if it is missing
-    #[arg(long, value_name = "FILE", default_value = config::SYSTEM_PATH)]
+    #[arg(long, value_name = "FILE", default_value = SYSTEM_PATH)]
     config: PathBuf,
     /// For a new configuration: the data folder [default: /var/lib/groundswell, or `data` beside another --config]
     #[arg(long, value_name = "DIR")]
@@ -134,7 +137,7 @@ struct JoinReport {
 }
 
 pub(crate) fn default_config() -> CommandOutput {
-    CommandOutput::new(config::DEFAULT.to_owned(), &serde_json::json!({ "text": config::DEFAULT }))
+    CommandOutput::new(DEFAULT_CONFIG.to_owned(), &serde_json::json!({ "text": DEFAULT_CONFIG }))
 }
 
 pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError> {
@@ -142,7 +145,7 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
     if !args.no_start {
         check_kernel()?;
     }
-    if args.config == Path::new(config::SYSTEM_PATH) && !rustix::process::geteuid().is_root() {
+    if args.config == Path::new(SYSTEM_PATH) && !rustix::process::geteuid().is_root() {
         return Err(CliError::new(
             Code::Local,
             "cannot join",
@@ -151,6 +154,9 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
         ));
     }
     let config = config::read_or_make(&args.config, args.data.as_deref(), args.listen)?;
+    if has_left(&config.data) {
+        begin_anew(token.as_ref(), &config)?;
+    }
     let daemon = Daemon::at(&config.socket)?;
     let running = daemon.status().ok();
     let mut report = JoinReport {
@@ -229,17 +235,8 @@ impl JoinArgs {
             )
         })?;
         let is_member = running.is_some_and(|status| status.membership.join.is_none());
-        if (self.new_key || !is_member && before.as_ref().is_none_or(|before| before.token != token))
-            && unix_seconds()
-                .checked_sub(token.invitation.expires)
-                .is_some_and(|ago| ago < EXPIRED_PLAUSIBLY_S)
-        {
-            let why = format!("the token expired {}", when(token.invitation.expires, unix_seconds()));
-            return Err(Problem::refused(
-                "cannot join",
-                why,
-                "make another with `swell fleet token`, or correct this machine's clock",
-            ));
+        if self.new_key || !is_member && before.as_ref().is_none_or(|before| before.token != token) {
+            check_expiry(&token)?;
         }
         if before.is_none() {
             check_disk(&config.data)?;
@@ -318,7 +315,7 @@ impl JoinArgs {
                 .exec();
             return Err(Problem::reading(Path::new(OWN_BINARY), &error).into());
         }
-        if start::is_systemd_running() && start::enable_unit(&self.config) {
+        if is_systemd_running() && start::enable_unit(&self.config) {
             if outdated.is_some() {
                 start::hang_up_unit()?;
             } else {
@@ -369,6 +366,38 @@ impl JoinArgs {
     }
 }
 
+/// A machine that has left joins as a new one, since it cannot know whether its old key has been retired.
+fn begin_anew(token: Option<&Token>, config: &Config) -> Result<(), Problem> {
+    let data = &config.data;
+    let Some(token) = token else {
+        let why = "this machine has left its fleet, and no token is given";
+        return Err(Problem::usage("cannot join", why, "paste the line that `swell fleet token` prints"));
+    };
+    check_expiry(token)?;
+    if is_in_use(data) {
+        let why = "this machine has left only in part";
+        return Err(Problem::refused("cannot join", why, "run `swell leave` to its end first"));
+    }
+    let aside = set_membership_aside(data).map_err(|error| Problem::writing(data, &error))?;
+    groundswell_cli::prompt::print_note(&format!(
+        "note: this machine has left a fleet, and joins with a new key. Services find their data in {} again. The rest \
+         is in {}, which you may delete",
+        data.join("state").display(),
+        aside.display()
+    ));
+    Ok(())
+}
+
+fn check_expiry(token: &Token) -> Result<(), Problem> {
+    let (expires, now) = (token.invitation.expires, unix_seconds());
+    if now.checked_sub(expires).is_none_or(|ago| ago >= EXPIRED_PLAUSIBLY_S) {
+        return Ok(());
+    }
+    let why = format!("the token expired {}", when(expires, now));
+    let todo = "make another with `swell fleet token`, or correct this machine's clock";
+    Err(Problem::refused("cannot join", why, todo))
+}
+
 fn check_disk(data: &Path) -> Result<(), Problem> {
     match data
         .ancestors()
@@ -406,10 +435,7 @@ fn check_fleet(token: &Token, config: &Config, running: Option<&AgentStatus>) ->
         return Ok(());
     }
     if running.is_none_or(|status| status.node.policy > 0) {
-        return refuse(format!(
-            "to move it, stop the agent and empty {} except for `state`",
-            config.data.display()
-        ));
+        return refuse("to move it, run `swell leave` first; its services' data stays".to_owned());
     }
     std::fs::remove_file(&mark).map_err(|error| Problem::writing(&mark, &error))
 }

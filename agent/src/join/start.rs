@@ -10,7 +10,7 @@ use groundswell_cli::failure::{CliError, Code};
 
 use super::config::SYSTEM_PATH;
 
-const UNIT: &str = "groundswell.service";
+pub(crate) const UNIT: &str = "groundswell.service";
 /// The first machine of a fleet finds nobody.
 const FIND_TIMEOUT: Duration = Duration::from_secs(3);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ pub(super) fn enable_unit(config: &Path) -> bool {
     config == SYSTEM_PATH && systemctl(&["enable"]).is_ok()
 }
 
-pub(super) fn is_systemd_running() -> bool {
+pub(crate) fn is_systemd_running() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 

@@ -1,0 +1,184 @@
+//! Finds the agent of a data folder without asking it, and ends it for good.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use groundswell_api::client::switch_mark;
+use groundswell_cli::failure::{CliError, Code};
+use groundswell_cli::runtime::single_threaded;
+use groundswell_running::service::proc;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+
+use super::settings::Settings;
+use super::{REFUSED, unfinished};
+use crate::check::is_in_use;
+use crate::join::{UNIT, is_systemd_running};
+
+/// As in `groundswell.service`.
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Most supervisors have started the next agent by then, so that [`keep_out`] notices it.
+const RESTART_TIME: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// The standard output of `systemctl`, or its complaint.
+fn systemctl(arguments: &[&str]) -> Result<String, String> {
+    let output = Command::new("systemctl").args(arguments).output();
+    let output = output.map_err(|error| format!("systemctl cannot be run: {error}"))?;
+    if !output.status.success() {
+        return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+fn is_unit_enabled(settings: &Settings) -> bool {
+    settings.is_of_system() && systemctl(&["is-enabled", UNIT]).is_ok_and(|state| state == "enabled")
+}
+
+/// A unit that waits for its restart counts too.
+fn is_unit_up(settings: &Settings) -> bool {
+    if !settings.is_of_system() || !is_systemd_running() {
+        return false;
+    }
+    let state = systemctl(&["show", "--value", "--property=ActiveState", UNIT]);
+    state.is_ok_and(|state| state != "inactive" && state != "failed")
+}
+
+/// Whether the agent runs, or would at the next boot.
+pub(super) fn is_there(settings: &Settings) -> bool {
+    is_in_use(&settings.data) || is_unit_up(settings) || is_unit_enabled(settings)
+}
+
+fn has_word(pid: Pid, wanted: &str) -> bool {
+    proc::command_line(pid).iter().any(|word| word == wanted)
+}
+
+/// The process that listens on the control socket. The kernel names it even if it hangs.
+fn listener(socket: &Path) -> Option<Pid> {
+    let runtime = single_threaded("leave").ok()?;
+    let stream = runtime.block_on(tokio::net::UnixStream::connect(socket)).ok()?;
+    Pid::from_raw(stream.peer_cred().ok()?.pid()?)
+}
+
+/// The agent that has the journal open. Only root may look at an agent's descriptors.
+fn journal_holder(data: &Path) -> Option<Pid> {
+    let journal = fs::metadata(data.join("journal")).ok()?;
+    let is_journal = |descriptor: &Path| {
+        // The name comes first, since looking at any other file could hang on a lost network.
+        fs::read_link(descriptor).is_ok_and(|target| target.ends_with("journal"))
+            && fs::metadata(descriptor)
+                .is_ok_and(|file| file.dev() == journal.dev() && file.ino() == journal.ino())
+    };
+    let holds_journal = |pid: &Pid| {
+        let descriptors = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero()));
+        descriptors.into_iter().flatten().flatten().any(|entry| is_journal(&entry.path()))
+    };
+    proc::all_processes().filter(|pid| has_word(*pid, "agent")).find(holds_journal)
+}
+
+/// The agent's process and, before it, that of its launcher.
+fn processes(settings: &Settings) -> Vec<Pid> {
+    if !is_in_use(&settings.data) {
+        return Vec::new();
+    }
+    let found = journal_holder(&settings.data).or_else(|| listener(&settings.socket));
+    let Some(agent) = found else { return Vec::new() };
+    match proc::parent(agent) {
+        Some(launcher) if has_word(agent, "--launched") && has_word(launcher, "agent") => {
+            vec![launcher, agent]
+        }
+        _ => vec![agent],
+    }
+}
+
+/// Refuses if the agent is out of reach, or belongs to something that would start it again.
+pub(super) fn check_stoppable(settings: &Settings) -> Result<(), CliError> {
+    if !is_in_use(&settings.data) {
+        return Ok(());
+    }
+    let Some(first) = processes(settings).into_iter().find(|pid| proc::shares_namespace(*pid)) else {
+        let why = format!("an agent in a container, or out of sight, uses {}", settings.data.display());
+        return Err(CliError::new(Code::Local, REFUSED, why, "stop it for good, and run the command again"));
+    };
+    match unit_of(first) {
+        Some(unit) if unit != UNIT || !settings.is_of_system() => {
+            let why = format!("the agent runs in your own unit {unit}, which would start it again");
+            let todo = format!("run `systemctl disable --now {unit}`, and then this command again");
+            Err(CliError::new(Code::Local, REFUSED, why, todo))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The system's service whose main process this is.
+fn unit_of(pid: Pid) -> Option<String> {
+    let number = pid.as_raw_nonzero().to_string();
+    let groups = fs::read_to_string(format!("/proc/{number}/cgroup")).ok()?;
+    let unit =
+        groups.lines().filter_map(|line| line.rsplit('/').next()).find(|name| name.ends_with(".service"))?;
+    let main = systemctl(&["show", "--value", "--property=MainPID", "--", unit]).ok()?;
+    (main == number).then(|| unit.to_owned())
+}
+
+/// Returns once no agent runs on the data folder, and its unit starts none.
+pub(super) fn stop(settings: &Settings) -> Result<(), CliError> {
+    if is_unit_enabled(settings) {
+        systemctl(&["disable", UNIT]).map_err(|why| unfinished("disable the agent's unit", why))?;
+    }
+    if is_unit_up(settings) {
+        systemctl(&["stop", UNIT]).map_err(|why| unfinished("stop the agent's unit", why))?;
+    }
+    if settings.is_of_system() {
+        // This fails if there is no such unit.
+        let _ = systemctl(&["reset-failed", UNIT]);
+    }
+    let found = processes(settings);
+    if !found.is_empty() {
+        end(&found);
+        std::thread::sleep(RESTART_TIME);
+    }
+    Ok(())
+}
+
+fn end(processes: &[Pid]) {
+    // A descriptor never stands for a later process with the same number.
+    let held: Vec<_> =
+        processes.iter().filter_map(|pid| pidfd_open(*pid, PidfdFlags::empty()).ok()).collect();
+    for (signal, timeout) in [(Signal::TERM, STOP_TIMEOUT), (Signal::KILL, KILL_TIMEOUT)] {
+        for process in &held {
+            // It may have ended already, or have been suspended.
+            let _ = pidfd_send_signal(process, signal);
+            let _ = pidfd_send_signal(process, Signal::CONT);
+        }
+        let deadline = Instant::now() + timeout;
+        while Instant::now() < deadline {
+            if !processes.iter().any(|pid| proc::is_running(*pid)) {
+                return;
+            }
+            std::thread::sleep(PAUSE);
+        }
+    }
+}
+
+/// Locks the journal, so that no agent of any version starts services meanwhile. Removes the socket of a killed one.
+pub(super) fn keep_out(settings: &Settings) -> Result<Option<File>, CliError> {
+    let Ok(journal) = File::open(settings.data.join("journal")) else { return Ok(None) };
+    if journal.try_lock().is_err() {
+        return Err(CliError::new(
+            Code::Local,
+            "cannot stop the agent",
+            "something has started it again, or another `swell leave` is at work",
+            "take the agent out of its supervisor, and run the command again",
+        ));
+    }
+    let is_socket = fs::symlink_metadata(&settings.socket).is_ok_and(|file| file.file_type().is_socket());
+    if is_socket && std::os::unix::net::UnixStream::connect(&settings.socket).is_err() {
+        // A file that stays does no harm.
+        let _ = fs::remove_file(&settings.socket);
+        let _ = fs::remove_file(switch_mark(&settings.socket));
+    }
+    Ok(Some(journal))
+}

@@ -1,0 +1,135 @@
+//! `swell leave`: takes this machine out of its fleet, with everything that its agent runs and has made.
+//!
+//! Every step looks at the machine as it is, and needs no answer from the agent. So the command also works after a
+//! crash, with an agent of any version, and when it is run again after an interruption.
+//!
+//! | module | job |
+//! |---|---|
+//! | `settings` | the configuration, read leniently, and what a purge does with it |
+//! | `agent` | finds and ends the agent |
+//! | `components` | what the components' records say of users, packages, kernels, units and folders |
+//! | `users` | which users go |
+//! | `purge` | deletes the data folder |
+//! | `plan` | all that was found, and the words for it |
+
+#![cfg(target_os = "linux")]
+
+mod agent;
+mod components;
+mod plan;
+mod purge;
+mod settings;
+mod users;
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+use groundswell_cli::failure::{CliError, Code};
+use groundswell_cli::progress::spinner;
+use groundswell_cli::prompt;
+use groundswell_cli::runtime::single_threaded;
+use groundswell_cli::screen::{CommandOutput, Screen};
+use groundswell_daemon::resolver;
+use groundswell_running::service::{image, leftovers, systemd};
+use groundswell_storage::leaving::mark_as_left;
+
+use self::plan::Plan;
+use self::settings::Settings;
+pub(crate) use self::settings::refuse_if_left;
+use crate::join::SYSTEM_PATH;
+
+const REFUSED: &str = "cannot leave";
+
+/// Takes this machine out of its fleet: ends its agent and services, and removes what they made
+#[derive(Args, Debug)]
+#[command(after_help = "It shows what it will do, and asks. If it is interrupted, run it again.
+
+Units, containers, users and DNS settings that the agent made go. Your own units, installed packages, kernels and \
+the program itself stay. So does all data, unless you add --purge.
+
+The fleet is not told. On your own computer, run `swell fleet drain NAME` before if the machine has replicas, and \
+`swell fleet retire NAME` afterwards.
+
+EXAMPLES:
+  swell leave
+  swell leave --purge --yes                        # in a script; data goes too
+  swell leave --config a/agent.toml                # an agent of your own user")]
+pub(crate) struct LeaveArgs {
+    /// Also delete the data folder, with this machine's key and its services' state
+    #[arg(long)]
+    purge: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// The agent's configuration
+    #[arg(long, value_name = "FILE", default_value = SYSTEM_PATH)]
+    config: PathBuf,
+}
+
+pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, CliError> {
+    let settings = Settings::read(&args.config)?;
+    settings.check_rights()?;
+    let runtime = single_threaded("leave")?;
+    let plan = Plan::make(&settings, args.purge, &runtime)?;
+    if plan.is_empty() {
+        return screen.print(&CommandOutput::new(plan.describe_nothing(&settings), &plan.report()));
+    }
+    if !screen.json || !args.yes {
+        prompt::print_note(plan.describe_intent(&settings).trim_end());
+    }
+    if !args.yes {
+        prompt::confirm("Go on?", "nothing was changed")?;
+    }
+
+    let working = spinner("stopping the agent and its services", screen);
+    if plan.is_marked_first {
+        mark_as_left(&settings.data).map_err(|error| unfinished("write to the data folder", error))?;
+    }
+    agent::stop(&settings)?;
+    // The agent may have installed more while the question was open.
+    let mut done = Plan::make(&settings, args.purge, &runtime)?;
+    let said = plan.staying();
+    done.include(plan);
+    let lock = agent::keep_out(&settings)?;
+    runtime.block_on(stop_services(&done, &settings))?;
+    leftovers::remove_secrets(&settings.data).map_err(|error| unfinished("remove the secrets", error))?;
+    if done.has_dns {
+        runtime
+            .block_on(resolver::remove())
+            .map_err(|error| unfinished("restore the name servers", error))?;
+    }
+    done.users.remove(&settings.data)?;
+    // This comes late, so that an engine that is down holds up nothing but the purge.
+    runtime.block_on(remove_containers(&done, &settings))?;
+    if args.purge {
+        purge::delete(&settings)?;
+    }
+    drop(lock);
+    drop(working);
+    screen.print(&CommandOutput::new(done.describe_outcome(&said, screen), &done.report()))
+}
+
+async fn stop_services(plan: &Plan, settings: &Settings) -> Result<(), CliError> {
+    if systemd::is_available().is_ok() {
+        plan.units.remove().await.map_err(|error| unfinished("remove the services' units", error))?;
+    }
+    let folders = components::keeper_folders(&settings.data)?;
+    leftovers::stop_keepers(&folders).await.map_err(|error| unfinished("stop the services", error))
+}
+
+async fn remove_containers(plan: &Plan, settings: &Settings) -> Result<(), CliError> {
+    for component in &plan.with_images {
+        image::remove_all(component, &settings.data)
+            .await
+            .map_err(|why| unfinished(&format!("remove the containers and images of {component}"), why))?;
+    }
+    Ok(())
+}
+
+/// The error of a step that comes after the question.
+fn unfinished(step: &str, why: impl Display) -> CliError {
+    let todo = "the machine has left only in part: remove the cause, and run the command again";
+    CliError::new(Code::Local, format!("cannot {step}"), why.to_string(), todo)
+}

@@ -1,0 +1,151 @@
+//! Deletes the data folder, and undoes what joining did to the configuration.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use groundswell_cli::failure::{CliError, Code};
+use groundswell_release::disk::{parent, write_atomic};
+use groundswell_release::problem::Problem;
+use groundswell_storage::leaving::{MARK, is_own, names_in};
+use groundswell_units::formatting::truncated_list;
+
+use super::settings::{Fate, Settings, USUAL_DATA};
+use super::unfinished;
+
+const REFUSED: &str = "cannot delete the data folder";
+const NAMES_SHOWN: usize = 5;
+
+/// The entries of the data folder that a purge deletes. Refuses if they may include what no agent has made.
+pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
+    let data = &settings.data;
+    let names = names_in(data).map_err(|error| Problem::reading(data, &error))?;
+    let mut own = Vec::new();
+    let mut strangers = Vec::new();
+    for name in names {
+        let (path, name) = (data.join(&name), name.to_string_lossy().into_owned());
+        if path == settings.path || path == settings.bundle || name == "lost+found" {
+            continue;
+        }
+        if is_own(&name) || data == Path::new(USUAL_DATA) {
+            own.push(path);
+        } else {
+            strangers.push(name);
+        }
+    }
+    // In a folder that has other uses, even `logs` or `keys` may be somebody else's.
+    if !strangers.is_empty() {
+        let strangers = truncated_list(&strangers, NAMES_SHOWN);
+        let why = format!("{} also holds what the agent did not make: {strangers}", data.display());
+        let todo = "move that away, or leave without --purge and delete the rest yourself";
+        return Err(CliError::new(Code::Local, REFUSED, why, todo));
+    }
+    Ok(own)
+}
+
+/// Refuses if another file system is mounted inside the data folder, since deleting would go on there.
+pub(super) fn check_mounts(data: &Path) -> Result<(), CliError> {
+    let Ok(data) = data.canonicalize() else { return Ok(()) };
+    let table = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let Some(mount) = mount_inside(&table, &data) else { return Ok(()) };
+    let why = format!("another file system is mounted at {}", mount.display());
+    Err(CliError::new(
+        Code::Local,
+        REFUSED,
+        why,
+        "leave without --purge, unmount it, and run the command again",
+    ))
+}
+
+fn mount_inside(table: &str, data: &Path) -> Option<PathBuf> {
+    let points = table.lines().filter_map(|line| line.split(' ').nth(1));
+    let mut points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
+    points.find(|point| point != data && point.starts_with(data))
+}
+
+/// The mark and the configuration go last, so that an interrupted purge can be run again.
+pub(super) fn delete(settings: &Settings) -> Result<(), CliError> {
+    let failed = |path: &Path, error| unfinished(&format!("delete {}", path.display()), error);
+    let mut entries = entries(settings)?;
+    entries.sort_by_key(|path| path.ends_with(MARK));
+    for path in entries {
+        delete_tree(&path).map_err(|error| failed(&path, error))?;
+    }
+    // A folder stays if it is a mount point, or if it holds a file that stays.
+    let _ = fs::remove_dir(&settings.data);
+    match settings.fate() {
+        Fate::Untouched | Fate::Stays => {}
+        Fate::Reset(text) => write_atomic(&settings.path, text.as_bytes(), 0o644)?,
+        Fate::Deleted => {
+            fs::remove_file(&settings.path).map_err(|error| failed(&settings.path, error))?;
+            let _ = fs::remove_dir(&settings.data);
+        }
+    }
+    if settings.is_of_system() {
+        let _ = fs::remove_dir(parent(&settings.path));
+        // The unit makes this one, even if the data is elsewhere.
+        let _ = fs::remove_dir(USUAL_DATA);
+    }
+    Ok(())
+}
+
+/// Links are deleted, and never followed.
+fn delete_tree(path: &Path) -> io::Result<()> {
+    if !fs::symlink_metadata(path)?.is_dir() {
+        return fs::remove_file(path);
+    }
+    match fs::remove_dir_all(path) {
+        Err(error)
+            if error.kind() == io::ErrorKind::PermissionDenied && !rustix::process::geteuid().is_root() =>
+        {
+            make_writable(path)?;
+            fs::remove_dir_all(path)
+        }
+        outcome => outcome,
+    }
+}
+
+/// Releases and programs may have folders that even their owner may not write to.
+fn make_writable(folder: &Path) -> io::Result<()> {
+    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            make_writable(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_with_other_uses_is_refused_and_links_are_not_followed() {
+        let (folder, elsewhere) =
+            (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+        let data = folder.path();
+        fs::write(data.join("agent.toml"), "data = '.'\n").expect("written");
+        fs::write(data.join("notes.txt"), "").expect("written");
+        fs::write(elsewhere.path().join("kept"), "").expect("written");
+        fs::create_dir(data.join("logs")).expect("made");
+        std::os::unix::fs::symlink(elsewhere.path(), data.join("state")).expect("linked");
+        let settings = Settings::read(&data.join("agent.toml")).expect("read");
+        assert!(delete(&settings).expect_err("refused").why.ends_with("did not make: notes.txt"));
+        assert!(data.join("logs").exists());
+
+        fs::remove_file(data.join("notes.txt")).expect("removed");
+        delete(&settings).expect("deleted");
+        assert_eq!(names_in(data).expect("listed"), ["agent.toml"]);
+        assert!(elsewhere.path().join("kept").exists());
+    }
+
+    #[test]
+    fn only_mounts_inside_the_folder_count() {
+        let table = "/dev/a /my\\040data ext4 rw 0 0\n/dev/b /my\\040data/state ext4 rw 0 0\n";
+        assert_eq!(mount_inside(table, Path::new("/my data")), Some("/my data/state".into()));
+        assert_eq!(mount_inside(table, Path::new("/my data/state")), None);
+    }
+}

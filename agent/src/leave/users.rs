@@ -1,0 +1,90 @@
+//! Which of the users that agents have made go with this agent.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use groundswell_cli::failure::CliError;
+use groundswell_running::service::Folders;
+use groundswell_running::service::own_user::{self, OwnUser};
+
+use super::components::{self, Traces};
+use super::unfinished;
+
+#[derive(Default)]
+pub(super) struct Users {
+    pub(super) going: BTreeSet<OwnUser>,
+    /// Those that stay, each with the reason.
+    pub(super) remains: BTreeSet<String>,
+}
+
+fn is_owner(user: &OwnUser, path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.uid() == user.uid)
+}
+
+impl Users {
+    /// `of_units` are the ids that this agent's units run as.
+    pub(super) fn find(
+        data: &Path,
+        components: &[String],
+        traces: &Traces,
+        of_units: &BTreeSet<u32>,
+    ) -> Self {
+        let mut users = Self::default();
+        if !rustix::process::geteuid().is_root() {
+            return users;
+        }
+        for user in own_user::all() {
+            let has_state = components.iter().any(|name| is_owner(&user, &Folders::of(data, name).state));
+            if !has_state && !traces.users.contains(&user.name) && !of_units.contains(&user.uid) {
+                continue;
+            }
+            // The next user that is made would get its id, and with that its files.
+            if let Some(folder) = traces.outside.iter().find(|folder| is_owner(&user, folder)) {
+                let (name, folder) = (&user.name, folder.display());
+                users
+                    .remains
+                    .insert(format!("the user {name}, who owns {folder}: `userdel {name}` removes it"));
+                continue;
+            }
+            users.going.insert(user);
+        }
+        users
+    }
+
+    /// The services must have ended, so that a process of such a user is somebody else's.
+    pub(super) fn remove(&mut self, data: &Path) -> Result<(), CliError> {
+        let components = components::names(data)?;
+        for user in std::mem::take(&mut self.going) {
+            let name = &user.name;
+            if let Some(pid) = user.process() {
+                self.remains.insert(format!("the user {name}, since the process {pid} still runs as it"));
+                continue;
+            }
+            for component in &components {
+                take_back(&user, data, component)
+                    .map_err(|why| unfinished(&format!("give the files of {name} to root"), why))?;
+            }
+            user.remove().map_err(|why| unfinished(&format!("remove the user {name}"), why))?;
+            self.going.insert(user);
+        }
+        Ok(())
+    }
+}
+
+/// Leaves nothing of the component to the next user with this id.
+fn take_back(user: &OwnUser, data: &Path, component: &str) -> std::io::Result<()> {
+    let Folders { state, cache, logs } = Folders::of(data, component);
+    let versions = data.join("components").join(component);
+    if is_owner(user, &state) && versions.exists() {
+        // Their access lists name the id.
+        fs::set_permissions(versions, Permissions::from_mode(0o700))?;
+    }
+    for folder in [logs, cache, state] {
+        if is_owner(user, &folder) {
+            own_user::give_to_root(&folder)?;
+        }
+    }
+    Ok(())
+}
