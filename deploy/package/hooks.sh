@@ -44,6 +44,18 @@ reload_units() {
 
 may_restart() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d $unit restart || [ $? = 104 ]; }
 
+# The data folder that the configuration names, as `swell join` writes it.
+configured_data() {
+    named=$(sed -n "s,^data *= *[\"']\(/[^\"']*\).*,\1,p" $config 2>/dev/null) || true
+    echo "${named:-$data}"
+}
+
+# Whether the machine has joined a fleet, and has not run `swell leave` since.
+is_member() {
+    own_data=$(configured_data)
+    [ ! -e "$own_data/left" ] && { [ -e "$own_data/identity.key" ] || [ -e "$own_data/join.json" ]; }
+}
+
 after_install() {
     # `swell join` edits this file. If the package owned it, upgrades would ask about the changes.
     if [ ! -e $config ] && [ ! -L $config ]; then
@@ -58,8 +70,9 @@ after_install() {
         else
             echo "groundswell: the old agent still runs; to restart it: systemctl kill -s HUP --kill-who=main $unit"
         fi
-    elif [ -e $data/identity.key ] || [ -e $data/join.json ]; then
+    elif is_member; then
         echo "groundswell: the agent is not running; to start it: systemctl enable --now $unit"
+        echo "groundswell: to take this machine out of its fleet instead: swell leave"
     else
         echo "groundswell: to start, run the \`swell join\` line that \`swell fleet init\` or \`swell fleet token\` prints"
     fi
@@ -71,6 +84,8 @@ before_remove() {
 }
 
 remove_config() {
+    # Without the file, `swell leave` would look for the services of the usual data folder.
+    if is_member && [ "$(configured_data)" != $data ]; then return; fi
     rm -f $config $config.new
     rmdir /etc/groundswell 2>/dev/null || true
 }
@@ -85,11 +100,16 @@ after_remove() {
         systemctl try-restart systemd-resolved.service || true
     fi
     reload_units
-    [ ! -d $data ] || echo "groundswell: $data stays, with this machine's key and its services' data"
+    [ ! -d "$(configured_data)" ] || echo "groundswell: $(configured_data) stays, with this machine's key and its services' data"
     for file in /etc/groundswell/* "/etc/systemd/system/$unit.d"; do
         [ ! -e "$file" ] || echo "groundswell: $file stays"
     done
+    # Removing may be half of a reinstallation, so it ends no service. Nor can it ask: the program is gone by now.
     if has_systemd && [ -n "$(systemctl list-units --no-legend --state=running 'swell-*.service')" ]; then
-        echo "groundswell: services with their own units run until the next boot; to stop them: systemctl stop 'swell-*'"
+        echo "groundswell: services with their own units STILL RUN, until the next boot"
+    fi
+    if is_member; then
+        echo "groundswell: this machine has not left its fleet. To end its services, and remove their units and users,"
+        echo "groundswell: install the package again, run \`swell leave\` (with --purge for the data too), and remove it"
     fi
 }

@@ -75,7 +75,7 @@ eventually serves 127.0.0.1:8081 1.0.0
 
 step "removing keeps data and configuration"
 says "$data stays" "${remove[@]}"
-[[ $said == *"systemctl stop 'swell-*'"* && ! -e /usr/bin/swell && $(agent ActiveState) = inactive ]]
+[[ $said == *"STILL RUN"*"swell leave"* && ! -e /usr/bin/swell && $(agent ActiveState) = inactive ]]
 [ -z "$(find /etc/systemd -name 'groundswell*')" ]
 serves 127.0.0.1:8080 1.1.0
 refuses "" serves 127.0.0.1:8081 1.0.0
@@ -84,9 +84,19 @@ quietly systemctl enable --now groundswell
 eventually serves 127.0.0.1:8081 1.0.0
 quietly sha256sum --check kept
 
-[ "$format" = deb ] || exit 0
-step "purging keeps data"
-says "$data stays" apt-get purge --yes groundswell
-[[ ! -e /etc/groundswell && -e $data/identity.key ]]
-quietly systemctl stop 'swell-*'
+if [ "$format" = deb ]; then
+    step "purging keeps data, and says what still runs"
+    remove=(apt-get purge --yes groundswell)
+    says "$data stays" "${remove[@]}"
+    [[ $said == *"STILL RUN"*"swell leave"* && ! -e /etc/groundswell && -e $data/identity.key ]]
+    serves 127.0.0.1:8080 1.1.0
+    says "swell leave" "${install[@]}" "./2.$format"
+fi
+
+step "after leaving, the package is all that is left"
+quietly swell leave --purge --yes
 refuses "" services
+[[ ! -e $data && -z $(ip address show to 169.254.53.53) ]]
+swell default-config | cmp - <(tail -n +4 $config)
+quietly "${remove[@]}"
+[[ $said != *"swell leave"* && $said != *"STILL RUN"* ]]
