@@ -3,7 +3,8 @@
 
 step() { printf '== %s (%ss)\n' "$1" "$SECONDS"; }
 fail() { printf 'error: %s\n' "$1" >&2; exit 1; }
-need() { for tool; do command -v "$tool" >/dev/null || fail "$tool is missing: see deploy/README.md"; done; }
+skip() { echo "SKIPPED: $1"; exit 77; }
+need() { for tool; do command -v "$tool" >/dev/null || skip "$tool is missing: see deploy/README.md"; done; }
 
 # These leave the command's output in $said.
 quietly() { said=$("$@" 2>&1 </dev/null) || fail "$* failed: $said"; }
@@ -20,6 +21,21 @@ eventually() {
         [ $SECONDS -lt $deadline ] || fail "waited in vain for $*: $said"
         sleep 0.3
     done
+}
+
+# add_packages ROOT [DEBIAN PACKAGE]...: installs them into a machine that has not booted yet.
+add_packages() {
+    local root=$1
+    if [ $# -gt 1 ]; then
+        cp /etc/hosts /etc/resolv.conf "$root/etc/"
+        quietly chroot "$root" apt-get update
+        # Nothing may start while it shares this machine's network.
+        printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$root/usr/sbin/policy-rc.d"
+        quietly chroot "$root" apt-get install --yes --no-install-recommends "${@:2}"
+        rm "$root/usr/sbin/policy-rc.d"
+    fi
+    # apt would read these at every call.
+    rm -f "$root"/var/lib/apt/lists/*_*
 }
 
 # json EXPRESSION: evaluates Python, with the standard input as `it`.

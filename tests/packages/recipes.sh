@@ -53,7 +53,6 @@ eventually swell status
 step "the publishing scripts of GitHub and GitLab, over ssh"
 useradd --create-home deploy
 useradd --create-home runner
-echo 'deploy ALL=(root) NOPASSWD: /usr/bin/swell' >/etc/sudoers.d/deploy
 ssh-keygen -q -t ed25519 -N '' -f ~runner/ssh.key
 install -D -m 644 ~runner/ssh.key.pub ~deploy/.ssh/authorized_keys
 echo "127.0.0.1 $(</etc/ssh/ssh_host_ed25519_key.pub)" >~runner/hosts
@@ -72,12 +71,31 @@ github() {
 }
 gitlab() { job CI_COMMIT_TAG="$1" KNOWN_HOSTS=../hosts SSH_KEY=../ssh.key RELEASE_KEY=../release.key sh ../gitlab; }
 write_service 1.0.0 8080 'name = "web"'
+# The line is the manual's, and the error names the same one.
+sudoers=$(grep -o 'deploy ALL=[^`]*' /test/installing.md)
+refuses "add to sudoers there: $sudoers" github v1.0.0
+echo "$sudoers" >/etc/sudoers.d/deploy
 quietly github v1.0.0
 eventually confirmed web 1.0.0
 write_service 1.1.0 8080 'name = "web"'
 chown runner build
 quietly gitlab v1.1.0
 eventually confirmed web 1.1.0
+
+step "sudo allows the account nothing but the bridge to this agent"
+as_deploy() { runuser -u deploy -- "$@"; }
+refuses "a password is required" as_deploy sudo -n /usr/bin/swell status
+refuses "a password is required" as_deploy sudo -n /usr/bin/swell control-bridge --socket /test/other.sock
+refuses "not allowed to set" as_deploy sudo -n SWELL_SOCKET=/test/other.sock /usr/bin/swell control-bridge
+
+step "without any key, the account still steers that machine's services"
+# shellcheck disable=SC2016
+over_ssh() { job ssh-agent sh -c 'ssh-add -q ../ssh.key && swell "$@" --agent "$SWELL_AGENT"' sh "$@"; }
+quietly over_ssh logs web
+quietly over_ssh component stop web
+refuses "" serves 127.0.0.1:8080 1.1.0
+quietly over_ssh component start web
+eventually serves 127.0.0.1:8080 1.1.0
 
 step "a tag stays text"
 for service in github gitlab; do
