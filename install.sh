@@ -1,0 +1,231 @@
+#!/bin/sh
+# Installs Groundswell from the folder of a release: docs/installing.md.
+# The shell runs nothing before it has read the last brace, so a download that is cut off does nothing.
+{
+set -eu
+
+# The project has no public address yet. deploy/gather-release writes a release's own address into this line of its copy.
+address=''
+
+usage() {
+    cat <<'END'
+usage: sh install.sh [--from RELEASE] [--to FOLDER]
+
+As root on Linux it installs the deb or the rpm, or else /usr/bin/swell and its systemd unit. Otherwise it installs
+only the program: into ~/.local/bin, or for root on macOS into /usr/local/bin. Run it again to upgrade.
+
+  --from RELEASE   the https URL or the path of a folder with SHA256SUMS; default: $SWELL_INSTALL_FROM
+  --to FOLDER      install only the program, into this folder
+END
+}
+
+# fail WHAT WHY WHAT-TO-DO
+fail() {
+    printf 'error: %s\n  why: %s\n  hint: %s\n' "$1" "$2" "$3" >&2
+    exit 1
+}
+
+has() { command -v "$1" >/dev/null 2>&1; }
+
+read_options() {
+    from=${SWELL_INSTALL_FROM:-$address}
+    to=
+    while [ $# -gt 0 ]; do
+        case $1 in
+        -h | --help) usage; exit ;;
+        --from=?*) from=${1#*=} ;;
+        --to=?*) to=${1#*=} ;;
+        --from | --to)
+            [ -n "${2:-}" ] || fail "cannot read the options" "$1 has no value" "see sh install.sh --help"
+            if [ "$1" = --from ]; then from=$2; else to=$2; fi
+            shift
+            ;;
+        *) fail "cannot read the options" "'$1' is unknown" "see sh install.sh --help" ;;
+        esac
+        shift
+    done
+}
+
+check_source() {
+    case $from in
+    '')
+        fail "there is nothing to install from" "Groundswell has no public address yet" \
+            "make a release with \`deploy/build-release dist\`, and name its folder or URL with --from"
+        ;;
+    https://*) ;;
+    *://*)
+        printf '%s\n' "$from" | grep -Eq '^http://(127\.0\.0\.1|localhost|\[::1\])(:[0-9]+)?(/|$)' ||
+            fail "will not install from $from" "without https, the files and their checksums can be replaced on the way" \
+                "use https, or copy the folder to this machine and name its path"
+        ;;
+    esac
+    from=${from%/}
+}
+
+find_platform() {
+    case $(uname -s) in
+    Linux) system=linux ;;
+    Darwin) system=macos ;;
+    MINGW* | MSYS* | CYGWIN* | Windows*)
+        fail "cannot install on Windows itself" "Groundswell needs Linux or macOS" "run this script inside WSL 2"
+        ;;
+    *) fail "cannot install on $(uname -s)" "Groundswell needs Linux or macOS" "use a machine with one of these" ;;
+    esac
+    case $(uname -m) in
+    x86_64 | amd64) architecture=x86_64 debian_architecture=amd64 ;;
+    aarch64 | arm64) architecture=aarch64 debian_architecture=arm64 ;;
+    *)
+        fail "cannot install on $(uname -m)" "releases are built only for x86_64 and aarch64" \
+            "try building from source: cargo install --locked --profile dist --path agent"
+        ;;
+    esac
+}
+
+# download NAME: into the work folder.
+download() {
+    case $from in
+    *://*)
+        if has curl; then
+            # The speed limit ends a download that stalls.
+            curl --fail --silent --show-error --location --proto-redir =https --connect-timeout 30 \
+                --speed-limit 1 --speed-time 60 --output "$work/$1" "$from/$1"
+        elif has wget; then
+            # BusyBox's wget knows only these options.
+            wget -T 60 -t 3 -O "$work/$1" "$from/$1" 2>"$work/wget.log" || {
+                grep . "$work/wget.log" | tail -n 2 >&2
+                return 1
+            }
+        else
+            echo "neither curl nor wget is installed" >&2
+            return 1
+        fi
+        ;;
+    *) cp -- "$from/$1" "$work/$1" ;;
+    esac
+}
+
+fetch() {
+    why=$(download "$1" 2>&1) ||
+        fail "cannot get $from/$1" "$why" "check the address and the network, and run this again; nothing was installed"
+}
+
+checksum() {
+    if has sha256sum; then
+        sha256sum
+    elif has shasum; then
+        shasum -a 256
+    else
+        fail "cannot verify downloads" "neither sha256sum nor shasum is installed" "install coreutils"
+    fi
+}
+
+# fetch_verified WHAT PATTERN: gets the one file of the list whose name matches, and leaves its path in $file.
+# No pattern matches a slash, so the list cannot name a file outside the folder.
+fetch_verified() {
+    matches=$(grep -Ec "^[0-9a-f]{64} [ *]$2\$" "$work/SHA256SUMS") || true
+    [ "$matches" != 0 ] ||
+        fail "the release has no $1" "$from/SHA256SUMS does not list one" "name a release that has it with --from"
+    [ "$matches" = 1 ] ||
+        fail "cannot choose the $1" "$from/SHA256SUMS lists $matches" "name the folder of a single release with --from"
+    line=$(grep -E "^[0-9a-f]{64} [ *]$2\$" "$work/SHA256SUMS")
+    name=${line##*[ *]}
+    file=$work/$name
+    echo "getting $from/$name"
+    fetch "$name"
+    found=$(checksum <"$file")
+    [ "${found%% *}" = "${line%% *}" ] ||
+        fail "$name is damaged" "its SHA-256 is ${found%% *}, and SHA256SUMS says ${line%% *}" \
+            "run this again, and if that fails too tell whoever serves the folder; nothing was installed"
+}
+
+# A 64-bit kernel may run a 32-bit Debian, which takes the program but not the package.
+takes_deb() { has apt-get && [ "$(dpkg --print-architecture 2>/dev/null)" = "$debian_architecture" ]; }
+
+# Other systems may have the rpm command too, with an empty database.
+takes_rpm() { has rpm && rpm --query --whatprovides coreutils >/dev/null 2>&1; }
+
+install_deb() {
+    fetch_verified "deb for $debian_architecture" "groundswell_[0-9A-Za-z.+~-]+_$debian_architecture\.deb"
+    # apt reads the file as a user of its own.
+    chmod 755 "$work"
+    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install --yes "$file" ||
+        fail "$name was not installed" "apt-get failed, and says why above" \
+            "mend that and run this again, or install only the program with --to FOLDER"
+}
+
+install_rpm() {
+    fetch_verified "rpm for $architecture" "groundswell-[0-9A-Za-z.+~-]+\.$architecture\.rpm"
+    rpm --upgrade --replacepkgs "$file" ||
+        fail "$name was not installed" "rpm failed, and says why above" \
+            "mend that and run this again, or install only the program with --to FOLDER"
+}
+
+# install_program FOLDER
+install_program() {
+    # The folder of a single build has a plain `swell`.
+    fetch_verified "program for $system on $architecture" "swell(-$system-$architecture)?"
+    # Renaming replaces the program at once, also while it runs.
+    partial=$1/.swell.$$
+    why=$({ mkdir -p -- "$1" && cp -- "$file" "$partial" && chmod -- 755 "$partial"; } 2>&1) ||
+        fail "cannot write into $1" "$why" "run this as root, or name another folder with --to"
+    version=$("$partial" --version 2>&1) ||
+        fail "$name does not run here" "$version" "name a release for this machine with --from; nothing was installed"
+    [ ! -d "$1/swell" ] || fail "cannot write $1/swell" "it is a folder" "name another folder with --to"
+    mv -f -- "$partial" "$1/swell"
+    echo "installed $version as $1/swell"
+    first=$(command -v swell) || true
+    if [ -z "$first" ]; then
+        echo "to run it by name, add $1 to your PATH"
+    elif ! cmp -s "$first" "$1/swell"; then
+        echo "note: your PATH finds another one first, $first"
+    fi
+}
+
+install_program_and_unit() {
+    fetch_verified "systemd unit" 'groundswell\.service'
+    install_program /usr/bin
+    cp "$work/groundswell.service" /etc/systemd/system/
+    systemctl daemon-reload
+    if systemctl --quiet is-active groundswell; then
+        # `systemctl restart` would stop services.
+        systemctl kill --signal=HUP --kill-who=main groundswell
+        echo "the agent restarts; its services keep running"
+    else
+        echo "to start, run the \`swell join\` line that \`swell fleet init\` or \`swell fleet token\` prints"
+    fi
+}
+
+main() {
+    read_options "$@"
+    find_platform
+    check_source
+    umask 022
+    partial=
+    work=$(mktemp -d)
+    trap 'rm -rf -- "$work" ${partial:+"$partial"}' EXIT
+    trap 'exit 1' HUP INT TERM
+    fetch SHA256SUMS
+
+    if [ -n "$to" ]; then
+        install_program "$to"
+    elif [ "$(id -u)" != 0 ]; then
+        [ -n "${HOME:-}" ] || fail "cannot choose a folder" "HOME is not set" "name one with --to"
+        install_program "$HOME/.local/bin"
+        [ "$system" = macos ] || echo "on a machine that is to join a fleet, run this as root instead"
+    elif [ "$system" = macos ]; then
+        install_program /usr/local/bin
+    elif takes_deb; then
+        install_deb
+    elif takes_rpm; then
+        install_rpm
+    elif [ -d /run/systemd/system ]; then
+        install_program_and_unit
+    else
+        install_program /usr/bin
+        echo "there is no systemd here, so have your supervisor run \`swell join TOKEN --run\`"
+    fi
+}
+
+# In a pipe, the standard input is this script.
+main "$@" </dev/null
+}
