@@ -128,6 +128,19 @@ after_reboot() {
     step "nothing comes back after a reboot"
     is_as /test/clean "^$data|^/etc/groundswell"
     refuses "no token" swell join
+
+    step "joining the same fleet again, as a new machine"
+    cd /test/first
+    local old
+    old=$(swell leave --json | json 'it["machine"]')
+    says "joins with a new key" swell join "$(swell fleet token --json | json 'it["token"]')"
+    eventually admitted 2
+    quietly swell fleet retire "$old" --yes
+    write_proxied web 8080 "user = 'swell-web'"
+    deploy web
+    serves 127.0.0.1:8080 $'started\nstarted'
+    quietly swell leave --yes
+    is_as /test/clean "^$data|^/etc/groundswell"
 }
 
 beside_another_agent() {
@@ -148,7 +161,7 @@ beside_another_agent() {
     write_proxied web 8080 "user = 'swell-web'"
     write_proxied inner 8082 "user = 'swell-inner'"
     for name in web inner; do deploy $name; done
-    serves 127.0.0.1:8080 $'started\nstarted'
+    serves 127.0.0.1:8082 $'started\nstarted'
 
     step "after a crash, and with interruptions"
     kill_agent
