@@ -31,6 +31,10 @@ impl AgentVersion {
     pub const DEPLOY: Self = Self::new(0, 3, 0);
     /// The first agents that know devices, and beacons that announce a pause.
     pub const DEVICES: Self = Self::new(0, 3, 0);
+    /// The last version that was released. Its agents read nothing that was added since.
+    pub const RELEASED: Self = Self::new(0, 3, 0);
+    /// What everything needs that was added since [`Self::RELEASED`]. At a release, its uses get names of their own.
+    pub const UNRELEASED: Self = Self::new(0, 4, 0);
 
     /// This build.
     pub const OWN: Self = Self::new(
@@ -121,6 +125,11 @@ mod tests {
         assert!(AgentVersion::new(0, 10, 0) > AgentVersion::new(0, 9, 9));
         assert_eq!(AgentVersion::new(1, 2, 3).to_string(), "1.2.3");
         assert!(AgentVersion::FIRST < AgentVersion::EXTENSIBLE);
-        assert!(AgentVersion::AUDIENCES <= AgentVersion::OWN);
+    }
+
+    #[test]
+    fn this_build_is_later_than_the_last_release_and_reads_what_is_new() {
+        assert!(AgentVersion::RELEASED < AgentVersion::UNRELEASED);
+        assert_eq!(AgentVersion::UNRELEASED, AgentVersion::OWN);
     }
 }

@@ -39,7 +39,7 @@
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `extending.rs`. An
-//! extension that must be understood names the version of the workspace that it comes with, never an older one.
+//! extension that must be understood needs [`AgentVersion::UNRELEASED`], which `since` gives every new number.
 
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -104,7 +104,11 @@ impl Extended {
 
 /// The first agents that read an extension which must be understood.
 pub(super) fn since(number: u16) -> AgentVersion {
-    if number <= CLOCK { AgentVersion::EXTENSIBLE } else { AgentVersion::DEPLOY }
+    match number {
+        LEAST_AGENT..=CLOCK => AgentVersion::EXTENSIBLE,
+        ENOUGH..=BUILD => AgentVersion::DEPLOY,
+        _ => AgentVersion::UNRELEASED,
+    }
 }
 
 pub(super) fn min_agent_of(extensions: &[Extension]) -> AgentVersion {
@@ -114,4 +118,15 @@ pub(super) fn min_agent_of(extensions: &[Extension]) -> AgentVersion {
 
 pub(super) fn min_agent_extension(needs: AgentVersion) -> Option<Extension> {
     (!needs.is_first()).then(|| Extension { number: LEAST_AGENT, needs: Some(needs), value: Vec::new() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_released_agent_is_taken_to_understand_a_new_extension() {
+        assert_eq!([17, 18, 27].map(|number| since(number).to_string()), ["0.2.0", "0.3.0", "0.3.0"]);
+        assert!((28..=u16::MAX).all(|number| since(number) > AgentVersion::RELEASED));
+    }
 }

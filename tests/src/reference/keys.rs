@@ -8,12 +8,12 @@ use super::pages::WORDS;
 use super::source::{Types, doc_comment, serde_option, serde_options, split};
 use super::{Page, TOP_LEVEL};
 
-pub(super) struct Key {
-    pub(super) name: String,
-    pub(super) aliases: Vec<String>,
+pub struct Key {
+    pub name: String,
+    pub aliases: Vec<String>,
     /// The kind of value, in a user's words.
     pub(super) kind: String,
-    pub(super) meaning: String,
+    pub meaning: String,
 }
 
 /// The keys of each table, by its heading.

@@ -8,11 +8,12 @@ mod keys;
 mod pages;
 mod source;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 pub use pages::PAGES;
 
-use self::keys::Key;
+pub use self::keys::Key;
 use self::source::Types;
 
 const PLACEHOLDER: &str = "{keys}";
@@ -37,6 +38,11 @@ impl Page {
     /// The page's text, or what must be written first.
     pub fn render(&self, workspace: &Path) -> Result<String, String> {
         self.render_from(&Types::read(workspace, self.folders)?)
+    }
+
+    /// The keys of each table, by its heading.
+    pub fn tables(&self, workspace: &Path) -> Result<BTreeMap<String, Vec<Key>>, String> {
+        keys::tables(self, &Types::read(workspace, self.folders)?)
     }
 
     fn render_from(&self, types: &Types) -> Result<String, String> {

@@ -92,7 +92,8 @@ impl Definition {
         self.grace.unwrap_or(self.runs.default_grace(self.state.is_some()).max(for_clients))
     }
 
-    /// The first agent that reads it. Earlier ones would refuse a key that they do not know.
+    /// The first agent that reads it. Earlier ones would refuse a key that they do not know, so a definition with a new
+    /// key or value needs [`AgentVersion::UNRELEASED`].
     pub fn min_agent(&self) -> AgentVersion {
         let is_newer = self.name.is_some()
             || self.build.is_some()
