@@ -1,8 +1,8 @@
 //! Every build must reproduce the stored fingerprints, on any machine and with or without optimisation:
 //!
 //! ```text
-//! cargo test -p groundswell-simulator --test fingerprints
-//! cargo test -p groundswell-simulator --test fingerprints --release
+//! cargo test -p groundswell-simulator --test simulator fingerprints
+//! cargo test -p groundswell-simulator --test simulator fingerprints --release
 //! ```
 //!
 //! After an intended change in behaviour, `GROUNDSWELL_REWRITE=1` stores the new ones.
@@ -23,7 +23,7 @@ fn every_build_reproduces_the_stored_fingerprints() {
             .unwrap_or_else(|divergence| panic!("{divergence}"));
         let _ = writeln!(now, "seed {seed}: {} events, {}", outcome.counters.happenings, outcome.fingerprint);
     }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fingerprints.txt");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulator/fingerprints.txt");
     if std::env::var_os("GROUNDSWELL_REWRITE").is_some() {
         std::fs::write(&path, &now).expect("the stored fingerprints can be written");
     }
