@@ -23,7 +23,7 @@ fleet_start() {
 # write_web REPLICAS TEXT
 write_web() {
     mkdir -p web
-    cp "$repository/agent/tests/deploy/server.py" web/
+    cp "$repository/agent/tests/e2e/deploy/server.py" web/
     printf %s "$2" >web/text
     printf '%s\n' "name = 'web'" "user = 'swell-web'" "run = ['python3', 'server.py']" "live.http = '/'" "replicas = $1" \
         "ports.http = { address = 8080, opened_by = 'proxy' }" >web/component.toml

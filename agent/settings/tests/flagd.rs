@@ -123,9 +123,7 @@ fn play<'a>(flags: &FlagSet, steps: &'a [String]) -> Option<(&'a str, String)> {
 #[test]
 #[ignore = "needs flagd's test cases"]
 fn answers_agree_with_the_test_cases_of_flagd() {
-    let Some(testbed) = std::env::var_os("FLAGD_TESTBED") else {
-        return println!("skipped: $FLAGD_TESTBED is not set");
-    };
+    let testbed = std::env::var_os("FLAGD_TESTBED").expect("$FLAGD_TESTBED names a clone of the testbed");
     let (folder, mut played, mut failures) = (PathBuf::from(testbed).join("evaluator"), 0, Vec::new());
     let read = |path: PathBuf| std::fs::read_to_string(path).expect("a file of the testbed");
     let document = serde_json::from_str(&read(folder.join("flags/testkit-flags.json"))).expect("JSON");

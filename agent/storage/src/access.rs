@@ -186,15 +186,14 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
+    #[ignore = "needs root"]
     fn the_workers_of_a_program_that_runs_as_root_keep_their_way_in() {
         use std::os::unix::process::CommandExt;
         let dir = tempfile::tempdir().expect("a directory");
         let (state, temporary) = (dir.path().join("state/web"), dir.path().join("state/web/client_body"));
         fs::create_dir_all(&temporary).expect("made");
         fs::set_permissions(dir.path(), Permissions::from_mode(0o711)).expect("opened");
-        if std::os::unix::fs::chown(&temporary, Some(1_234), None).is_err() {
-            return;
-        }
+        std::os::unix::fs::chown(&temporary, Some(1_234), None).expect("this test needs root");
         create_private(&state).expect("closed");
         let enters = |user| {
             let status =

@@ -81,12 +81,6 @@ impl Fleet {
         &mut self.machines[index]
     }
 
-    /// Adds an existing machine and returns its index.
-    pub fn add(&mut self, machine: Machine) -> usize {
-        self.machines.push(machine);
-        self.machines.len() - 1
-    }
-
     pub fn index_of(&self, node: &NodeId) -> Option<usize> {
         self.machines.iter().position(|machine| machine.node() == *node)
     }

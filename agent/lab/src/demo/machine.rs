@@ -99,7 +99,7 @@ pub struct Machine {
     link: SocketAddr,
     service: SocketAddr,
     reserved_ports: Option<ReservedPorts>,
-    records: bool,
+
     process: Option<AgentProcess>,
 }
 
@@ -122,7 +122,7 @@ impl Machine {
             link,
             service,
             reserved_ports: Some(reserved_ports),
-            records: false,
+
             process: None,
         })
     }
@@ -133,11 +133,6 @@ impl Machine {
 
     pub fn node(&self) -> NodeId {
         self.key.public()
-    }
-
-    /// For tests of what a member is not allowed to do.
-    pub fn key(&self) -> &KeyPair {
-        &self.key
     }
 
     pub fn directory(&self) -> &Path {
@@ -152,17 +147,6 @@ impl Machine {
         self.directory.join("agent.log")
     }
 
-    /// Enables recording from the agent's next start.
-    pub fn record(&mut self) {
-        self.records = true;
-    }
-
-    /// The directory for the agent's recordings.
-    pub fn recordings(&self) -> PathBuf {
-        // The trailing slash makes the agent create a directory.
-        self.directory.join("recordings/")
-    }
-
     /// The service's listen address.
     pub fn service(&self) -> SocketAddr {
         self.service
@@ -170,8 +154,7 @@ impl Machine {
 
     /// The multiaddr that peers dial.
     pub fn peer_address(&self) -> String {
-        let keys = Keypair::ed25519_from_bytes(self.key.seed()).expect("BUG: any 32 bytes are a seed");
-        format!("{}/p2p/{}", self.listen_address(), keys.public().to_peer_id())
+        peer_address(&self.listen_address(), &self.key)
     }
 
     fn listen_address(&self) -> String {
@@ -227,18 +210,11 @@ impl Machine {
     /// Spawns the agent unless it is already running. Does not check that it stays up.
     pub fn start(&mut self, binary: &Path) -> Result<(), Problem> {
         if self.process.is_none() {
-            self.release_ports();
-            let recordings = self.recordings();
-            let recordings = self.records.then_some(recordings.as_path());
-            let process = AgentProcess::start(binary, &self.config(), &self.data(), &self.log(), recordings)?;
+            self.reserved_ports = None;
+            let process = AgentProcess::start(binary, &self.config(), &self.data(), &self.log())?;
             self.process = Some(process);
         }
         Ok(())
-    }
-
-    /// Lets another process bind this machine's ports.
-    pub fn release_ports(&mut self) {
-        self.reserved_ports = None;
     }
 
     /// The running agent.
@@ -257,6 +233,12 @@ impl Machine {
             process.kill();
         }
     }
+}
+
+/// The multiaddr of the agent that listens on `listen` and has this key.
+pub fn peer_address(listen: &str, key: &KeyPair) -> String {
+    let keys = Keypair::ed25519_from_bytes(key.seed()).expect("BUG: any 32 bytes are a seed");
+    format!("{listen}/p2p/{}", keys.public().to_peer_id())
 }
 
 /// Checks that control socket paths under `parent` fit the Unix socket length limit.

@@ -33,24 +33,16 @@ pub struct AgentProcess {
 
 impl AgentProcess {
     /// Starts `binary agent --config config`, appending its output to `log`. `data` must be the configured data
-    /// directory. Recordings go to `recordings`, if given.
+    /// directory.
     ///
     /// The agent gets its own process group, so Ctrl-C reaches only the parent, which then shuts it down gracefully.
-    pub fn start(
-        binary: &Path,
-        config: &Path,
-        data: &Path,
-        log: &Path,
-        recordings: Option<&Path>,
-    ) -> Result<Self, Problem> {
+    pub fn start(binary: &Path, config: &Path, data: &Path, log: &Path) -> Result<Self, Problem> {
         let output = OpenOptions::new().create(true).append(true).open(log);
         let output = output.map_err(|error| Problem::writing(log, &error))?;
         let errors = output.try_clone().map_err(|error| Problem::writing(log, &error))?;
         let mut command = Command::new(binary);
         command.arg("agent").arg("--config").arg(config);
-        if let Some(recordings) = recordings {
-            command.arg("--record").arg(recordings);
-        }
+
         let child =
             command.stdin(Stdio::null()).stdout(output).stderr(errors).process_group(0).spawn().map_err(
                 |error| {

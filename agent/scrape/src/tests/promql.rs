@@ -30,8 +30,8 @@ fn one_with(more: &str) -> Vec<u8> {
     )
 }
 
-/// Starts `prometheus` with the files in `folder`. `None` if it is not installed.
-fn start_prometheus(folder: &Path, config: &str, arguments: &[&str]) -> Option<(Child, SocketAddr)> {
+/// Starts `prometheus` with the files in `folder`.
+fn start_prometheus(folder: &Path, config: &str, arguments: &[&str]) -> (Child, SocketAddr) {
     fs::write(folder.join("prometheus.yml"), config).expect("configuration");
     let address =
         std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("port");
@@ -43,13 +43,9 @@ fn start_prometheus(folder: &Path, config: &str, arguments: &[&str]) -> Option<(
         .stdin(Stdio::null())
         .stderr(fs::File::create(folder.join("log")).expect("log"))
         .kill_on_drop(true)
-        .spawn();
-    if let Err(error) = &child {
-        assert!(!std::env::var("CI").is_ok_and(|ci| ci == "true"), "CI needs prometheus: {error}");
-        // Past the harness, which hides the output of a test that passes.
-        let _ = writeln!(std::io::stderr(), "skipped: prometheus cannot be started ({error})");
-    }
-    Some((child.ok()?, address))
+        .spawn()
+        .expect("prometheus is installed");
+    (child, address)
 }
 
 async fn wait_for(
@@ -75,6 +71,7 @@ async fn wait_for(
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn a_real_server_answers_about_what_it_scraped() {
     let target =
         Server::answering(vec![response(200, "Content-Type: text/plain\r\n", requests(196, 4))]).await;
@@ -83,10 +80,7 @@ async fn a_real_server_answers_about_what_it_scraped() {
         target.address
     );
     let folder = tempfile::tempdir().expect("folder");
-    let Some((_child, address)) = start_prometheus(folder.path(), &config, &["--web.route-prefix=/prefix"])
-    else {
-        return;
-    };
+    let (_child, address) = start_prometheus(folder.path(), &config, &["--web.route-prefix=/prefix"]);
     let prometheus = server(&format!("http://{address}/prefix/"));
     let ratio = "sum(http_requests_total{code=~\"5.+\"}) # errors & more\n  / sum(http_requests_total)";
     assert_eq!(wait_for(&prometheus, ratio, None, folder.path()).await, ONE / 50);
@@ -109,6 +103,7 @@ async fn a_real_server_answers_about_what_it_scraped() {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn a_real_server_with_tls_and_a_password() {
     let folder = tempfile::tempdir().expect("folder");
     let write = |name: &str, text: &str| {
@@ -121,9 +116,7 @@ async fn a_real_server_with_tls_and_a_password() {
     write("key.pem", &own.key_pair.serialize_pem());
     let tls = "tls_server_config: {cert_file: cert.pem, key_file: key.pem}";
     write("web.yml", &format!("{tls}\nbasic_auth_users: {{ada: '{PASSWORD_HASH}'}}\n"));
-    let Some((_child, address)) = start_prometheus(folder.path(), "", &["--web.config.file=web.yml"]) else {
-        return;
-    };
+    let (_child, address) = start_prometheus(folder.path(), "", &["--web.config.file=web.yml"]);
     let prometheus = server(&format!("https://ada:p%40ss%2Fword@{address}"));
     assert_eq!(wait_for(&prometheus, "7", trusted.as_ref(), folder.path()).await, 7 * ONE);
 

@@ -5,7 +5,6 @@ use std::fs::Permissions;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
 
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, mknodat, setxattr};
-use rustix::process::geteuid;
 
 use super::*;
 
@@ -234,18 +233,24 @@ fn only_an_administrators_link_is_followed() {
     fs::remove_file(&file).unwrap();
     machine.snapshots.restore(id).unwrap();
     assert!(file.exists() && link.is_symlink());
-    if geteuid().is_root() {
-        lchown(&link, Some(1234), None).unwrap();
-        let without = machine.create(&["db"]).unwrap();
-        assert!(without.files == 0 && without.left_out.unwrap().contains("symbolic link"));
-        assert!(machine.snapshots.restore(id).is_err());
-        // In the service's own folder its link is set aside, so that it keeps no rollback away.
-        lchown(&machine.state, Some(1234), None).unwrap();
-        machine.snapshots.restore(id).unwrap();
-        assert!(
-            !link.is_symlink() && link.join("file").exists() && machine.state.join("unsaved-1").is_symlink()
-        );
-    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_services_link_is_not_followed() {
+    let machine = Machine::new();
+    let link = machine.state.join("db");
+    symlink(machine.data.path().join("disk"), &link).unwrap();
+    machine.write("../disk/file", "one");
+    let id = machine.create(&["db"]).unwrap().id;
+    lchown(&link, Some(1234), None).expect("this test needs root");
+    let without = machine.create(&["db"]).unwrap();
+    assert!(without.files == 0 && without.left_out.unwrap().contains("symbolic link"));
+    assert!(machine.snapshots.restore(id).is_err());
+    // In the service's own folder its link is set aside, so that it keeps no rollback away.
+    lchown(&machine.state, Some(1234), None).unwrap();
+    machine.snapshots.restore(id).unwrap();
+    assert!(!link.is_symlink() && link.join("file").exists() && machine.state.join("unsaved-1").is_symlink());
 }
 
 #[test]

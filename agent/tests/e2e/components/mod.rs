@@ -1,0 +1,4 @@
+//! Components on one machine, as its administrator configures and steers them.
+
+mod configured;
+mod steering;

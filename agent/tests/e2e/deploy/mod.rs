@@ -1,0 +1,10 @@
+//! `swell init`, `swell deploy` and what follows them, on real agents that take any component.
+
+mod deploying;
+mod labels;
+mod migrations;
+mod platforms;
+mod project;
+mod registries;
+mod replicas;
+mod switches;

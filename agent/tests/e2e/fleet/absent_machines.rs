@@ -1,0 +1,30 @@
+//! Releases while machines are off or restart, by the advice that `explain` gives.
+
+use groundswell_protocol::node::event::Stage;
+use rustix::process::Signal;
+
+use crate::support::{Fleet, SLEEPS};
+
+fn until_stage(fleet: &Fleet, version: &str, stage: Stage) {
+    fleet.until_status("a", &format!("{version} in stage {stage:?}"), |status| {
+        status.node.rollouts.iter().any(|one| one.version == version && one.my_stage == stage)
+    });
+}
+
+#[test]
+fn a_release_reaches_the_machine_that_is_left_through_its_restarts() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    fleet.stop("b", Signal::TERM);
+    fleet.plan = "trial_s = 5".to_owned();
+    fleet.publish("web", "1.0", SLEEPS, "");
+    fleet.until_prints("rollout explain web @a", "`swell rollout promote web --to all`");
+    assert!(fleet.ok("rollout promote web --to all --yes @a").contains("1 of 2 jurors are silent"));
+    for signal in [Signal::HUP, Signal::TERM, Signal::HUP, Signal::HUP] {
+        until_stage(&fleet, "1.0", Stage::Trial);
+        fleet.stop("a", signal);
+        fleet.start("a");
+    }
+    until_stage(&fleet, "1.0", Stage::Healthy);
+    fleet.start("b");
+    fleet.until_confirmed("web", "1.0");
+}

@@ -1,0 +1,25 @@
+//! A fleet from its founding to its loss, on real agents and only through the command line.
+
+mod absent_machines;
+mod approvals_and_pins;
+mod devices;
+mod exports;
+mod joining;
+mod many_devices;
+mod moving_state;
+mod on_call;
+mod on_call_at_scale;
+mod proxies;
+mod recovery;
+mod relays;
+mod remembered_agent;
+mod remote;
+mod self_update;
+
+use crate::support::{Fleet, SLEEPS};
+
+/// Releases `web`, which runs a shell script and then sleeps, and waits until every machine that runs has it.
+#[track_caller]
+fn release_web(fleet: &Fleet, version: &str, script: &str, definition: &str) {
+    fleet.release("web", version, &format!("{script}\n{SLEEPS}"), definition);
+}

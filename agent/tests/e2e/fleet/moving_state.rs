@@ -1,0 +1,59 @@
+//! Replicas with state move on request, from a machine that answers and from one that is lost.
+
+use crate::support::{Fleet, until};
+
+const MACHINES: [&str; 3] = ["b", "c", "d"];
+const DEPLOY: &str = "deploy web --yes --plan plan.toml @a";
+
+fn write_web(fleet: &Fleet, replicas: u16, trial_s: u16) {
+    let plan = format!(
+        "ladder = [{{ permille = 1000 }}]\nwhole_waves = true\nbeacon_ms = 500\nrevert_spread_s = 0\nbake_s = 0\ntrial_s = {trial_s}"
+    );
+    fleet.write("plan.toml", &plan);
+    let run = "run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo -n $(cat orders) >found; exec sleep 600']";
+    let state = "[state]\nevery = '2s'\n[hooks]\nbackup = ['true']";
+    fleet.write("web/component.toml", &format!("name = 'web'\nreplicas = {replicas}\n{run}\n{state}"));
+}
+
+fn state(machine: &str, file: &str) -> String {
+    format!("{machine}/data/state/web/{file}")
+}
+
+#[test]
+fn state_moves_with_its_replica_and_no_new_one_starts_on_what_stays_behind() {
+    let mut fleet = Fleet::joined(&["a", "b", "c", "d"]);
+    fleet.ok("fleet enrol a --labels reserved=desk @a");
+    write_web(&fleet, 1, 2);
+    fleet.ok(DEPLOY);
+    let mut machines = MACHINES;
+    machines.sort_by_key(|name| !fleet.path(&state(name, "found")).exists());
+    let [first, second, third] = machines;
+    fleet.write(&state(first, "orders"), "one");
+    fleet.ok(&format!("component move web --to {second} --yes @a"));
+    until("its state", || fleet.read(&state(second, "found")) == "one");
+
+    let rotate = "fleet rotate --new operator --threshold operator=2 @a";
+    fleet.says(rotate, 6, &["deploy web once more"]);
+    fleet.ok(&format!("{DEPLOY} --force"));
+    fleet.ok(rotate);
+    write_web(&fleet, 3, 2);
+    fleet.says(&format!("{DEPLOY} --dry-run"), 0, &["has the state of an earlier replica"]);
+    write_web(&fleet, 2, 2);
+    fleet.ok(DEPLOY);
+    assert!(fleet.path(&state(third, "found")).exists());
+
+    fleet.write(&state(second, "orders"), "two");
+    let now = Some(fleet.status("a").now_unix_ms);
+    fleet.until_status(second, "a copy", |status| {
+        status.membership.copies.iter().any(|copy| copy.unix_ms > now && copy.holders.len() == 2)
+    });
+    write_web(&fleet, 2, 600);
+    fleet.ok(&format!("{DEPLOY} --force --detach --release-version slow"));
+    until("a trial", || fleet.read(&state(second, "found")) == "two");
+    fleet.destroy(second);
+    let moving = format!("component move web --from {second} --to {first} --yes @a");
+    fleet.says(&moving, 6, &["swell rollout abort "]);
+    fleet.ok("rollout abort web --yes @a");
+    fleet.ok(&moving);
+    until("the copy of its state", || fleet.read(&state(first, "found")) == "two");
+}

@@ -1,0 +1,67 @@
+//! The agent that the fleet directory remembers, and the keys that commands find there.
+
+use rustix::process::Signal;
+
+use crate::support::Fleet;
+
+#[test]
+fn commands_find_the_agent_the_keys_and_the_names_in_the_fleet_directory() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    assert!(fleet.ok("fleet agent").ends_with("/a/data/agent.sock\n"), "admitting remembers it");
+    assert!(fleet.ok("status").contains("node    a ("));
+    assert!(fleet.ok("fleet enrol b --labels zone=rack-7").ends_with("the agent has it and spreads it\n"));
+    fleet.until_prints("status @b", "rack-7");
+
+    fleet.write("tree/file", "1");
+    assert!(
+        !fleet.ok("release build --component web --release-version 1 --tree tree --out r").contains("agents")
+    );
+    fleet.ok("release sign r");
+    fleet.ok("release publish r");
+    fleet.ok("rollout pause web --reason test");
+    assert!(fleet.ok("rollout show web").contains(" b "));
+
+    for line in ["component stop web", "snapshot create web", "reload"] {
+        // This machine may have an agent of its own.
+        if !std::path::Path::new("/var/lib/groundswell/agent.sock").exists() {
+            fleet.says(line, 5, &["about one machine"]);
+        }
+    }
+    fleet.ok("fleet agent b/data/agent.sock");
+    assert!(fleet.ok("status").contains("node    b (") && fleet.ok("status @a").contains("node    a ("));
+    fleet.ok("fleet sync @a");
+    assert!(fleet.ok("fleet agent").contains("/b/data/"), "only the first is remembered unasked");
+    assert!(fleet.json("fleet agent --forget")["agent"].is_null());
+}
+
+#[test]
+fn a_change_waits_in_the_bundle_while_the_agent_is_off() {
+    let mut fleet = Fleet::joined(&["a"]);
+    fleet.stop("a", Signal::TERM);
+    fleet.says("status", 5, &["which the directory fleet remembers"]);
+    fleet.says("fleet rotate @a", 5, &["agent.sock"]);
+    let says_how = |text: String| {
+        text.lines().last().is_some_and(|line| line.contains("send it with `swell fleet sync"))
+    };
+    assert!(says_how(fleet.ok("fleet enrol a --labels ring=test")));
+    assert!(says_how(fleet.ok("fleet rotate --new emergency --force")));
+    let mut in_script = fleet.command("fleet rotate");
+    assert!(in_script.env("SWELL_SOCKET", "a/data/agent.sock").output().unwrap().status.success());
+
+    fleet.start("a");
+    assert!(says_how(fleet.ok("fleet rotate --agent none")));
+    fleet.ok("fleet sync");
+    fleet.until_status("a", "all changes", |status| {
+        status.node.policy == 4 && status.node.members[0].enrolment.ring == "test"
+    });
+}
+
+#[test]
+fn an_agent_of_another_fleet_is_not_used() {
+    let (fleet, other) = (Fleet::joined(&["a"]), Fleet::founded());
+    let socket = fleet.path("a/data/agent.sock").display().to_string();
+    other.says(&format!("fleet agent {socket}"), 6, &["another fleet"]);
+    other.write("fleet/agent.address", &format!("\u{feff}{socket}\r\n"));
+    other.says("status", 6, &["another fleet"]);
+    assert_eq!(other.json("fleet rotate")["handed_over"], false);
+}

@@ -1,0 +1,4 @@
+//! The commands that need no agent.
+
+mod commands;
+mod delta;

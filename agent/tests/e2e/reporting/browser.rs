@@ -1,0 +1,201 @@
+//! Drives a headless Chromium by its DevTools protocol, over pipes.
+
+use std::io::{BufRead, BufReader, PipeReader, PipeWriter, Write};
+use std::process::{Child, Command, Stdio};
+
+use command_fds::{CommandFdExt, FdMapping};
+use serde_json::{Value, json};
+
+use crate::support::until;
+
+const FLAGS: &str = "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking \
+                     --disable-component-update --disable-sync --no-proxy-server --remote-debugging-pipe";
+
+pub(crate) struct Browser {
+    process: Child,
+    to: PipeWriter,
+    from: BufReader<PipeReader>,
+    session: Value,
+    calls: u64,
+    /// The address of every request that pages have made.
+    pub(crate) requests: Vec<String>,
+    /// Exceptions, and what the browser refused to load or run.
+    pub(crate) errors: Vec<String>,
+    _profile: tempfile::TempDir,
+}
+
+impl Browser {
+    pub(crate) fn start() -> Self {
+        let ((input, to), (from, output)) =
+            (std::io::pipe().expect("a pipe"), std::io::pipe().expect("a pipe"));
+        let profile = tempfile::tempdir().expect("a folder");
+        let mut command = Command::new("chromium");
+        command.args(FLAGS.split_whitespace()).arg(format!("--user-data-dir={}", profile.path().display()));
+        // It does not start as root otherwise.
+        command.args(rustix::process::geteuid().is_root().then_some("--no-sandbox"));
+        let pipes = vec![
+            FdMapping { parent_fd: input.into(), child_fd: 3 },
+            FdMapping { parent_fd: output.into(), child_fd: 4 },
+        ];
+        let process = command
+            .fd_mappings(pipes)
+            .expect("pipes")
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("chromium");
+        drop(command);
+        let (from, (requests, errors)) = (BufReader::new(from), Default::default());
+        let mut browser =
+            Self { process, to, from, session: Value::Null, calls: 0, requests, errors, _profile: profile };
+        let target =
+            browser.call("Target.createTarget", &json!({ "url": "about:blank" }))["targetId"].clone();
+        browser.session = browser
+            .call("Target.attachToTarget", &json!({ "targetId": target, "flatten": true }))["sessionId"]
+            .clone();
+        for domain in ["Page", "Runtime", "Network", "Log"] {
+            browser.call(&format!("{domain}.enable"), &json!({}));
+        }
+        browser.look_like(1280, "light");
+        browser
+    }
+
+    pub(crate) fn call(&mut self, method: &str, params: &Value) -> Value {
+        self.calls += 1;
+        let mut message = json!({ "id": self.calls, "method": method, "params": params });
+        if !self.session.is_null() {
+            message["sessionId"] = self.session.clone();
+        }
+        write!(self.to, "{message}\0").expect("chromium listens");
+        loop {
+            let mut bytes = Vec::new();
+            self.from.read_until(0, &mut bytes).expect("chromium answers");
+            let answer: Value =
+                serde_json::from_slice(bytes.strip_suffix(&[0]).expect("chromium runs")).expect("JSON");
+            let params = &answer["params"];
+            match answer["method"].as_str() {
+                Some("Network.requestWillBeSent") => {
+                    self.requests.extend(params["request"]["url"].as_str().map(str::to_owned));
+                }
+                Some("Runtime.exceptionThrown" | "Page.javascriptDialogOpening") => {
+                    self.errors.push(params.to_string());
+                }
+                Some("Log.entryAdded") if params["entry"]["source"] == "security" => {
+                    self.errors.push(params.to_string());
+                }
+                None if answer["id"] == self.calls => return answer["result"].clone(),
+                _ => {}
+            }
+        }
+    }
+
+    /// `Null` while the page is being replaced.
+    pub(crate) fn value(&mut self, script: &str) -> Value {
+        self.call(
+            "Runtime.evaluate",
+            &json!({ "expression": script, "returnByValue": true, "awaitPromise": true }),
+        )["result"]["value"]
+            .clone()
+    }
+
+    pub(crate) fn until(&mut self, script: &str) {
+        until(script, || self.value(script) == true);
+    }
+
+    pub(crate) fn until_text(&mut self, selector: &str, words: &str) {
+        self.until(&format!(
+            "document.readyState == 'complete' && document.querySelector({}).innerText.includes({})",
+            json!(selector),
+            json!(words)
+        ));
+    }
+
+    pub(crate) fn open(&mut self, url: &str) {
+        self.value("window.isOld = true");
+        self.call("Page.navigate", &json!({ "url": url }));
+        self.until("!window.isOld && document.readyState == 'complete'");
+    }
+
+    fn press(&mut self, key: &str, code: u32, text: &str) {
+        for kind in ["keyDown", "keyUp"] {
+            self.call(
+                "Input.dispatchKeyEvent",
+                &json!({ "type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text }),
+            );
+        }
+    }
+
+    /// Presses Tab until the element has the focus.
+    pub(crate) fn tab_to(&mut self, selector: &str) {
+        self.until(&format!("document.querySelector({}) != null", json!(selector)));
+        for _ in 0..100 {
+            if self.value(&format!("document.activeElement.matches({})", json!(selector))) == true {
+                return;
+            }
+            self.press("Tab", 9, "");
+        }
+        panic!("the keyboard does not reach {selector}");
+    }
+
+    /// By keyboard alone. Returns when the next page is there.
+    pub(crate) fn follow(&mut self, selector: &str) {
+        self.tab_to(selector);
+        self.value("window.isOld = true");
+        self.press("Enter", 13, "\r");
+        self.until("!window.isOld && document.readyState == 'complete'");
+    }
+
+    fn look_like(&mut self, width: u32, scheme: &str) {
+        let screen = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600 });
+        self.call("Emulation.setDeviceMetricsOverride", &screen);
+        self.call(
+            "Emulation.setEmulatedMedia",
+            &json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] }),
+        );
+    }
+
+    /// Checks the page on a phone and as a screen reader gets it. Saves pictures in `$SWELL_PICTURES`, if that is set.
+    pub(crate) fn inspect(&mut self, name: &str) {
+        let tree = self.call("Accessibility.getFullAXTree", &json!({}));
+        for node in tree["nodes"].as_array().expect("a tree").iter().filter(|node| node["ignored"] == false) {
+            let needs_name = matches!(
+                node["role"]["value"].as_str(),
+                Some("link" | "button" | "textbox" | "searchbox" | "image" | "heading" | "region")
+            );
+            assert!(!needs_name || node["name"]["value"] != "", "{name}: {node}");
+        }
+        for (width, scheme) in [(375, "dark"), (375, "light"), (1280, "dark"), (1280, "light")] {
+            self.look_like(width, scheme);
+            assert_eq!(
+                self.value(&format!("document.documentElement.scrollWidth <= {width}")),
+                true,
+                "{name} is wider than {width}"
+            );
+            if let Some(folder) = std::env::var_os("SWELL_PICTURES") {
+                let clip = json!({ "x": 0, "y": 0, "width": width, "height": self.value("Math.min(document.body.scrollHeight, 2400)"), "scale": 1 });
+                let picture = self
+                    .call("Page.captureScreenshot", &json!({ "captureBeyondViewport": true, "clip": clip }));
+                let bytes = data_encoding::BASE64
+                    .decode(picture["data"].as_str().expect("a picture").as_bytes())
+                    .expect("Base64");
+                std::fs::write(
+                    std::path::Path::new(&folder).join(format!("{name}-{width}-{scheme}.png")),
+                    bytes,
+                )
+                .expect("written");
+            }
+        }
+    }
+}
+
+impl Drop for Browser {
+    fn drop(&mut self) {
+        if std::thread::panicking() && self.process.try_wait().is_ok_and(|end| end.is_none()) {
+            println!("{}", self.value("document.body.innerText").as_str().unwrap_or_default());
+        }
+
+        let _ = write!(self.to, "{}\0", json!({ "id": 0, "method": "Browser.close" }));
+        let _ = std::io::copy(&mut self.from, &mut std::io::sink());
+        let _ = self.process.wait();
+    }
+}

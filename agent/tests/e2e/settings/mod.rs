@@ -1,0 +1,10 @@
+//! Settings, secrets, encrypted releases and feature flags, on fleets of real agents and with real servers.
+
+mod commands;
+mod encrypted;
+mod flags;
+mod going_back;
+mod listeners;
+mod nginx;
+mod secrets;
+mod steps;

@@ -1,0 +1,35 @@
+//! Settings and secrets reach a service on either runner.
+
+use super::begin;
+use crate::support::{Fleet, read, until};
+
+const SERVER: &str = r#"note() { echo "$(cat "$SWELL_CONFIG_DB/app.txt") $TOKEN $(cat "$CREDENTIALS_DIRECTORY/token")" > "$CACHE_DIRECTORY/seen"; }
+take() { if grep -q fatal "$SWELL_CONFIG_DB/app.txt"; then exit 1; fi; note; }
+trap take HUP; take; while :; do sleep 0.05; done"#;
+
+#[test]
+fn a_service_is_signalled_for_a_value_restarted_for_a_secret_and_saved_from_a_fatal_value() {
+    let mut fleet = begin(1, "");
+    let change = |fleet: &Fleet, file: &str, text: &str, command: &str| {
+        fleet.write(file, text);
+        fleet.ok(command);
+    };
+    fleet.write_all(&[("db/component.toml", "kind = 'config'"), ("db/app.txt", "one")]);
+    change(&fleet, "token", "a 'b\" $c", "secret set token --file token --wait");
+    let definition = "config = ['db']\nreload = 'HUP'\nenvironment.TOKEN = '${secret:token}'";
+    fleet.release("web", "1.0", SERVER, definition);
+    let (pid, seen) = (fleet.until_web_runs("1.0"), fleet.data("cache/web/seen"));
+    assert_eq!(read(&seen), "one a 'b\" $c a 'b\" $c\n");
+
+    fleet.crash_and_restart(0);
+    change(&fleet, "db/app.txt", "two", "config publish --wait");
+    assert!(read(&seen).starts_with("two ") && fleet.until_web_runs("1.0") == pid);
+    change(&fleet, "token", "next", "secret rotate token --file token --wait");
+    assert_eq!(read(&seen), "two next next\n");
+
+    std::fs::remove_file(&seen).expect("removed");
+    change(&fleet, "db/app.txt", "fatal", "config publish");
+    fleet.until_history("it did not take db");
+    fleet.crash_and_restart(0);
+    until("the old settings serve", || read(&seen) == "two next next\n");
+}

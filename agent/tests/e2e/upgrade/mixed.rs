@@ -1,0 +1,143 @@
+//! A released program in one fleet with today's. `.ci/nightly released` builds it, and names it in `$SWELL_RELEASED`.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use groundswell_protocol::version::AgentVersion;
+use rustix::process::Signal;
+
+use super::get;
+use crate::support::{Fleet, SWELL, until};
+
+const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
+const RELEASED_AGENTS: [&str; 3] = ["b", "d", "device"];
+const DEPLOY: &str = "deploy web --yes --plan plan.toml";
+const DEFINITION: &str = "name = 'web'
+run = ['sh', '-c', 'echo $SWELL_VERSION >> $STATE_DIRECTORY/starts; echo up; test ! -e bad && exec python3 -m http.server $PORT --bind 127.0.0.1']
+ports.http = { address = 8080, opened_by = 'proxy' }
+hooks.migrate = ['true']
+tasks.hello = ['echo', 'hello']
+[state]";
+
+fn released() -> PathBuf {
+    std::env::var_os("SWELL_RELEASED").expect("$SWELL_RELEASED names a released swell").into()
+}
+
+/// Runs a command of the released program, which must succeed.
+#[track_caller]
+fn released_ok(fleet: &Fleet, line: &str) -> String {
+    let today = fleet.command(line);
+    let mut command = Command::new(released());
+    command.args(today.get_args()).current_dir(fleet.path("")).env("XDG_CONFIG_HOME", fleet.path(""));
+    let output = command.output().expect("the released swell runs");
+    assert!(output.status.success(), "the released swell {line}: {output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn mixed_fleet() -> Fleet {
+    let mut fleet = Fleet::founded();
+    for name in MEMBERS.into_iter().chain(["device"]) {
+        fleet.prepare(name, if name == "device" { "--device" } else { "" });
+        let machine = fleet.machine_mut(name);
+        machine.edit("name = 'web'\n", &format!("name = 'web'\nports.http = '{}'\n", machine.service()));
+        if RELEASED_AGENTS.contains(&name) {
+            machine.program = released();
+        }
+        fleet.start(name);
+    }
+    fleet.admit(&["a", "b", "c", "d", "device"]);
+    fleet.until_status("a", "agents of two versions", |status| {
+        let versions = status.node.members.iter().filter_map(|member| member.agent);
+        let (own, older): (Vec<_>, Vec<_>) = versions.partition(|version| *version == AgentVersion::OWN);
+        own.len() == 2 && older.len() >= 2
+    });
+    fleet.plan = "whole_waves = true\nstage_s = 20".to_owned();
+    fleet.write_plan();
+    fleet.write("web/component.toml", DEFINITION);
+    fleet
+}
+
+#[track_caller]
+fn until_all_serve(fleet: &Fleet, version: &str) {
+    fleet.until_confirmed("web", version);
+    for machine in fleet.machines().iter().filter(|machine| machine.pid().is_some()) {
+        until(&format!("{version} on {}", machine.name()), || {
+            get(machine.service(), "/version").as_deref() == Some(version)
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn either_program_deploys_through_either_agent_and_takes_a_release_back() {
+    let fleet = mixed_fleet();
+    fleet.write("web/version", "1");
+    fleet.ok(&format!("{DEPLOY} --release-version 1 @b"));
+    until_all_serve(&fleet, "1");
+    fleet.write("web/version", "2");
+    released_ok(&fleet, &format!("{DEPLOY} --release-version 2 @a"));
+    until_all_serve(&fleet, "2");
+
+    fleet.write("web/bad", "");
+    fleet.exits(&format!("{DEPLOY} --release-version 3 @a"), 1);
+    fleet.until_all("the stop", |status| {
+        status.node.rollouts.iter().all(|one| one.version != "3" || one.stopped_why.is_some())
+    });
+    until_all_serve(&fleet, "2");
+    fleet.ok("rollback web 1 --yes @d");
+    until_all_serve(&fleet, "1");
+
+    for (machine, agent) in [("b", "a"), ("c", "b")] {
+        fleet.says(&format!("component task web hello --machine {machine} @{agent}"), 0, &["hello"]);
+        fleet.says(&format!("logs web --machine {machine} --grep ^up @{agent}"), 0, &["up"]);
+        fleet.ok(&format!("component stop web --machine {machine} @{agent}"));
+        fleet.until_prints(&format!("status @{agent}"), &format!("component start web --machine {machine}"));
+        released_ok(&fleet, &format!("component start web --machine {machine} @{agent}"));
+    }
+    for name in MEMBERS {
+        fleet.ok(&format!("history verify @{name}"));
+        released_ok(&fleet, &format!("status @{name}"));
+    }
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn machines_change_their_agent_in_both_directions_and_one_that_was_off_catches_up() {
+    let mut fleet = mixed_fleet();
+    fleet.write("web/version", "1");
+    fleet.ok(&format!("{DEPLOY} --release-version 1 @a"));
+    until_all_serve(&fleet, "1");
+    for (name, program) in [("b", SWELL.into()), ("c", released())] {
+        let services = fleet.status(name).services;
+        fleet.stop(name, Signal::HUP);
+        fleet.machine_mut(name).program = program;
+        fleet.start(name);
+        fleet.until_status(name, "the same process", |status| status.services == services);
+    }
+    fleet.stop("d", Signal::TERM);
+    fleet.write("web/version", "2");
+    fleet.ok(&format!("{DEPLOY} --release-version 2 @a"));
+    fleet.start("d");
+    until_all_serve(&fleet, "2");
+    assert_eq!(fleet.read("c/data/state/web/starts"), "1\n2\n");
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn replicas_move_between_agents_of_both_versions() {
+    let fleet = mixed_fleet();
+    fleet.write("web/component.toml", "name = 'web'\nreplicas = 2\nrun = ['sleep', '600']");
+    fleet.ok(&format!("{DEPLOY} @a"));
+    let runs = |name: &str| fleet.status(name).services.iter().any(|service| service.running);
+    for drained in [["a", "c"], ["b", "d"]] {
+        for name in drained {
+            fleet.ok(&format!("fleet drain {name} @a"));
+        }
+        until("the replicas on the other two", || {
+            MEMBERS.iter().all(|name| runs(name) != drained.contains(name))
+        });
+        for name in drained {
+            fleet.ok(&format!("fleet drain {name} --lift @b"));
+        }
+    }
+}

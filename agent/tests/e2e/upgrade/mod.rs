@@ -1,0 +1,17 @@
+//! What released versions have written goes on working, and so do their agents.
+
+mod mixed;
+mod stored;
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+/// The body of the answer, if it is a good one.
+fn get(address: SocketAddr, path: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n").ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).ok()?;
+    let (head, body) = answer.split_once("\r\n\r\n")?;
+    (head.split(' ').nth(1) == Some("200")).then(|| body.trim().to_owned())
+}

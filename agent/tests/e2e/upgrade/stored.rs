@@ -1,0 +1,147 @@
+//! Today's agents start from the data of the released versions.
+//!
+//! Each archive in `data` was written by the agents of the commit in its name, and holds keys that serve only here.
+//!
+//! | commit | what its fleet has |
+//! |---|---|
+//! | 80d997b | four releases of `web` |
+//! | f5ae978 | a service with state and snapshots, its settings with a secret, a killed flag, the history |
+//! | 4af88e73 | three members and a device that have joined, names and an own label, `web` behind the proxy with a migration, a task and state, `pool` with two replicas, a drain, a silence, an export |
+
+use std::fs::File;
+
+use groundswell_lab::demo::publisher::{Draft, build_and_sign, publish_to_agent};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::trust::manifest::ComponentKind;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
+use liblzma::read::XzDecoder;
+use rustix::process::Signal;
+
+use super::get;
+use crate::rollouts::trees;
+use crate::support::{Fleet, block_on, component, read, runner_line, until};
+
+fn unpack(commit: &str, machines: &[&str]) -> Fleet {
+    let mut fleet = Fleet::empty(machines.len());
+    let path = format!("{}/tests/e2e/upgrade/data/fleet-{commit}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    let packed = File::open(path).expect("the archive");
+    tar::Archive::new(XzDecoder::new(packed)).unpack(fleet.path("")).expect("unpacked");
+    for name in machines {
+        fleet.add(name);
+    }
+    fleet
+}
+
+/// The stored `agent.toml` has the paths and ports of the computer that wrote it.
+fn start_with_components(fleet: &mut Fleet, components: &[&str]) {
+    for index in fleet.all() {
+        fleet.configure(index, &components.iter().map(|name| component(name)).collect::<String>());
+    }
+    fleet.start_all();
+}
+
+#[test]
+fn agents_start_from_first_version_data_and_install_a_new_release() {
+    let mut fleet = unpack("80d997b", &["n01", "n02", "n03"]);
+    start_with_components(&mut fleet, &["web"]);
+    for index in fleet.all() {
+        let status = fleet.until_status(index, "its start", |status| status.node.boot > 0).node;
+        let anchors = status.components.iter().filter_map(|component| component.installed.anchor.as_ref());
+        assert_eq!(Vec::from_iter(anchors.map(|slot| slot.version.as_str())), ["4.0"]);
+        let rollouts = status.rollouts.iter().map(|rollout| (rollout.version.as_str(), rollout.ending));
+        assert_eq!(Vec::from_iter(rollouts), [("4.0", Some(Ending::Done))]);
+        assert!(status.rollouts.iter().all(|rollout| rollout.votes.iter().any(|vote| vote.state.is_some())));
+        assert!(status.boot > 1 && status.ended.len() == 3, "{status:#?}");
+    }
+
+    trees::write(&fleet.path("5.0"), "5.0", 10_000);
+    let draft = Draft {
+        component: ComponentName::new("web").expect("a name"),
+        kind: ComponentKind::Application,
+        version: "5.0".to_owned(),
+        tree: fleet.path("5.0"),
+        from: vec![fleet.path("releases/4.0")],
+        sequence: 5,
+        plan: trees::plan(),
+        needs_agent: AgentVersion::FIRST,
+        out: fleet.path("release-5.0"),
+    };
+    let release = build_and_sign(&fleet.directory(), &draft).expect("a release of the old keys");
+    block_on(publish_to_agent(&release, &fleet.client(0))).expect("published");
+    fleet.until_confirmed("web", "5.0");
+}
+
+#[test]
+fn a_service_of_the_second_version_starts_with_its_state_and_secret_and_goes_on() {
+    let mut fleet = unpack("f5ae978", &["m1", "m2", "m3"]);
+    start_with_components(&mut fleet, &["site", "flags", "web"]);
+    let have_started =
+        |so: &str| fleet.machines().iter().all(|one| read(one.data("state/web/starts")).ends_with(so));
+    until("the service's next start", || have_started("2 first-value\n3 first-value\n3 first-value\n"));
+    fleet.until_confirmed("web", "3.0");
+    for index in fleet.all() {
+        assert_eq!(fleet.status(index).node.kills.len(), 1);
+    }
+    fleet.ok("history verify");
+    fleet.ok("snapshot verify web");
+    // The stored policy expires one day.
+    fleet.ok("fleet rotate @m1");
+
+    fleet.write("v3/server", fleet.read("v3/server").replace("\"3 ", "\"4 "));
+    fleet.ok("release build --component web --release-version 4.0 --tree v3 --plan plan.toml --from r-3.0 --out r-4.0");
+    fleet.sign_and_publish("r-4.0", "");
+    fleet.until_confirmed("web", "4.0");
+    assert!(have_started("4 first-value\n"));
+    fleet.ok("history verify");
+}
+
+#[test]
+fn a_deployed_fleet_of_the_third_version_is_as_it_was_and_takes_the_next_deployment() {
+    let members = ["m1", "m2", "m3"];
+    let mut fleet = unpack("4af88e73", &["m1", "m2", "m3", "m4"]);
+    for (number, machine) in (1..).zip(fleet.machines()) {
+        // It names the computer that wrote the data, and elsewhere the agent would take itself for a clone.
+        std::fs::remove_file(machine.data("machine.json")).expect("removed");
+        machine.edit(&format!("/{}", 7000 + number), &format!("/{}", machine.link.port()));
+        machine.edit(&format!("127.0.0.1:{}", 8080 + number), &machine.service().to_string());
+        for name in ["web", "pool"] {
+            machine.edit(&format!("name = \"{name}\"\n"), &format!("name = '{name}'\n{}", runner_line()));
+        }
+        machine.prepend(&format!("bootstrap = {:?}", fleet.bootstrap()));
+    }
+    for name in members {
+        fleet.start(name);
+    }
+    for machine in members.map(|name| fleet.machine(name)) {
+        assert_eq!(until("an answer", || get(machine.service(), "/version")), "2");
+        assert_eq!(read(machine.data("state/web/starts")), "1\n2\n2\n");
+    }
+    fleet.start("m4");
+    fleet.until_prints("status @m1", "devices 1 of 1 on");
+    until("the replicas where they were", || {
+        let runs_pool = |name: &str| {
+            fleet.status(name).services.iter().any(|one| one.component.as_str() == "pool" && one.running)
+        };
+        members.map(runs_pool) == [true, true, false]
+    });
+    fleet.says("status --all @m1", 0, &["2 of 2 by an operator", "drained m3: a trial"]);
+    fleet.says("fleet show", 0, &["m2 375ce9bb", "server yes disk=ssd", "kiosk no swell/role=device"]);
+    // The silence itself has ended by now.
+    fleet.says("history @m1", 0, &["asked for the task hello", "are silenced until"]);
+    fleet.says("component task web hello --machine m2 @m1", 0, &["hello"]);
+    fleet.ok("snapshot verify web @m1");
+    fleet.stop("m4", Signal::TERM);
+    fleet.says("release import stick/web-2.swell @m1", 0, &["runs here already"]);
+
+    // The stored policy expires one day.
+    fleet.ok("fleet rotate @m1");
+    fleet.write("web/version", "3");
+    fleet.ok("deploy web --yes --plan plan.toml --release-version 3 --class server @m1");
+    fleet.until_confirmed("web", "3");
+    for machine in members.map(|name| fleet.machine(name)) {
+        assert_eq!(get(machine.service(), "/version").as_deref(), Some("3"));
+        assert_eq!(read(machine.data("state/web/starts")), "1\n2\n2\n3\n");
+        fleet.ok(&format!("history verify @{}", machine.name()));
+    }
+}
