@@ -167,7 +167,7 @@ pub(super) fn act(
                 });
         let outcome = outcome.map_err(|mut error| {
             if error.code == Code::Local {
-                error.todo = format!("`swell logs {component} --on {machine}` may say more");
+                error.todo = format!("`swell logs {component} --machine {machine}` may say more");
             }
             if let rest @ [_, ..] = &machines[index + 1..] {
                 error.todo += &format!("; nothing was done on {}", members::list(rest));

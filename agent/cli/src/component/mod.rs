@@ -43,7 +43,7 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
     Stop(Target),
     /// Replaces a component's processes with new ones of the same version
     #[command(
-        after_help = "EXAMPLES:\n  swell component restart web\n  swell component restart web --machine web-7\n  swell component restart web --machine all --environment staging"
+        after_help = "EXAMPLES:\n  swell component restart web\n  swell component restart web --machine web-7\n  swell component restart web --machine all --ring staging"
     )]
     Restart(Target),
     Scale(ScaleArgs),
@@ -63,7 +63,7 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell component scale web --replicas 5
-  swell component scale web --replicas auto --environment staging
+  swell component scale web --replicas auto --ring staging
   swell component scale web 4 --machine web-7
 
 A number holds against the load, across restarts and releases, until `auto`. --replicas needs the operator's key.")]

@@ -28,7 +28,7 @@ Exits with 1 if the task fails. After Ctrl-C the task goes on, and `swell logs` 
 
 EXAMPLES:
   swell component task web reindex
-  swell component task web reindex --environment staging
+  swell component task web reindex --ring staging
   swell component task web reindex --machine web-7")]
 pub struct TaskArgs {
     /// The component
@@ -105,7 +105,7 @@ impl TaskArgs {
                 self.component,
                 truncated_list(&Vec::from_iter(rings), 8)
             );
-            return Err(CliError::new(Code::Usage, what, why, "name one with --environment, or a --machine"));
+            return Err(CliError::new(Code::Usage, what, why, "name one with --ring, or a --machine"));
         }
         members.retain(|member| is_heard(member, status));
         let chosen = members.iter().max_by_key(|member| {

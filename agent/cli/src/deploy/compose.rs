@@ -129,7 +129,7 @@ fn whole_audience(
                 Code::Usage,
                 UNDEPLOYED,
                 why,
-                "choose with --environment, --zone, --class or --label, or add --everywhere",
+                "choose with --ring, --zone, --class or --label, or add --everywhere",
             ))
         }
         _ => session.audience(&args.fleet, &project.services[0].component),

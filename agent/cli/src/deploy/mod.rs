@@ -46,8 +46,8 @@ EXAMPLES:
   swell deploy
   swell deploy ./shop --dry-run
   swell deploy --definition compose.prod.yaml --class db
-  swell deploy --environment staging
-  swell deploy --environment production --same-as staging
+  swell deploy --ring staging
+  swell deploy --ring production --same-as staging
   swell deploy --yes --key release.key --agent ssh://web-1   # with $SWELL_FLEET")]
 pub struct DeployArgs {
     /// The project's folder
@@ -107,7 +107,7 @@ struct FleetArgs {
 
 pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
     if args.same_as.is_some() && args.fleet.audience.select().rings.is_empty() {
-        let todo = "name that with --environment";
+        let todo = "name that with --ring";
         return Err(CliError::new(
             Code::Usage,
             UNDEPLOYED,

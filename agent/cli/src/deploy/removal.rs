@@ -26,7 +26,7 @@ use crate::release::build_args::{BuildArgs, DefaultPlan};
 
 EXAMPLES:
   swell component remove web
-  swell component remove web --environment staging --purge"
+  swell component remove web --ring staging --purge"
 )]
 pub struct RemoveArgs {
     /// The component

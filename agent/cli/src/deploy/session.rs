@@ -171,7 +171,7 @@ impl Session {
                     Code::Usage,
                     UNDEPLOYED,
                     why,
-                    "choose with --environment, --zone, --class or --label, or add --everywhere",
+                    "choose with --ring, --zone, --class or --label, or add --everywhere",
                 ));
             }
             audience = all.first().map(|one| one.select.clone()).unwrap_or_default();

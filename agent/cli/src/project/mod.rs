@@ -196,6 +196,6 @@ fn processor_of(platform: &str) -> &str {
 
 fn missing_on_machines(program: &str) -> CliError {
     let why = format!("a machine that it is for has no {program}");
-    let todo = format!("install {program} there, or choose other machines with --environment or --class");
+    let todo = format!("install {program} there, or choose other machines with --ring or --class");
     CliError::new(Code::Refused, UNBUILT, why, todo)
 }

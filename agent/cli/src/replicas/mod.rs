@@ -76,12 +76,7 @@ impl GroupArgs {
         }
         let names: Vec<String> = own.iter().map(|group| audiences::describe(&group.audience)).collect();
         let why = format!("{} has replicas for {}", self.component, names.join(", and for "));
-        Err(CliError::new(
-            Code::Usage,
-            what,
-            why,
-            "choose one with --environment, --zone, --class or --label",
-        ))
+        Err(CliError::new(Code::Usage, what, why, "choose one with --ring, --zone, --class or --label"))
     }
 }
 

@@ -94,9 +94,9 @@ impl Operation {
     /// The arguments of `swell`. No text of a field can become an option.
     pub fn words(&self, more_options: &[String]) -> Vec<String> {
         let Self { component, machines, environment, value, .. } = self;
-        let (on, within) = (("--machine", machines.as_str()), ("--environment", environment.as_str()));
+        let (on, within) = (("--machine", machines.as_str()), ("--ring", environment.as_str()));
         let (command, arguments, options): (_, Vec<&String>, Vec<(&str, &str)>) = match self.verb {
-            Verb::Logs => ("logs", vec![component], vec![("--on", machines), within]),
+            Verb::Logs => ("logs", vec![component], vec![on, within]),
             Verb::Rollback => ("rollback", vec![component, value], vec![within]),
             Verb::Restart => ("component restart", vec![component], vec![on, within]),
             Verb::Start => ("component start", vec![component], vec![on, within]),

@@ -12,7 +12,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, news: &[LogNews]) -> 
         (format!("Logs of {name}"), html! { h1 { "Logs of " (view.component_link(&name)) } });
     if view.mode < Mode::Admin {
         let why =
-            format!("Logs need a key. Run `swell web` where yours is, or `swell logs {name} --on all`.");
+            format!("Logs need a key. Run `swell web` where yours is, or `swell logs {name} --machine all`.");
         return Some((title, vec![("heading", html! { (heading) (notice(Tone::Warn, &why)) })]));
     }
     let field = |id: &str, label: &str, value: &str, hint: &str| {

@@ -36,8 +36,8 @@ A machine that does not answer is named, and the exit code is then 1.
 EXAMPLES:
   swell logs web
   swell logs web -f -n 0                           # only what comes
-  swell logs web --on web-7                        # of another machine
-  swell logs web --on all --since 10m --grep timeout -f
+  swell logs web --machine web-7                   # of another machine
+  swell logs web --machine all --since 10m --grep timeout -f
   swell logs web --json                            # one object a line")]
 pub struct LogsArgs {
     /// The component
@@ -131,7 +131,8 @@ async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<ExitC
     let request = args.request();
     let mut reader = client.logs(&args.component, &request).await.map_err(|error| {
         let error = CliError::from(error);
-        let more = if error.code == Code::NotFound { "; `--on all` asks the other machines" } else { "" };
+        let more =
+            if error.code == Code::NotFound { "; `--machine all` asks the other machines" } else { "" };
         CliError { todo: error.todo + more, ..error }
     })?;
     let is_old = (!request.grep.is_empty() || request.since_s.is_some())
