@@ -17,6 +17,19 @@ machine_obstacle() {
     fi
 }
 
+# machine_skip WHY: ends the script with the code by which .ci/run and .ci/nightly know a check that could not run.
+machine_skip() {
+    echo "SKIPPED: $1"
+    exit 77
+}
+
+# Skips the script unless containers can boot here.
+machine_need() {
+    local obstacle
+    obstacle=$(machine_obstacle)
+    [ -z "$obstacle" ] || machine_skip "$obstacle"
+}
+
 # machine_create FOLDER SUITE
 machine_create() {
     mkdir -p "$machine_cache" "$1"
