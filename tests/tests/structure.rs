@@ -2,7 +2,7 @@
 
 use groundswell_tests::imports::{cycles, imports};
 use groundswell_tests::source_tree::{
-    PACKAGES, manual, module_file, pages, sources, workspace_dependencies, workspace_members,
+    PACKAGES, manual, module_file, pages, sources, workspace, workspace_dependencies, workspace_members,
 };
 
 const FILE_LINES_MAX: usize = 600;
@@ -124,6 +124,28 @@ fn no_placeholders_or_debug_macros_remain() {
                 LEFTOVERS.iter().filter(|word| line.contains(*word) && !line.starts_with("const LEFTOVERS"))
             {
                 problems.push(format!("{}:{number}: {word}", source.path.display()));
+            }
+        }
+    }
+    assert_no_problems(&problems);
+}
+
+/// The scripts in `.ci` choose tests by these reasons, so a test with another would run nowhere, or in the wrong place.
+#[test]
+fn every_ignored_test_gives_a_reason_that_the_guide_for_contributors_lists() {
+    let guide = std::fs::read_to_string(workspace().join("CONTRIBUTING.md")).expect("the guide");
+    let mut problems = Vec::new();
+    for source in PACKAGES.iter().flat_map(|package| sources(package)) {
+        let lines: Vec<&str> = source.text.lines().map(str::trim).collect();
+        for pair in lines.windows(2).filter(|pair| pair[0].starts_with("#[ignore")) {
+            let reason = pair[0].split('"').nth(1).unwrap_or("no reason");
+            let is_last_attribute = pair[1].starts_with("fn ") || pair[1].starts_with("async fn ");
+            if !guide.contains(&format!("`{reason}`")) || !is_last_attribute {
+                problems.push(format!(
+                    "{}: {} needs a listed reason, and `fn` after it",
+                    source.path.display(),
+                    pair[0]
+                ));
             }
         }
     }
