@@ -16,6 +16,8 @@ only the program: into ~/.local/bin, or for root on macOS into /usr/local/bin. R
 
   --from RELEASE   the https URL or the path of a folder with SHA256SUMS; default: $SWELL_INSTALL_FROM
   --to FOLDER      install only the program, into this folder
+
+Downloads go to $TMPDIR or /tmp, or to /var/tmp if they do not fit there.
 END
 }
 
@@ -81,6 +83,37 @@ find_platform() {
     esac
 }
 
+# has_room FOLDER: whether another MiB fits. Unlike df, writing also finds quotas and read-only file systems.
+has_room() {
+    dd if=/dev/urandom of="$1/.room" bs=1024 count=1024 2>/dev/null && rm -- "$1/.room"
+}
+
+# make_work PARENT: fails if no work folder can be made there.
+make_work() {
+    # apt would take a relative path for the name of a package.
+    case $1 in
+    /*) parent=$1 ;;
+    *) parent=$PWD/$1 ;;
+    esac
+    work=$(mktemp -d "$parent/swell-install.XXXXXX" 2>/dev/null) && has_room "$work"
+}
+
+# /tmp is often a small part of the memory, and /var/tmp is on a disk.
+move_work() {
+    former=$work
+    if [ "$parent" = /var/tmp ] || ! make_work /var/tmp; then
+        fail "there is no room for the download" "neither TMPDIR ($temporary) nor /var/tmp can take it" \
+            "make room, or name another folder in TMPDIR; nothing was installed"
+    fi
+    echo "note: $temporary is full or not writable, so the download goes to /var/tmp"
+    if [ -n "$former" ]; then
+        for kept in "$former"/*; do
+            [ ! -f "$kept" ] || cp -- "$kept" "$work/"
+        done
+        rm -rf -- "$former"
+    fi
+}
+
 # download NAME: into the work folder.
 download() {
     case $from in
@@ -105,7 +138,15 @@ download() {
 }
 
 fetch() {
-    why=$(download "$1" 2>&1) ||
+    while :; do
+        status=0
+        why=$(download "$1" 2>&1) || status=$?
+        # The clients do not all say that the disk is full, and a package manager needs some room after them.
+        if has_room "$work"; then break; fi
+        rm -f -- "$work/$1"
+        move_work
+    done
+    [ "$status" = 0 ] ||
         fail "cannot get $from/$1" "$why" "check the address and the network, and run this again; nothing was installed"
 }
 
@@ -129,9 +170,9 @@ fetch_verified() {
         fail "cannot choose the $1" "$from/SHA256SUMS lists $matches" "name the folder of a single release with --from"
     line=$(grep -E "^[0-9a-f]{64} [ *]$2\$" "$work/SHA256SUMS")
     name=${line##*[ *]}
-    file=$work/$name
     echo "getting $from/$name"
     fetch "$name"
+    file=$work/$name
     found=$(checksum <"$file")
     [ "${found%% *}" = "${line%% *}" ] ||
         fail "$name is damaged" "its SHA-256 is ${found%% *}, and SHA256SUMS says ${line%% *}" \
@@ -148,7 +189,7 @@ install_deb() {
     fetch_verified "deb for $debian_architecture" "groundswell_[0-9A-Za-z.+~-]+_$debian_architecture\.deb"
     # apt reads the file as a user of its own.
     chmod 755 "$work"
-    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install --yes "$file" ||
+    TMPDIR=$work DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=300 install --yes "$file" ||
         fail "$name was not installed" "apt-get failed, and says why above" \
             "mend that and run this again, or install only the program with --to FOLDER"
 }
@@ -167,7 +208,10 @@ install_program() {
     # Renaming replaces the program at once, also while it runs.
     partial=$1/.swell.$$
     why=$({ mkdir -p -- "$1" && cp -- "$file" "$partial" && chmod -- 755 "$partial"; } 2>&1) ||
-        fail "cannot write into $1" "$why" "run this as root, or name another folder with --to"
+        fail "cannot write into $1" "$why" "make room if it is full, run this as root, or name another folder with --to"
+    [ -x "$partial" ] ||
+        fail "no program can run from $1" "its file system forbids that, as the mount option noexec does" \
+            "name another folder with --to; nothing was installed"
     version=$("$partial" --version 2>&1) ||
         fail "$name does not run here" "$version" "name a release for this machine with --from; nothing was installed"
     [ ! -d "$1/swell" ] || fail "cannot write $1/swell" "it is a folder" "name another folder with --to"
@@ -200,10 +244,10 @@ main() {
     find_platform
     check_source
     umask 022
-    partial=
-    work=$(mktemp -d)
-    trap 'rm -rf -- "$work" ${partial:+"$partial"}' EXIT
+    temporary=${TMPDIR:-/tmp} work='' former='' partial=''
+    trap 'rm -rf -- ${work:+"$work"} ${former:+"$former"} ${partial:+"$partial"}' EXIT
     trap 'exit 1' HUP INT TERM
+    make_work "$temporary" || move_work
     fetch SHA256SUMS
 
     if [ -n "$to" ]; then

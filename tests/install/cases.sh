@@ -15,7 +15,7 @@ mkdir -m 1777 $TMPDIR
 # shellcheck disable=SC2002
 install_sh() { cat /test/install.sh | PATH=${tools:-$PATH} sh -s -- "$@"; }
 as_guest() { runuser -u guest -- sh /test/install.sh "$@"; }
-nothing_is_left() { [[ ! -e /usr/bin/swell && -z $(find $TMPDIR /srv -type f) ]]; }
+nothing_is_left() { [[ ! -e /usr/bin/swell && -z $(find $TMPDIR /srv -type f; find $TMPDIR /var/tmp -name 'swell-install.*') ]]; }
 
 # without COMMAND...: prints a folder for the PATH that has all commands but these.
 without() {
@@ -105,6 +105,42 @@ for client in curl wget busybox; do
 done
 unset tools
 
+step "a temporary folder that is small, full, read-only or missing"
+small_release padded "$program" "swell 1.0.0; exit"
+head -c 3M /dev/zero >>"padded/$program"
+(cd padded && sha256sum "$program" >SHA256SUMS)
+mount -t tmpfs -o size=2m,noexec tmpfs $TMPDIR
+# falls_back RELEASE
+falls_back() {
+    says "goes to /var/tmp" install_sh --from "$1" --to /srv/bin
+    cmp /srv/bin/swell "padded/$program"
+    rm -r /srv/bin
+}
+for client in curl wget busybox; do tools=${with[$client]} falls_back $url/padded; done
+falls_back /test/padded
+TMPDIR=/nowhere falls_back $url/padded
+mount -t tmpfs -o size=2m tmpfs /var/tmp
+refuses "no room for the download" install_sh --from $url/padded --to /srv/bin
+nothing_is_left
+TMPDIR=/var/tmp refuses "no room for the download" install_sh --from $url/padded --to /srv/bin
+nothing_is_left
+umount /var/tmp
+refuses "No space" cp /dev/zero $TMPDIR/filler
+falls_back $url/padded
+rm $TMPDIR/filler
+mount -o remount,ro $TMPDIR
+falls_back $url/padded
+nothing_is_left
+
+step "noexec does not matter for the download, and is named for the program's folder"
+mount -o remount,rw,noexec $TMPDIR
+says "installed swell 1.0.0" install_sh --from $url/old --to /srv/bin
+rm -r /srv/bin
+refuses noexec install_sh --from $url/old --to $TMPDIR
+TMPDIR=/var/tmp refuses "make room" install_sh --from $url/padded --to /tmp/downloads
+nothing_is_left
+umount $TMPDIR
+
 step "a user without root gets the program, and a failed upgrade keeps it"
 own=~guest/.local/bin/swell
 says "add ${own%/*} to your PATH" as_guest --from $url/old
@@ -129,8 +165,14 @@ rm /usr/local/bin/swell
 
 step "the deb: a second run, an upgrade, and no downgrade"
 installed_deb() { dpkg-query --show --showformat '${Version}' groundswell; }
-says "swell join" install_sh --from $url/1
-says "already the newest" install_sh --from $url/1
+# A hardened machine, on which root came from `su`. apt needs a temporary folder too.
+mount -t tmpfs -o ro tmpfs /tmp
+(umask 077 && TMPDIR='' tools=/usr/bin says "swell join" install_sh --from $url/1)
+umount /tmp
+[ "$(stat -c %a /etc/groundswell/agent.toml)" = 644 ]
+mkdir relative
+TMPDIR=relative says "already the newest" install_sh --from $url/1
+rmdir relative
 [[ $(installed_deb) == *-1 ]]
 quietly install_sh --from 2
 refuses "was not installed" install_sh --from $url/1
