@@ -198,6 +198,27 @@ after_deleting_by_hand() {
     is_as /test/clean
 }
 
+with_shared_storage() {
+    step "a data folder that has other uses, and a volume inside a service's state"
+    describe_machine >/test/clean
+    found shared
+    write_proxied web 8080 "user = 'swell-web'"
+    deploy web
+    touch $data/photos
+    refuses "did not make: photos" swell leave --purge --yes
+    rm $data/photos
+    mkdir /test/volume $data/state/web/uploads
+    install --owner swell-web /dev/null /test/volume/file
+    mount --bind /test/volume $data/state/web/uploads
+    refuses "another file system is mounted" swell leave --purge --yes
+    says "userdel swell-web" swell leave --yes
+    [ "$(stat --format %U /test/volume/file)" = swell-web ]
+    umount $data/state/web/uploads
+    quietly swell leave --purge --yes
+    [ -e /test/volume/file ]
+    is_as /test/clean
+}
+
 without_root() {
     local own=/home/alice/agent.toml alice=(setpriv --reuid alice --regid alice --init-groups) ending
     SWELL_SOCKET=/home/alice/data/agent.sock

@@ -8,6 +8,7 @@
 //! | `settings` | the configuration, read leniently, and what a purge does with it |
 //! | `agent` | finds and ends the agent |
 //! | `components` | what the components' records say of users, packages, kernels, units and folders |
+//! | `mounts` | other file systems inside the data folder |
 //! | `users` | which users go |
 //! | `purge` | deletes the data folder |
 //! | `plan` | all that was found, and the words for it |
@@ -16,6 +17,7 @@
 
 mod agent;
 mod components;
+mod mounts;
 mod plan;
 mod purge;
 mod settings;

@@ -114,7 +114,7 @@ impl Plan {
         if !purge::entries(settings)?.is_empty() {
             self.deleted.push(format!(
                 "ALL DATA in {}: this machine's key, its services' state, snapshots, and copies for others",
-                data.display()
+                data.canonicalize().as_ref().unwrap_or(data).display()
             ));
         }
         match settings.fate() {

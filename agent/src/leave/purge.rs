@@ -12,7 +12,7 @@ use groundswell_storage::leaving::{MARK, is_own, names_in};
 use groundswell_units::formatting::truncated_list;
 
 use super::settings::{Fate, Settings, USUAL_DATA};
-use super::unfinished;
+use super::{mounts, unfinished};
 
 const REFUSED: &str = "cannot delete the data folder";
 const NAMES_SHOWN: usize = 5;
@@ -28,13 +28,14 @@ pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
         if path == settings.path || path == settings.bundle || name == "lost+found" {
             continue;
         }
-        if is_own(&name) || data == Path::new(USUAL_DATA) {
+        if is_own(&name) {
             own.push(path);
         } else {
             strangers.push(name);
         }
     }
-    // In a folder that has other uses, even `logs` or `keys` may be somebody else's.
+    // In a folder that has other uses, even `logs` or `keys` may be somebody else's. The usual one may have them too, as a
+    // link or a mount point.
     if !strangers.is_empty() {
         let strangers = truncated_list(&strangers, NAMES_SHOWN);
         let why = format!("{} also holds what the agent did not make: {strangers}", data.display());
@@ -46,9 +47,7 @@ pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
 
 /// Refuses if another file system is mounted inside the data folder, since deleting would go on there.
 pub(super) fn check_mounts(data: &Path) -> Result<(), CliError> {
-    let Ok(data) = data.canonicalize() else { return Ok(()) };
-    let table = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let Some(mount) = mount_inside(&table, &data) else { return Ok(()) };
+    let Some(mount) = mounts::inside(data).pop() else { return Ok(()) };
     let why = format!("another file system is mounted at {}", mount.display());
     Err(CliError::new(
         Code::Local,
@@ -56,12 +55,6 @@ pub(super) fn check_mounts(data: &Path) -> Result<(), CliError> {
         why,
         "leave without --purge, unmount it, and run the command again",
     ))
-}
-
-fn mount_inside(table: &str, data: &Path) -> Option<PathBuf> {
-    let points = table.lines().filter_map(|line| line.split(' ').nth(1));
-    let mut points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
-    points.find(|point| point != data && point.starts_with(data))
 }
 
 /// The mark and the configuration go last, so that an interrupted purge can be run again.
@@ -140,12 +133,5 @@ mod tests {
         delete(&settings).expect("deleted");
         assert_eq!(names_in(data).expect("listed"), ["agent.toml"]);
         assert!(elsewhere.path().join("kept").exists());
-    }
-
-    #[test]
-    fn only_mounts_inside_the_folder_count() {
-        let table = "/dev/a /my\\040data ext4 rw 0 0\n/dev/b /my\\040data/state ext4 rw 0 0\n";
-        assert_eq!(mount_inside(table, Path::new("/my data")), Some("/my data/state".into()));
-        assert_eq!(mount_inside(table, Path::new("/my data/state")), None);
     }
 }

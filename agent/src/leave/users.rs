@@ -10,7 +10,7 @@ use groundswell_running::service::Folders;
 use groundswell_running::service::own_user::{self, OwnUser};
 
 use super::components::{self, Traces};
-use super::unfinished;
+use super::{mounts, unfinished};
 
 #[derive(Default)]
 pub(super) struct Users {
@@ -21,6 +21,17 @@ pub(super) struct Users {
 
 fn is_owner(user: &OwnUser, path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|found| found.uid() == user.uid)
+}
+
+/// Whether a mount lies in one of the user's folders, or holds one.
+fn is_in_its_folders(user: &OwnUser, mount: &Path, data: &Path, components: &[String]) -> bool {
+    let folders = components
+        .iter()
+        .map(|name| Folders::of(data, name))
+        .flat_map(|all| [all.state, all.cache, all.logs]);
+    folders
+        .filter(|folder| is_owner(user, folder))
+        .any(|folder| mount.starts_with(&folder) || folder.starts_with(mount))
 }
 
 impl Users {
@@ -35,13 +46,16 @@ impl Users {
         if !rustix::process::geteuid().is_root() {
             return users;
         }
+        let mounts = mounts::inside(data);
         for user in own_user::all() {
             let has_state = components.iter().any(|name| is_owner(&user, &Folders::of(data, name).state));
             if !has_state && !traces.users.contains(&user.name) && !of_units.contains(&user.uid) {
                 continue;
             }
             // The next user that is made would get its id, and with that its files.
-            if let Some(folder) = traces.outside.iter().find(|folder| is_owner(&user, folder)) {
+            let outside = traces.outside.iter().find(|folder| is_owner(&user, folder));
+            let mounted = mounts.iter().find(|mount| is_in_its_folders(&user, mount, data, components));
+            if let Some(folder) = outside.or(mounted) {
                 let (name, folder) = (&user.name, folder.display());
                 users
                     .remains
