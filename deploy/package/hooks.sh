@@ -84,8 +84,9 @@ before_remove() {
 }
 
 remove_config() {
-    # Without the file, `swell leave` would look for the services of the usual data folder.
-    if is_member && [ "$(configured_data)" != $data ]; then return; fi
+    # After a reinstallation a default file would allow no component, so the agent would stop all services. And
+    # `swell leave` would look for them in the usual data folder.
+    if is_member; then return; fi
     rm -f $config $config.new
     rmdir /etc/groundswell 2>/dev/null || true
 }
@@ -102,6 +103,8 @@ after_remove() {
     reload_units
     [ ! -d "$(configured_data)" ] || echo "groundswell: $(configured_data) stays, with this machine's key and its services' data"
     for file in /etc/groundswell/* "/etc/systemd/system/$unit.d"; do
+        # A purge may follow, and delete it.
+        if [ "$file" = $config ] && ! is_member; then continue; fi
         [ ! -e "$file" ] || echo "groundswell: $file stays"
     done
     # Removing may be half of a reinstallation, so it ends no service. Nor can it ask: the program is gone by now.

@@ -87,10 +87,12 @@ quietly sha256sum --check kept
 if [ "$format" = deb ]; then
     step "purging keeps data, and says what still runs"
     remove=(apt-get purge --yes groundswell)
+    cp $config purged.toml
     says "$data stays" "${remove[@]}"
-    [[ $said == *"STILL RUN"*"swell leave"* && ! -e /etc/groundswell && -e $data/identity.key ]]
+    [[ $said == *"STILL RUN"*"swell leave"* && -e $data/identity.key ]]
     serves 127.0.0.1:8080 1.1.0
     says "swell leave" "${install[@]}" "./2.$format"
+    cmp $config purged.toml
 fi
 
 step "after leaving, the package is all that is left"

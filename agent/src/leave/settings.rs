@@ -141,8 +141,10 @@ pub(crate) fn refuse_if_left(config: &Path) -> Result<(), CliError> {
     if !has_left(&settings.data) {
         return Ok(());
     }
+    let enabling =
+        if settings.is_of_system() { " and running `systemctl enable --now groundswell`" } else { "" };
     let todo = format!(
-        "join a fleet with `swell join TOKEN`; or, unless it was retired, take that back by deleting {}",
+        "join a fleet with `swell join TOKEN`; or, unless it was retired, take that back by deleting {}{enabling}",
         settings.data.join(MARK).display()
     );
     Err(CliError::new(Code::Refused, "cannot run the agent", "this machine has left its fleet", todo))

@@ -73,7 +73,9 @@ impl Users {
         for user in std::mem::take(&mut self.going) {
             let name = &user.name;
             if let Some(pid) = user.process() {
-                self.remains.insert(format!("the user {name}, since the process {pid} still runs as it"));
+                self.remains.insert(format!(
+                    "the user {name}, since the process {pid} still runs as it: end that, and leave again"
+                ));
                 continue;
             }
             for component in &components {
