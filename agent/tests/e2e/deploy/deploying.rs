@@ -60,13 +60,13 @@ fn mistakes_are_named_and_the_old_version_serves_on() {
     fleet.says(DEPLOY, 0, &["its version is the time"]);
     fleet.says("deploy web --yes --environment prod", 4, &["no machine is in ring prod"]);
     fleet.says("deploy web --yes --socket nowhere.sock", 5, &["nowhere.sock"]);
-    fleet.write("web/component.toml", &format!("{SERVER}build.command = 'echo no such crate; exit 3'"));
+    fleet.write("web/component.toml", format!("{SERVER}build.command = 'echo no such crate; exit 3'"));
     fleet.says(DEPLOY, 3, &["| no such crate"]);
     let deaf = SERVER.replace("'python3', 'server.py'", "'sleep', '600'") + "ready.within = '2s'";
     fleet.write("web/component.toml", &deaf);
     fleet.says(DEPLOY, 1, &["PORT"]);
     assert_eq!(fleet.get(0, "/").as_deref(), Ok("1"));
-    fleet.write("wed/component.toml", &SERVER.replace("'web'", "'wed'"));
+    fleet.write("wed/component.toml", SERVER.replace("'web'", "'wed'"));
     fleet.says("deploy wed --yes", 6, &["web has the port 8080"]);
     fleet.write("wed/component.toml", "name = 'wed'\nrun = ['sleep', '600']");
     fleet.says("deploy wed --dry-run", 0, &["its first release"]);
@@ -74,7 +74,7 @@ fn mistakes_are_named_and_the_old_version_serves_on() {
     fleet.write_all(&[("web/component.toml", SERVER), ("web/text", "2")]);
     fleet.write(
         "later.toml",
-        &format!(
+        format!(
             "start = '{}'",
             jiff::Timestamp::now()
                 .checked_add(jiff::SignedDuration::from_hours(5))

@@ -15,7 +15,7 @@ fn a_machine_gets_only_its_own_build_also_on_the_way_back() {
         let build = format!(
             "build.platforms = ['386']\nbuild.command = 'echo -n {version}-for-$SWELL_PLATFORM >$SWELL_OUTPUT/text'"
         );
-        fleet.write("web/component.toml", &format!("{SERVER}{build}"));
+        fleet.write("web/component.toml", format!("{SERVER}{build}"));
         fleet.says(
             &format!("deploy web --yes --plan quick.toml --release-version {version}"),
             0,

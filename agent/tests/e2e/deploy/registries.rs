@@ -77,7 +77,7 @@ fn what_passes_is_waited_out_and_what_lasts_is_named() {
         ("wrong", json!({ "auths": { &registry: { "auth": "bWU6d3Jvbmc=" } } })),
         ("helper", json!({ "credHelpers": { &registry: "test" } })),
     ];
-    logins.iter().for_each(|(name, text)| fleet.write(&format!("{name}/config.json"), &text.to_string()));
+    logins.iter().for_each(|(name, text)| fleet.write(&format!("{name}/config.json"), text.to_string()));
     fleet.write(
         "bin/docker-credential-test",
         "#!/bin/sh\nread -r server\necho '{\"Username\":\"me\",\"Secret\":\"right\"}'",
@@ -95,7 +95,7 @@ fn what_passes_is_waited_out_and_what_lasts_is_named() {
         ("damaged", "right", 3, "does not match its digest"),
         ("foreign", "right", 6, "is for s390x"),
     ] {
-        fleet.write("web/component.toml", &format!("name = 'web'\nimage = '{registry}/{name}:1'"));
+        fleet.write("web/component.toml", format!("name = 'web'\nimage = '{registry}/{name}:1'"));
         // The machine allows no container.
         let mut command = fleet.command("deploy web --dry-run --force");
         command

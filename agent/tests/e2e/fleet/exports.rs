@@ -16,7 +16,7 @@ fn a_device_without_a_network_is_updated_from_a_stick() {
         fleet.ok(&format!("release export web --out {version}.swell @a"));
     }
     fleet.write("web-3/server", "#!/bin/sh\nexec sleep 600 # 3\n");
-    fleet.write("web-3/filler", &format!("{filler}3"));
+    fleet.write("web-3/filler", format!("{filler}3"));
     fleet.write("web-3/component.toml", "run = ['./server']");
     fleet.ok("release build --component web --release-version 3 --tree web-3 --plan plan.toml --from web-2.release --out 3.release @a");
     fleet.ok("release sign 3.release --key fleet/keys/release.key");
@@ -77,7 +77,7 @@ fn a_file_that_came_too_early_is_tried_again_and_a_sequence_that_is_used_twice_i
     fleet.machine("k").edit("data = ", "import_from = ['media']\ndata = ");
     fleet.write("plan.toml", "trial_s = 2\nbake_s = 0");
     let build = |version: &str, more: &str| {
-        fleet.write(&format!("{version}/server"), &format!("#!/bin/sh\nexec sleep 600 # {version}\n"));
+        fleet.write(&format!("{version}/server"), format!("#!/bin/sh\nexec sleep 600 # {version}\n"));
         fleet.write(&format!("{version}/filler"), &(noise(1, 600_000) + version));
         fleet.write(&format!("{version}/component.toml"), "run = ['./server']");
         fleet.ok(&format!("release build --component web --release-version {version} --tree {version} --plan plan.toml --class kiosk --out {version}.release {more} @a"));

@@ -12,7 +12,7 @@ fn write_web(fleet: &Fleet, replicas: u16, trial_s: u16) {
     fleet.write("plan.toml", &plan);
     let run = "run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo -n $(cat orders) >found; exec sleep 600']";
     let state = "[state]\nevery = '2s'\n[hooks]\nbackup = ['true']";
-    fleet.write("web/component.toml", &format!("name = 'web'\nreplicas = {replicas}\n{run}\n{state}"));
+    fleet.write("web/component.toml", format!("name = 'web'\nreplicas = {replicas}\n{run}\n{state}"));
 }
 
 fn state(machine: &str, file: &str) -> String {

@@ -80,7 +80,7 @@ fn logs_are_merged_by_time_and_a_machine_that_is_off_is_named_and_followed_when_
     assert_eq!(fleet.ok("logs web --on all --grep TIMEOUT"), "");
     fleet.says("logs web --on all --grep (", 2, &[r"write \("]);
     fleet.says("logs web --on all --key fleet/keys/release.key", 6, &["log_readers"]);
-    fleet.write("locked.key", &fleet.read("fleet/keys/operator.key"));
+    fleet.write("locked.key", fleet.read("fleet/keys/operator.key"));
     set_mode(fleet.path("locked.key"), 0o600);
     fleet.write("passphrase", "a long passphrase");
     fleet.ok("fleet passphrase locked.key --new-passphrase-file passphrase");
@@ -174,7 +174,7 @@ fn the_doctor_remembers_a_backup_of_the_keys_until_there_is_a_new_one() {
     );
     fleet.says("doctor --keys-backup fleet/keys", 1, &["the backup has no copy of"]);
     for role in ["root", "release", "operator", "enrol", "recovery"] {
-        fleet.write(&format!("usb/{role}.key"), &fleet.read(&format!("fleet/keys/{role}.key")));
+        fleet.write(&format!("usb/{role}.key"), fleet.read(&format!("fleet/keys/{role}.key")));
     }
     fleet.ok("doctor --keys-backup usb");
     assert!(fleet.ok("doctor").contains("a copy of each key was seen"));

@@ -61,7 +61,7 @@ fn an_agent_of_another_fleet_is_not_used() {
     let (fleet, other) = (Fleet::joined(&["a"]), Fleet::founded());
     let socket = fleet.path("a/data/agent.sock").display().to_string();
     other.says(&format!("fleet agent {socket}"), 6, &["another fleet"]);
-    other.write("fleet/agent.address", &format!("\u{feff}{socket}\r\n"));
+    other.write("fleet/agent.address", format!("\u{feff}{socket}\r\n"));
     other.says("status", 6, &["another fleet"]);
     assert_eq!(other.json("fleet rotate")["handed_over"], false);
 }

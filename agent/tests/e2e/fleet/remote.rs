@@ -11,7 +11,7 @@ fn commands_work_over_one_login() {
     let fleet = Fleet::joined(&["a"]);
     fleet.write("bin/ssh", SSH);
     std::os::unix::fs::symlink(SWELL, fleet.path("bin/swell")).unwrap();
-    fleet.write("tree/data", &(0..500_000).map(|number| number.to_string()).collect::<String>());
+    fleet.write("tree/data", (0..500_000).map(|number| number.to_string()).collect::<String>());
     fleet.ok("release build --component web --release-version 1 --tree tree --out r --agent ssh://a");
     fleet.ok("release sign r --key fleet/keys/release.key --agent ssh://a");
     fleet.ok("release publish r --agent ssh://a");

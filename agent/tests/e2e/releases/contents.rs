@@ -94,7 +94,7 @@ fn a_trial_outlasts_the_delay_of_the_live_probe() {
     let fleet = offline();
     fleet.write("plan.toml", "trial = '5 s'");
     let live = "live = { exec = ['false'], delay = '30s', timeout = '2s' }";
-    fleet.write("web/component.toml", &format!("run = ['sleep', '600']\n{live}"));
+    fleet.write("web/component.toml", format!("run = ['sleep', '600']\n{live}"));
     fleet.says(&build("1"), 0, &["its trial lasts 33 s instead of 5 s"]);
     assert_eq!(fleet.json("release show web-1.release")["manifest"]["plan"]["trial_s"], 33);
     let review = fleet.says(&format!("release sign web-1.release {KEY}"), 0, &["probes of its definition"]);

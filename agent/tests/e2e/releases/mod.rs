@@ -104,7 +104,7 @@ fn signers_see_the_gates_and_what_changed() {
         "start = '{}'\nwindow = 'Mon-Fri 09:00-16:00 Europe/Paris'\nunavailable = {{ fleet = '1' }}\n",
         start.strftime("%F %H:%M UTC")
     );
-    fleet.write("plan.toml", &format!("{QUICK_PLAN}{gates}"));
+    fleet.write("plan.toml", format!("{QUICK_PLAN}{gates}"));
     let build = format!("{} --from web-1.release --lane high", building(&fleet, "web", "2", ""));
     fleet.says(&format!("{build} --expires-days 30"), REFUSED, &["expire"]);
     let expires = fleet.json(&format!("{build} --out elsewhere"))["expires"].as_i64().expect("a time");

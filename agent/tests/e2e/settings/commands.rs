@@ -31,7 +31,7 @@ fn bad_input_and_a_second_operator_change_nothing_unseen() {
     assert!(said.contains("the fleet has site 2, and this folder was last published as 1"), "{said}");
     assert!(fleet.ok("config diff --tree copy").contains("name: \"b\" → \"a\""));
 
-    fleet.write("large", &"x".repeat(10_000_000));
+    fleet.write("large", "x".repeat(10_000_000));
     assert!(fleet.exits("secret set db --file large --tree site", 3).contains("at most 1 MiB"));
     fleet.ok("secret rekey --to next.key --tree site");
     assert!(fleet.exits("config publish --tree site", 6).contains("rotated away"));
@@ -52,7 +52,7 @@ fn each_folder_keeps_its_audience_and_none_is_guessed() {
     fleet.change_census(&format!("enrol {node} --ring staging"));
     for folder in ["site", "staging"] {
         fleet.write(&format!("{folder}/component.toml"), "kind = 'config'");
-        fleet.write(&format!("{folder}/app.yaml"), &format!("name: {folder}\n"));
+        fleet.write(&format!("{folder}/app.yaml"), format!("name: {folder}\n"));
     }
     let of_staging = "--tree staging --component site --wait";
     fleet.ok("config publish --tree site --wait");
@@ -110,7 +110,7 @@ fn the_wait_outlasts_a_restart_and_the_trial_a_readers_delayed_probe() {
     fleet.write_plan();
     let probes = "ready = { exec = ['true'] }\n\
         live = { exec = ['sh', '-c', 'grep -q good $SWELL_CONFIG_SITE/app.env'], delay = '6s', period = '1s' }";
-    fleet.write("web/component.toml", &format!("run = ['sleep', '600']\nconfig = ['site']\n{probes}"));
+    fleet.write("web/component.toml", format!("run = ['sleep', '600']\nconfig = ['site']\n{probes}"));
     fleet.ok("release build --component web --release-version web --tree web --plan plan.toml --out w");
     fleet.sign_and_publish("w", "");
     fleet.until_rollout("web", |one| one.ending == Some(Ending::Done));

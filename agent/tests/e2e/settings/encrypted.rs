@@ -16,7 +16,7 @@ fn only_its_audience_reads_an_encrypted_release() {
     let filler: String = (0..200_000_u32).map(|line| format!("{line}\n")).collect();
     fleet.write("web/component.toml", "run = ['sh', 'server']");
     fleet.write("web/server", "exec sleep 600");
-    fleet.write("web/hidden-name", &format!("{filler}private words 1"));
+    fleet.write("web/hidden-name", format!("{filler}private words 1"));
     assert!(fleet.release_web("1.0", " --class vault --encrypt").contains("all files, for 3 machines"));
     assert!(read(fleet.current(1, "web").join("hidden-name")).ends_with("private words 1"));
     assert!(fleet.pid(1).is_some());
@@ -38,7 +38,7 @@ fn only_its_audience_reads_an_encrypted_release() {
     assert_eq!(refusal.kind(), std::io::ErrorKind::PermissionDenied);
     block_on(fleet.client(2).call::<String>(holder, ask)).expect("a key for the audience");
 
-    fleet.write("web/hidden-name", &format!("{filler}private words 2"));
+    fleet.write("web/hidden-name", format!("{filler}private words 2"));
     let plain = "release build --component web --release-version 2.0 --tree web --from web-1.0.release";
     assert!(fleet.exits(plain, 6).contains("add --encrypt"));
     let built = fleet.release_web("2.0", " --class vault --encrypt --from web-1.0.release");

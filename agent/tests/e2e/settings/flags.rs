@@ -98,7 +98,7 @@ fn a_flag_that_harms_its_service_is_stopped_by_a_rule() {
     fleet.write("web/component.toml", "run = ['sh', 'server']\nconfig = ['site']");
     let takes_memory = "if grep -A2 -m1 greedy $SWELL_CONFIG_SITE/flags.flagd.json | grep -q '\"defaultVariant\": \"on\"'; \
                         then head -c 80000000 /dev/zero | tail -c 79000000 | sleep 2; fi";
-    fleet.write("web/server", &format!("while sleep 0.2; do {takes_memory}; done"));
+    fleet.write("web/server", format!("while sleep 0.2; do {takes_memory}; done"));
     fleet.release_web("1.0", "");
     let pid = fleet.pid(0);
     let plan = "ladder = [{ nodes = 1 }]\ntrial_s = 8\nbake_s = 0\nbeacon_ms = 500\n[[rules]]\nmetric = 'memory'\nabove = '40 MiB'\nfor = '0s'";

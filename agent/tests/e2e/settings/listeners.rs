@@ -55,7 +55,7 @@ fn no_listener_lets_an_agent_outgrow_its_memory() {
     let flag = json!({"state": "ENABLED", "variants": {"on": true, "off": false}, "defaultVariant": "off",
         "targeting": {"if": [{"in": ["staff", joined]}, "on"]}});
     fleet.write("site/component.toml", "kind = 'config'");
-    fleet.write("site/flags.flagd.json", &json!({"flags": {"new": flag}}).to_string());
+    fleet.write("site/flags.flagd.json", json!({"flags": {"new": flag}}).to_string());
     fleet.ok("flag set other on --new --wait");
 
     let machine = fleet.machine(0);

@@ -52,7 +52,7 @@ impl Fleet {
         self.write("site/component.toml", "kind = 'config'");
         for machine in self.machines() {
             let own = format!("site/overlays/machine/{}/values.toml", machine.node().short());
-            self.write(&own, &format!("port = {}", machine.service().port()));
+            self.write(&own, format!("port = {}", machine.service().port()));
         }
     }
 

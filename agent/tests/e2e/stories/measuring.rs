@@ -155,7 +155,7 @@ fn the_endpoint_is_found_and_its_errors_outlast_a_release_and_the_agent() {
     fleet.until_web_runs("2");
     let is_saved =
         || read(fleet.data("services/web/served")).lines().any(|line| line.split(' ').nth(2) == Some("7"));
-    until("a saved budget", || is_saved());
+    until("a saved budget", is_saved);
     fleet.crash_and_restart(0);
     until_counted(&fleet);
 }

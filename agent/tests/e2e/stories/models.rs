@@ -343,7 +343,7 @@ fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
     // It ends within the timeout, which is half of the grace.
     assert_eq!(socket.read_line(&mut echo).expect("its end"), 0);
     let has_ended = || std::fs::read(worker.join("cmdline")).unwrap_or_default().is_empty();
-    until("the old worker's end", || has_ended());
+    until("the old worker's end", has_ended);
     assert_eq!(clients.seen().failures, [""; 0]);
 }
 
