@@ -15,7 +15,6 @@ const DEPLOY: &str = "deploy web --yes --plan plan.toml";
 const DEFINITION: &str = "name = 'web'
 run = ['sh', '-c', 'echo $SWELL_VERSION >> $STATE_DIRECTORY/starts; echo up; test ! -e bad && exec python3 -m http.server $PORT --bind 127.0.0.1']
 ports.http = { address = 8080, opened_by = 'proxy' }
-hooks.migrate = ['true']
 tasks.hello = ['echo', 'hello']
 [state]";
 
@@ -37,7 +36,7 @@ fn released_ok(fleet: &Fleet, line: &str) -> String {
 fn mixed_fleet() -> Fleet {
     let mut fleet = Fleet::founded();
     for name in MEMBERS.into_iter().chain(["device"]) {
-        fleet.prepare(name, if name == "device" { "--device" } else { "" });
+        fleet.prepare(name, if name == "device" { "--device --labels class=kiosk" } else { "" });
         let machine = fleet.machine_mut(name);
         machine.edit("name = 'web'\n", &format!("name = 'web'\nports.http = '{}'\n", machine.service()));
         if RELEASED_AGENTS.contains(&name) {
@@ -124,10 +123,16 @@ fn machines_change_their_agent_in_both_directions_and_one_that_was_off_catches_u
 
 #[test]
 #[ignore = "needs a released program"]
-fn replicas_move_between_agents_of_both_versions() {
+fn a_migration_runs_once_and_replicas_move_between_agents_of_both_versions() {
     let fleet = mixed_fleet();
-    fleet.write("web/component.toml", "name = 'web'\nreplicas = 2\nrun = ['sleep', '600']");
-    fleet.ok(&format!("{DEPLOY} @a"));
+    let migrate =
+        format!("hooks.migrate = ['sh', '-c', 'echo done >> {}']", fleet.path("migrations").display());
+    fleet.write(
+        "web/component.toml",
+        format!("name = 'web'\nreplicas = 2\nrun = ['sleep', '600']\n{migrate}"),
+    );
+    fleet.ok(&format!("{DEPLOY} --class default @a"));
+    assert_eq!(fleet.read("migrations"), "done\n");
     let runs = |name: &str| fleet.status(name).services.iter().any(|service| service.running);
     for drained in [["a", "c"], ["b", "d"]] {
         for name in drained {
