@@ -217,6 +217,7 @@ impl Backend for AgentBackend {
 
     async fn missing(&self, digests: Vec<Digest>) -> Vec<Digest> {
         let asked: BTreeSet<Digest> = digests.into_iter().collect();
+        let _turn = self.arrivals.turn.lock().await;
         self.arrivals.announce(&asked);
         asked.into_iter().filter(|digest| !self.has(digest)).collect()
     }

@@ -32,6 +32,9 @@ const ARRIVALS_MAX: usize = 1 << 20;
 pub(super) struct Arrivals {
     arrived_at: Arc<Mutex<BTreeMap<Digest, Instant>>>,
     publications: Publications,
+    /// Held by a clean-up, and while a publisher is told what is here. A clean-up that has begun does not know of a later
+    /// question, and would remove chunks that the publisher then never uploads.
+    pub(super) turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Arrivals {
@@ -39,7 +42,11 @@ impl Arrivals {
     pub(super) fn new(here: impl Iterator<Item = Digest>) -> Self {
         let now = Instant::now();
         let arrived = here.take(ARRIVALS_MAX).map(|blob| (blob, now)).collect();
-        Self { arrived_at: Arc::new(Mutex::new(arrived)), publications: Publications::default() }
+        Self {
+            arrived_at: Arc::new(Mutex::new(arrived)),
+            publications: Publications::default(),
+            turn: Arc::default(),
+        }
     }
 
     /// Records that a publisher asked which of these blobs are missing.
@@ -138,6 +145,7 @@ impl GarbageCollector {
         mut scarce: BTreeSet<Digest>,
         listed_at: Instant,
     ) -> CleanReport {
+        let _turn = self.arrivals.turn.blocking_lock();
         for (tree, learnt) in &needs.obsolete_trees {
             self.arrivals.forget(&self.chunks(tree), *learnt);
         }
@@ -271,8 +279,14 @@ mod tests {
             newest: Some(learnt),
             ..RetentionPlan::default()
         };
-        assert!(!counted_on || store.query(&Digest::of(OBSOLETE)));
-        stock.clean(&needs, BTreeSet::from([index]), BTreeSet::new(), Instant::now());
+        // The clean-up is due while the publisher is being answered.
+        let answering = stock.arrivals.turn.blocking_lock();
+        std::thread::scope(|scope| {
+            scope.spawn(|| stock.clean(&needs, BTreeSet::from([index]), BTreeSet::new(), Instant::now()));
+            std::thread::sleep(Duration::from_millis(100));
+            assert!(!counted_on || store.query(&Digest::of(OBSOLETE)));
+            drop(answering);
+        });
         store.digests()
     }
 
