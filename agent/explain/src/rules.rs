@@ -55,13 +55,13 @@ fn needs_process(why: Missing) -> bool {
 }
 
 fn runs_nothing_here(condition: &Condition) -> bool {
-    condition.rules.iter().any(|one| one.state == RuleState::Unused(Missing::NoProcess))
+    condition.rules.iter().any(|rule| rule.state == RuleState::Unused(Missing::NoProcess))
 }
 
 /// Whether a rule lacks its data for this reason on all machines with the release.
 pub fn lacks_everywhere(rollout: &RolloutStatus, why: Missing) -> bool {
     let mut rules = rollout.measured.iter().flat_map(|summary| &summary.rules);
-    rules.any(|one| why_unwatched(one) == Some(why))
+    rules.any(|rule| why_unwatched(rule) == Some(why))
 }
 
 /// `error_ratio, latency_p95 (no metrics endpoint answers)`: the limits that this machine cannot check.

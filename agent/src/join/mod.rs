@@ -389,7 +389,8 @@ fn begin_anew(token: Option<&Token>, config: &Config) -> Result<(), Problem> {
 }
 
 fn check_expiry(token: &Token) -> Result<(), Problem> {
-    let (expires, now) = (token.invitation.expires, unix_seconds());
+    let expires = token.invitation.expires;
+    let now = unix_seconds();
     if now.checked_sub(expires).is_none_or(|ago| ago >= EXPIRED_PLAUSIBLY_S) {
         return Ok(());
     }

@@ -109,7 +109,8 @@ impl Plan {
     }
 
     fn add_purge(&mut self, settings: &Settings, components: &[String]) -> Result<(), CliError> {
-        let (data, config) = (&settings.data, settings.path.display());
+        let data = &settings.data;
+        let config = settings.path.display();
         purge::check_mounts(data)?;
         if !purge::entries(settings)?.is_empty() {
             self.deleted.push(format!(

@@ -153,7 +153,8 @@ pub(super) fn render(
 
 /// Names what the machine lacks, so that the mark is not taken for that of the last component that it runs.
 fn with_lacking(runs: &str, lacking: &[&BehindStatus], most: usize) -> String {
-    let names: Vec<String> = lacking.iter().map(|one| format!("{} {}", one.component, one.version)).collect();
+    let names: Vec<String> =
+        lacking.iter().map(|rollout| format!("{} {}", rollout.component, rollout.version)).collect();
     let separator = if runs.is_empty() { "" } else { "; " };
     format!("{runs}{separator}BEHIND: lacks {}", truncated_list(&names, most))
 }

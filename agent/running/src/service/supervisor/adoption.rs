@@ -123,7 +123,7 @@ fn read(directory: &Path) -> Option<RunningRecord> {
 pub(crate) fn recorded_grace(directory: &Path) -> Duration {
     let record = read(directory).unwrap_or_default();
     let running = record.current.into_iter().chain(record.previous);
-    running.map(|one| image::on_machine(one.service.program).grace).max().unwrap_or_default()
+    running.map(|process| image::on_machine(process.service.program).grace).max().unwrap_or_default()
 }
 
 /// Two supervisors of one component would take each other's process for an orphan.
