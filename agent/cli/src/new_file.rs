@@ -3,13 +3,12 @@
 //! The file is written with `O_TMPFILE`, so a killed process leaves nothing behind, and is linked into place after
 //! `fsync`. File systems without `O_TMPFILE` get a hidden temporary name instead.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, OFlags, linkat};
+use rustix::fs::{AtFlags, CWD, linkat};
 use tempfile::TempPath;
 
 use groundswell_release::disk::{parent, sync_directory};
@@ -97,6 +96,11 @@ fn open_tmpfile(_: &Path, _: u32) -> io::Result<File> {
 
 #[cfg(target_os = "linux")]
 fn open_tmpfile(directory: &Path, mode: u32) -> io::Result<File> {
+    use std::fs::{OpenOptions, Permissions};
+    use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+
+    use rustix::fs::OFlags;
+
     if !Path::new(OPEN_FILES).is_dir() {
         return Err(io::ErrorKind::Unsupported.into());
     }
@@ -124,6 +128,8 @@ fn link_into_place(file: &File, target: &Path, replaces: bool) -> io::Result<()>
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
     use groundswell_release::problem::ProblemKind;
 
