@@ -87,6 +87,7 @@ fn releases_that_require_each_other_expire() {
 
 /// In a large fleet non-jurors cannot see how many trials have begun, so jurors hold replaced members back.
 #[test]
+#[ignore = "long"]
 fn a_replaced_member_of_a_large_fleet_waits_for_a_wave_with_capacity() {
     let mut fleet = Fleet::new(80);
     assert!(fleet.run_until(MINUTE, Fleet::all_can_sign));

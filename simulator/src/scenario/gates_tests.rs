@@ -155,12 +155,12 @@ fn check_seeds(seeds: std::ops::RangeInclusive<u64>) {
 }
 
 #[test]
-fn properties_hold_with_gates_for_seeds_1_to_4() {
-    check_seeds(1..=4);
+fn properties_hold_with_gates_for_seeds_1_to_2() {
+    check_seeds(1..=2);
 }
 
 #[test]
 #[ignore = "long"]
-fn properties_hold_with_gates_for_seeds_5_to_200() {
-    check_seeds(5..=200);
+fn properties_hold_with_gates_for_seeds_3_to_200() {
+    check_seeds(3..=200);
 }

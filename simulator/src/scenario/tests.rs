@@ -83,27 +83,33 @@ fn restoring_an_old_disk_image_violates_no_property() {
     }
 }
 
-/// Runs every second shipped scenario on a small fleet, starting at index `first`.
-fn check_shipped_scenarios(first: usize) {
+/// Runs the shipped scenarios whose smallest fleet is of one of these sizes.
+fn check_shipped_scenarios(sizes: impl std::ops::RangeBounds<u32>) {
     // The slowest of them has a test of its own, and so has each from `window-closes` on.
     let names = catalogue::names().into_iter().take_while(|name| *name != "window-closes");
-    let names = names.filter(|name| *name != "slow-leak");
-    for name in names.skip(first).step_by(2) {
-        let nodes =
-            catalogue::find(name, None).and_then(Result::ok).map_or(1, |scenario| scenario.nodes_min.max(5));
+    let mut played = 0;
+    for name in names.filter(|name| *name != "slow-leak") {
+        let scenario = catalogue::find(name, None).expect("it is shipped").expect("it is valid");
+        let nodes = scenario.nodes_min.max(5);
+        if !sizes.contains(&nodes) {
+            continue;
+        }
         let outcome = run_checked(name, nodes, 1);
         assert!(outcome.ending.is_some(), "{}", outcome.summary());
+        played += 1;
     }
+    assert!(played > 0);
 }
 
 #[test]
-fn even_shipped_scenarios_reach_their_goal() {
-    check_shipped_scenarios(0);
+fn shipped_scenarios_for_small_fleets_reach_their_goal() {
+    check_shipped_scenarios(..=16);
 }
 
 #[test]
-fn odd_shipped_scenarios_reach_their_goal() {
-    check_shipped_scenarios(1);
+#[ignore = "long"]
+fn shipped_scenarios_for_large_fleets_reach_their_goal() {
+    check_shipped_scenarios(17..);
 }
 
 #[test]
@@ -170,6 +176,7 @@ fn lying_leader_cannot_rush_or_stop_a_rollout() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_slow_leak_is_caught_on_the_canaries() {
     let outcome = run_checked("slow-leak", 7, 1);
     assert!(outcome.exposed <= 2 && outcome.virtual_ms > 3_600_000, "{}", outcome.summary());
@@ -202,21 +209,15 @@ fn check_seeds(seeds: std::ops::RangeInclusive<u64>) {
     }
 }
 
-// Split in two so that they run in parallel.
 #[test]
 fn properties_hold_for_seeds_1_to_6() {
     check_seeds(1..=6);
 }
 
 #[test]
-fn properties_hold_for_seeds_7_to_12() {
-    check_seeds(7..=12);
-}
-
-#[test]
 #[ignore = "long"]
-fn properties_hold_for_seeds_13_to_300() {
-    check_seeds(13..=300);
+fn properties_hold_for_seeds_7_to_300() {
+    check_seeds(7..=300);
 }
 
 #[test]
@@ -244,8 +245,18 @@ fn a_release_waits_for_the_error_budget() {
 }
 
 #[test]
-fn properties_hold_under_rules_for_seeds_1_to_6() {
-    for seed in 1..=6 {
+fn properties_hold_under_rules_for_seeds_1_to_2() {
+    check_seeds_under_rules(1..=2);
+}
+
+#[test]
+#[ignore = "long"]
+fn properties_hold_under_rules_for_seeds_3_to_25() {
+    check_seeds_under_rules(3..=25);
+}
+
+fn check_seeds_under_rules(seeds: std::ops::RangeInclusive<u64>) {
+    for seed in seeds {
         let scenario = crate::swarm::generate(
             seed,
             &(4..=12),

@@ -4,29 +4,50 @@
 use std::path::Path;
 
 use groundswell_simulator::report::Outcome;
-use groundswell_simulator::scenario::file;
+use groundswell_simulator::scenario::{Scenario, file};
 use groundswell_simulator::world::World;
 
-fn play(name: &str) -> Outcome {
+/// Larger fleets take many seconds in a debug build.
+const QUICK_NODES_MAX: u32 = 16;
+
+fn read(name: &str) -> Scenario {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found").join(format!("{name}.toml"));
     let text = std::fs::read_to_string(&path).expect("a scenario file");
-    let scenario = file::parse(&text, name, None).unwrap_or_else(|error| panic!("{error}"));
+    file::parse(&text, name, None).unwrap_or_else(|error| panic!("{error}"))
+}
+
+fn play(name: &str) -> Outcome {
+    let scenario = read(name);
     let seed = scenario.seed.expect("a regression scenario has a seed");
     World::play(scenario, seed, Box::new(|_| {}))
 }
 
-#[test]
-fn regression_scenarios_violate_no_property() {
+/// Plays the scenarios whose number of machines is chosen, and returns how many these are.
+fn check_scenarios(is_chosen: impl Fn(u32) -> bool) -> usize {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found");
     let mut played = 0;
     for entry in std::fs::read_dir(folder).expect("the folder of scenarios") {
         let path = entry.expect("an entry of the folder").path();
         let name = path.file_stem().and_then(|name| name.to_str()).expect("a name");
+        if !is_chosen(read(name).nodes) {
+            continue;
+        }
         let outcome = play(name);
         assert!(outcome.violations.is_empty(), "{name}: {}", outcome.summary());
         played += 1;
     }
-    assert!(played >= 9);
+    played
+}
+
+#[test]
+fn regression_scenarios_of_small_fleets_violate_no_property() {
+    assert!(check_scenarios(|nodes| nodes <= QUICK_NODES_MAX) >= 28);
+}
+
+#[test]
+#[ignore = "long"]
+fn regression_scenarios_of_large_fleets_violate_no_property() {
+    assert!(check_scenarios(|nodes| nodes > QUICK_NODES_MAX) >= 2);
 }
 
 #[test]
