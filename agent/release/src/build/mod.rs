@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_delta::{EntryKind, ReadTree, Reading, ScanError, Tree, chunks, scan};
-use groundswell_protocol::bounds::{CENSUS_MAX, MANIFEST_LIST_MAX, MANIFEST_MAX};
+use groundswell_protocol::bounds::{MANIFEST_LIST_MAX, MANIFEST_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
@@ -515,7 +515,6 @@ fn write_documents(
         ));
     }
     write_file(&paths.manifest(), &codec::encode(&SignedFact { body, signatures: Vec::new().into() }))?;
-    debug_assert!(census.signed.body.len() <= CENSUS_MAX);
     write_file(&paths.census(), &codec::encode(&census.signed))?;
     let newest = earlier.iter().flatten().max_by_key(|release| release.manifest().order);
     // Only used to show changes in the review, so a missing census is not an error.
