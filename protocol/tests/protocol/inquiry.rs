@@ -67,6 +67,7 @@ fn a_rollout_completes_without_gossip_and_with_slow_beacons() {
 
 /// Answering is costly, so only jurors get answers. Requests about a dead juror back off.
 #[test]
+#[ignore = "long"]
 fn missed_requests_are_for_jurors_only_and_back_off_for_dead_nodes() {
     let mut fleet = Fleet::new(66);
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));

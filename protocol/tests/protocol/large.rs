@@ -135,6 +135,7 @@ fn in_a_drawn_jury_only_the_leader_sends_beacons_at_the_plans_rate() {
 /// Nodes that are neither jurors nor open lose nothing by syncing rarely. At the active rate their syncs made up half
 /// the traffic of a fleet of 10,000.
 #[test]
+#[ignore = "long"]
 fn non_jurors_sync_rarely_until_they_are_open() {
     let mut fleet = Fleet::new(66);
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));

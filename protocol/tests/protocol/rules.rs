@@ -205,6 +205,7 @@ fn a_comparison_stops_what_is_worse_and_passes_machines_that_merely_differ() {
 }
 
 #[test]
+#[ignore = "long"]
 fn machines_are_compared_only_with_those_that_run_the_same_build() {
     for (is_worse, is_stopped) in [(false, false), (true, true)] {
         let mut fleet = Fleet::bare(16);

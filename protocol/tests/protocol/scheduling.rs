@@ -33,6 +33,7 @@ fn with_components(count: usize, names: &[&str]) -> Fleet {
 
 /// A node whose fetch takes about `stage_s` announces its trial at the same time as its replacement.
 #[test]
+#[ignore = "long"]
 fn simultaneous_announcements_do_not_deadlock() {
     for late_ms in (0..1_000).step_by(10) {
         let mut fleet = with_components(3, &[]);

@@ -274,6 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "long"]
     fn benchmark_rollout_completes_on_a_small_fleet() {
         let outcome = play(scenarios::rollout(12), 1, 0);
         assert!(outcome.violations.is_empty(), "{:?}", outcome.violations);

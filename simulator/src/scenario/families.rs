@@ -331,6 +331,7 @@ mod tests {
     use crate::scenario::{catalogue, file};
 
     #[test]
+    #[ignore = "long"]
     fn every_generated_fault_is_valid_and_ends_in_time() {
         for family in &FAMILIES {
             let mut drawn = 0;

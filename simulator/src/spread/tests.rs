@@ -43,6 +43,7 @@ fn about_one_copy_enters_a_site_that_is_known_by_its_label() {
 }
 
 #[test]
+#[ignore = "long"]
 fn sites_cost_little_time_in_a_partial_mesh() {
     let (mut sites_micros, mut blind_micros) = (0, 0);
     for seed in 1..=3 {

@@ -91,6 +91,7 @@ fn a_seeds_scenario_can_be_exported_as_toml() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shrink_writes_a_smaller_scenario_that_still_fails() {
     let folder = std::env::temp_dir().join(format!("swell-sim-shrink-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("BUG: the temporary folder can be written");

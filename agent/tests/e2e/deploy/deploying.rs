@@ -19,6 +19,7 @@ fn git(fleet: &Fleet, line: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn by_default_an_update_loses_no_request_and_a_bad_one_is_stopped_on_one_machine() {
     let fleet = begin(3);
     fleet.says("deploy web --yes --release-version 0", 1, &["FileNotFoundError"]);

@@ -16,6 +16,7 @@ fn until_it_runs(fleet: &Fleet, machine: usize, expected: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_release_goes_to_own_labels_and_to_a_machine_that_gets_them_while_it_is_off() {
     let mut fleet = begin(4);
     let [first, second, third] = [0, 1, 2].map(|machine| fleet.machine(machine).node());

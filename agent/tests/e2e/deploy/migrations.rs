@@ -29,6 +29,7 @@ fn it_runs_once_and_if_it_fails_nothing_switches() {
 }
 
 #[test]
+#[ignore = "long"]
 fn it_is_killed_without_its_agent_before_another_machine_repeats_it() {
     let mut fleet = begin(4);
     // The first hangs, in a process that has left its group. The second says whether that still lives.

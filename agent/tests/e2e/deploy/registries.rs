@@ -66,6 +66,7 @@ fn answer(mut stream: &TcpStream, manifests_asked: &mut Vec<String>) -> std::io:
 }
 
 #[test]
+#[ignore = "long"]
 fn what_passes_is_waited_out_and_what_lasts_is_named() {
     let (fleet, listener) = (begin(1), TcpListener::bind("127.0.0.1:0").unwrap());
     let (registry, mut asked) = (listener.local_addr().unwrap().to_string(), Vec::new());

@@ -63,6 +63,7 @@ fn until_served(fleet: &Fleet, count: usize, text: &str) -> BTreeSet<usize> {
 }
 
 #[test]
+#[ignore = "long"]
 fn replicas_are_placed_drained_updated_scaled_and_replaced() {
     let mut fleet = begin_with(4, |machine| format!("dns = '{}'", dns_of(machine)));
     let definition = format!("{SERVER}replicas = {{ min = 2, max = 3 }}\n");

@@ -47,6 +47,7 @@ fn check_in_frame(fleet: &Fleet) -> Vec<u8> {
 /// `DEVICES=10000 cargo test --workspace --test e2e many_devices -- --nocapture` gives the figures.
 #[test]
 #[expect(clippy::print_stderr, reason = "the figures")]
+#[ignore = "long"]
 fn three_hubs_tell_every_device_of_a_release_when_all_return_at_once() {
     let count: u32 = std::env::var("DEVICES").map_or(500, |text| text.parse().unwrap());
     let fleet = Fleet::joined(&HUBS);

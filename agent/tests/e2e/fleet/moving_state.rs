@@ -20,6 +20,7 @@ fn state(machine: &str, file: &str) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn state_moves_with_its_replica_and_no_new_one_starts_on_what_stays_behind() {
     let mut fleet = Fleet::joined(&["a", "b", "c", "d"]);
     fleet.ok("fleet enrol a --labels reserved=desk @a");

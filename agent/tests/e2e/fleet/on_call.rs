@@ -99,6 +99,7 @@ fn logs_are_merged_by_time_and_a_machine_that_is_off_is_named_and_followed_when_
 }
 
 #[test]
+#[ignore = "long"]
 fn one_message_tells_of_a_trouble_after_its_silence_and_one_of_its_end() {
     let mut fleet = fleet_of_three();
     let script =

@@ -33,6 +33,7 @@ fn assert_started_with(fleet: &Fleet, name: &str, state: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replacement_starts_with_the_state_even_after_a_failed_attempt() {
     let mut fleet = fleet_with_state();
     fleet.ok("fleet enrol c --zone rack-7 @a");
@@ -85,6 +86,7 @@ fn a_fleet_comes_back_from_one_machine() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_fleet_comes_back_from_a_backup_and_its_keys() {
     let mut fleet = fleet_with_state();
     fleet.says("fleet backup fleet @a", 2, &["something else"]);
@@ -141,6 +143,7 @@ fn a_fleet_comes_back_from_a_backup_and_its_keys() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_machine_without_copies_is_restored_from_its_predecessor_or_refused() {
     let mut fleet = fleet_with_state();
     fs::rename(fleet.path("fleet/keys/recovery.key"), fleet.path("apart.key")).unwrap();

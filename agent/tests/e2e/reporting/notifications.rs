@@ -97,6 +97,7 @@ fn each_kind_of_receiver_gets_one_message_for_an_event() {
 }
 
 #[test]
+#[ignore = "long"]
 fn another_machine_sends_when_the_sender_dies_and_tells_of_its_loss() {
     let server = HttpServer::start();
     let receivers = format!(

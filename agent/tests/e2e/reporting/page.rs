@@ -52,7 +52,7 @@ fn sign(browser: &mut Browser, order: &str, note: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long, and needs Chromium"]
 fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_shows() {
     let mut fleet = begin(4, "web = '127.0.0.1:0'", "");
 
@@ -142,7 +142,7 @@ fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_shows(
 }
 
 #[test]
-#[ignore = "needs Chromium"]
+#[ignore = "long, and needs Chromium"]
 fn trouble_is_read_and_mended_by_keyboard_and_an_operators_token_gains_nothing() {
     let fleet = begin(3, "log_readers = ['operator']", "");
     let server = format!("echo '{HOSTILE}'; {SLEEPS}");

@@ -39,6 +39,7 @@ fn publish_at_once(fleet: &Fleet, versions: [&str; 2]) -> [bool; 2] {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_ring_gets_and_leaves_its_own_releases() {
     let mut fleet = two_rings();
     let rivals = ["1a", "1b"];

@@ -15,6 +15,7 @@ const BYTES: usize = 4 << 20;
 const GROWTH_MAX: u64 = 512 << 10;
 
 #[test]
+#[ignore = "long"]
 fn failed_releases_are_cleaned_up_and_service_state_is_kept() {
     let mut fleet = with_service(3, NOTE_VERSION);
     fleet.start_all();

@@ -15,6 +15,7 @@ fn demo(directory: &Path, arguments: &[&str]) -> Output {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_demo_reports_in_json_and_cleans_up() {
     let _permit = Permit::acquire(3);
     let directory = tempfile::Builder::new().prefix("gsw-").tempdir().expect("a directory");

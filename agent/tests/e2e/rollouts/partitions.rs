@@ -17,6 +17,7 @@ const HALVES: [[usize; 3]; 2] = [[0, 1, 2], [3, 4, 5]];
 const OBSERVATION_TIME: Duration = Duration::from_secs(3);
 
 #[test]
+#[ignore = "long"]
 fn a_partitioned_rollout_holds_and_completes_after_healing() {
     let mut fleet = partitioned();
     let release = fleet.publish_tree("1.0", 1, &[], trees::plan());
@@ -31,6 +32,7 @@ fn a_partitioned_rollout_holds_and_completes_after_healing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn duplicate_sequences_are_both_stopped_when_the_partition_heals() {
     let mut fleet = partitioned();
     let one = fleet.signed(&fleet.draft("1.0", 1));

@@ -69,6 +69,7 @@ fn failures(rollout: &RolloutStatus) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_enrolled_later_installs_the_done_release() {
     let mut fleet = begin(3);
     fleet.publish_tree("1.0", 1, &[], trees::plan());

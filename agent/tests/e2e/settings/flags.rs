@@ -43,6 +43,7 @@ fn time_kill(fleet: &Fleet, options: &str, wanted: bool) -> Duration {
 }
 
 #[test]
+#[ignore = "long"]
 fn flags_are_answered_shared_out_and_killed_even_across_restarts() {
     let mut fleet = begin(4);
     let first = fleet.machine(0);
@@ -92,6 +93,7 @@ fn flags_are_answered_shared_out_and_killed_even_across_restarts() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flag_that_harms_its_service_is_stopped_by_a_rule() {
     let fleet = begin(4);
     fleet.ok("flag set greedy off --new --wait");

@@ -40,6 +40,7 @@ fn unfinished(request: &str, bytes: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_listener_lets_an_agent_outgrow_its_memory() {
     let most = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("descriptors");

@@ -61,7 +61,7 @@ fn outages_during(addresses: &[SocketAddr], work: impl FnOnce()) -> Vec<Duration
 }
 
 #[test]
-#[ignore = "needs nginx"]
+#[ignore = "long, and needs nginx"]
 fn a_good_change_is_reloaded_and_bad_ones_are_refused_or_taken_back() {
     let (fleet, addresses) = begin(4);
     let all_say =

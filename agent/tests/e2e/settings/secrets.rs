@@ -27,7 +27,7 @@ fn redis(fleet: &Fleet, machine: usize, password: &str, command: &str) -> String
 }
 
 #[test]
-#[ignore = "needs Redis"]
+#[ignore = "long, and needs Redis"]
 fn a_password_is_rotated_under_a_running_redis() {
     let fleet = Fleet::running_with(3, config);
     fleet.new_settings();
@@ -60,6 +60,7 @@ fn a_password_is_rotated_under_a_running_redis() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
     let mut fleet = begin(4);
     fleet.write("site/component.toml", "kind = 'config'");

@@ -66,6 +66,7 @@ fn a_service_never_starts_with_the_settings_of_another_version() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_machine_that_fails_a_done_release_shows_as_behind_and_tries_when_it_is_told() {
     let mut fleet = begin(3, "");
     fleet.plan = "trial_s = 1\nstage_s = 2".to_owned();

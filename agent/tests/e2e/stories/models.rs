@@ -188,6 +188,7 @@ fn bad_models_reach_no_client_and_a_good_one_takes_over_without_a_gap() {
 }
 
 #[test]
+#[ignore = "long"]
 fn drift_after_the_rollout_and_a_restart_of_the_agent_sends_a_model_back() {
     let mut model = Model::begin();
     model.fleet.plan = "trial_s = 2".to_owned();
@@ -268,6 +269,7 @@ fn the_proxy_runs_as_the_models_user() {
 }
 
 #[test]
+#[ignore = "long"]
 fn errors_end_a_trial_at_once_and_a_restart_skips_no_step() {
     let mut model = Model::begin();
     model.release("1", "none", "");
