@@ -25,6 +25,19 @@ fn until_settled(fleet: &Fleet, counts: &[u64]) {
     });
 }
 
+/// The others close their links to a restarted agent and make new ones. Meanwhile the network is split, and a message may
+/// be sent twice.
+fn until_all_can_call_each_other(fleet: &Fleet) {
+    until("calls between all machines", || {
+        fleet.machines().iter().all(|caller| {
+            fleet.machines().iter().all(|called| {
+                let line = format!("logs web --machine {} @{}", called.node(), caller.name());
+                fleet.run(&line).status.success()
+            })
+        })
+    });
+}
+
 #[test]
 fn each_kind_of_receiver_gets_one_message_for_an_event() {
     let (server, (smtp, mails), notes) =
@@ -40,16 +53,15 @@ fn each_kind_of_receiver_gets_one_message_for_an_event() {
         token.display(),
         said.display()
     );
-    let mut fleet = begin(3, "", &receivers);
+    let mut fleet = begin(3, "log_readers = ['operator']\n", &receivers);
     // The policy of these fleets lasts a day.
     until_settled(&fleet, &[1, 1, 1, 1, 0]);
     release(&fleet, "1", SLEEPS, "$(false)<!channel>", Ending::Done);
     until_settled(&fleet, &[3, 3, 1, 1, 1]);
     release(&fleet, "2", "sleep 1; exit 1", "bad", Ending::Stopped);
     until_settled(&fleet, &[5, 5, 2, 2, 2]);
-    fleet.kill(0);
-    fleet.start(0);
-    fleet.until_ready();
+    fleet.crash_and_restart(0);
+    until_all_can_call_each_other(&fleet);
     release(&fleet, "3", SLEEPS, "fix", Ending::Done);
     until_settled(&fleet, &[8, 7, 3, 2, 3]);
 
