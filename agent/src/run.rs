@@ -6,7 +6,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_cli::failure::{CliError, Code};
@@ -25,6 +25,9 @@ use crate::check;
 
 /// The shell's exit code for a program that cannot be executed.
 const NOT_EXECUTED: u8 = 127;
+/// How long a data folder may stay in use before that is taken for a second agent.
+const RELEASE_PATIENCE: Duration = Duration::from_secs(3);
+const RELEASE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Runs the agent of this machine
 #[derive(Args, Debug)]
@@ -130,13 +133,24 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
     let options = AgentOptions { record: args.record.as_deref(), launched: args.launched, drill: args.drill };
     let runtime = runtime("start the agent")?;
     // The driver reports a configuration that cannot be read.
-    if let Ok(Config { web: Some(web), socket, .. }) = Config::read(&args.config) {
-        runtime.spawn(groundswell_cli::web::serve_for_agent(web, socket));
+    if let Ok(config) = Config::read(&args.config) {
+        wait_until_released(&config.data);
+        if let Some(web) = config.web {
+            runtime.spawn(groundswell_cli::web::serve_for_agent(web, config.socket));
+        }
     }
     let ended = runtime.block_on(driver::run(&args.config, options));
     // A thread stuck on disk I/O must not block the exit.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended.map(ExitCode::from).map_err(|error| agent_failure(&error, &args.config))
+}
+
+/// A child that a killed agent had just forked holds its lock and its sockets, until it executes its program.
+fn wait_until_released(data: &Path) {
+    let began = Instant::now();
+    while check::is_in_use(data) && began.elapsed() < RELEASE_PATIENCE {
+        std::thread::sleep(RELEASE_PAUSE);
+    }
 }
 
 fn agent_failure(error: &AgentError, config: &Path) -> CliError {
@@ -246,6 +260,20 @@ mod tests {
     use groundswell_storage::store::journal::Journal;
 
     use super::*;
+
+    #[test]
+    fn an_agent_waits_for_a_data_folder_that_is_about_to_be_released() {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let journal = Journal::open(&folder.path().join("journal")).expect("a new journal");
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                std::thread::sleep(RELEASE_PAUSE * 5);
+                drop(journal);
+            });
+            wait_until_released(folder.path());
+            assert!(!check::is_in_use(folder.path()));
+        });
+    }
 
     #[test]
     fn shared_data_folder_is_reported_whichever_error_comes_first() {
