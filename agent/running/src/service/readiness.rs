@@ -79,7 +79,7 @@ pub(super) fn remove_leftovers(directory: &Path, living: &[u32]) -> io::Result<(
         let Some(rest) = name.to_str().and_then(|name| name.strip_prefix("notify-")) else { continue };
         let keeper: Option<u32> = rest.split_once('-').and_then(|(keeper, _)| keeper.parse().ok());
         if !keeper.is_some_and(|keeper| living.contains(&keeper)) {
-            std::fs::remove_dir_all(entry.path())?;
+            super::record::accept_missing(std::fs::remove_dir_all(entry.path()))?;
         }
     }
     Ok(())

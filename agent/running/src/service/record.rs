@@ -56,7 +56,7 @@ impl Records {
                 pid.and_then(Pid::from_raw).and_then(|pid| self.recognise(pid, &entry.path(), &boot));
             match orphan {
                 Some(orphan) => living.push(orphan),
-                None => fs::remove_file(entry.path())?,
+                None => accept_missing(fs::remove_file(entry.path()))?,
             }
         }
         Ok(living)
@@ -87,6 +87,14 @@ pub(super) fn record_self(directory: &Path) -> io::Result<()> {
 
 fn temporary_name(pid: u32) -> String {
     format!("{pid}.new")
+}
+
+/// For the removal of what a process that is just ending may remove too.
+pub(super) fn accept_missing(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
 }
 
 #[cfg(test)]
