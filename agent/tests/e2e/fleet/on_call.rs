@@ -157,7 +157,7 @@ fn a_stopped_replica_is_named_and_its_output_is_found_after_it_has_moved() {
     // The manual's way to have it replaced.
     fleet.ok(&format!("fleet drain {first}"));
     fleet.until_prints("status", "nothing needs attention\n");
-    assert!(!fleet.ok(&format!("status {first}")).contains("\nweb "));
+    fleet.until_output(&format!("status {first}"), |status| !status.contains("\nweb "));
     let logs = fleet.ok("logs web --on all");
     assert!(
         logs.lines().count() == 2 && logs.lines().next().unwrap().contains(&format!(" {first} ")),
