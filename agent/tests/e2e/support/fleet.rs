@@ -113,6 +113,12 @@ impl Fleet {
     pub(crate) fn running_with(count: usize, config: impl Fn(&Machine) -> String) -> Self {
         let mut fleet = Self::enrolled(count, config);
         fleet.start_all();
+        // A release is refused while the agent that is asked does not know what its jurors run.
+        if count <= READY_LINKS {
+            fleet.until_status(0, "the agents' versions", |status| {
+                status.node.members.iter().all(|member| member.agent.is_some())
+            });
+        }
         fleet
     }
 
