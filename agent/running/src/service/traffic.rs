@@ -10,6 +10,7 @@ use std::time::Duration;
 use groundswell_protocol::trust::traffic::TrafficBy;
 use nix::libc::{self, sock_filter, sock_fprog};
 use nix::sys::socket::{setsockopt, sockopt::AttachReusePortCbpf};
+use nix::{setsockopt_impl, sockopt_impl};
 use rustix::net::sockopt::{set_ip_ttl, set_ipv6_unicast_hops, set_socket_reuseport};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
@@ -25,6 +26,9 @@ const PREVIEW_CONNECTIONS_MAX: usize = 64;
 /// Spreads neighbouring addresses evenly: 2^32 divided by the golden ratio.
 const HASH_FACTOR: u32 = 0x9E37_79B1;
 
+sockopt_impl!(MinTtl, SetOnly, libc::IPPROTO_IP, libc::IP_MINTTL, usize);
+sockopt_impl!(MinHopLimit, SetOnly, libc::IPPROTO_IPV6, libc::IPV6_MINHOPCOUNT, usize);
+
 /// Lets a second socket join the port. It gets no connection until [`steer`] says so.
 pub(super) fn allow_joining(first: &TcpListener, second: &SocketSpec) -> io::Result<()> {
     set_socket_reuseport(first, true)?;
@@ -33,12 +37,31 @@ pub(super) fn allow_joining(first: &TcpListener, second: &SocketSpec) -> io::Res
     }
     // The kernel takes a program only for a group, and makes the group only when a socket joins. That one drops all it
     // gets, so a client that hits this instant repeats its handshake and loses nothing.
-    let temporary = socket2::Socket::from(binding::bind(second)?);
-    temporary.attach_filter(&[socket2::SockFilter::new(statement(libc::BPF_RET, 0).code, 0, 0, 0)])?;
-    temporary.listen(1)?;
+    let temporary = listen_and_drop_packets(second)?;
     let steered = steer(first, 1, 0, TrafficBy::Random);
     // A child that is being started may hold a copy, which would keep its place in the group.
     temporary.shutdown(std::net::Shutdown::Both).and(steered)
+}
+
+fn listen_and_drop_packets(spec: &SocketSpec) -> io::Result<socket2::Socket> {
+    let socket = socket2::Socket::from(binding::bind(spec)?);
+    let drop_all = socket2::SockFilter::new(statement(libc::BPF_RET, 0).code, 0, 0, 0);
+    // Newer kernels allow a filter on a TCP socket only with privileges.
+    if socket.attach_filter(&[drop_all]).is_err() {
+        require_highest_hop_limit(&socket, spec.address)?;
+    }
+    socket.listen(1)?;
+    Ok(socket)
+}
+
+/// Drops all packets but those of a neighbour that sends with the highest hop limit, which usual clients do not.
+fn require_highest_hop_limit(socket: &socket2::Socket, address: SocketAddr) -> io::Result<()> {
+    let highest = usize::from(u8::MAX);
+    setsockopt(socket, MinTtl, &highest)?;
+    if address.is_ipv6() {
+        setsockopt(socket, MinHopLimit, &highest)?;
+    }
+    Ok(())
 }
 
 /// Gives `percent` of new connections to the socket at `index`, 0 or 1. `member` is either socket.
@@ -194,6 +217,18 @@ mod tests {
                 _ = self.0[0].accept() => 0,
                 _ = self.0[1].accept() => 1,
             }
+        }
+    }
+
+    #[test]
+    fn a_socket_that_requires_the_highest_hop_limit_neither_takes_nor_refuses_a_client() {
+        let addresses = ["127.0.0.1:0", "[::ffff:127.0.0.1]:0", "[::1]:0"];
+        for listener in addresses.into_iter().filter_map(|address| TcpListener::bind(address).ok()) {
+            let address = listener.local_addr().unwrap();
+            let socket = socket2::Socket::from(listener);
+            require_highest_hop_limit(&socket, address).unwrap();
+            let client = std::net::TcpStream::connect_timeout(&address, Duration::from_millis(200));
+            assert_eq!(client.unwrap_err().kind(), io::ErrorKind::TimedOut, "{address}");
         }
     }
 
