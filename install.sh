@@ -78,7 +78,7 @@ find_platform() {
     aarch64 | arm64) architecture=aarch64 debian_architecture=arm64 ;;
     *)
         fail "cannot install on $(uname -m)" "releases are built only for x86_64 and aarch64" \
-            "try building from source: cargo install --locked --profile dist --path agent"
+            "try building from source: cargo install --locked --profile quick --path agent"
         ;;
     esac
 }
