@@ -21,6 +21,9 @@ const REMEMBERED_MAX: usize = 4_096;
 /// Longer than asking, one try and reporting it can take.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// How often the witnesses are asked before a sender goes by a minority of them.
+const ASKS_MAX: usize = 3;
+const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// What a witness knows.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -120,7 +123,16 @@ pub trait Witnesses: Caller + Clone + Send + 'static {
 
     fn claim(&self, items: &[Item]) -> impl Future<Output = Vec<Claim>> + Send {
         async move {
-            let all = self.tell(Step::Claim, items.iter().map(|item| (*item, 0)).collect()).await;
+            let asked: Vec<(Item, u64)> = items.iter().map(|item| (*item, 0)).collect();
+            let mut all = self.tell(Step::Claim, asked.clone()).await;
+            // An agent that has just started has no links yet, and would take the others for dead.
+            for _ in 1..ASKS_MAX {
+                if all.len() * 2 > self.witnesses().len() {
+                    break;
+                }
+                tokio::time::sleep(ASK_AGAIN_AFTER).await;
+                all = self.tell(Step::Claim, asked.clone()).await;
+            }
             let of =
                 |index| all.iter().filter_map(|answers| answers.get(index).copied()).collect::<Vec<Answer>>();
             (0..items.len()).map(|index| decide(&of(index))).collect()
