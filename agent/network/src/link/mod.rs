@@ -98,6 +98,8 @@ use traffic::TrafficCounters;
 
 /// How long [`Link::open_pieces`] waits for a link to a node that is known but not linked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for the end of a connection to show in the list of links.
+const RELINK_AFTER: Duration = Duration::from_millis(100);
 const CALLS: StreamProtocol = StreamProtocol::new("/groundswell/calls/1");
 
 /// Identifies a gossiped frame when reporting its validation result.
@@ -328,19 +330,34 @@ impl Link {
     }
 
     async fn open(&self, to: NodeId, protocol: StreamProtocol) -> io::Result<PieceStream> {
-        let (mut linked, in_use) = (self.shared.linked.clone(), self.shared.usage.begin(to));
-        if !linked.borrow_and_update().contains_key(&to) {
-            self.command(LinkCommand::Connect(to));
-            let up =
-                tokio::time::timeout(CONNECT_TIMEOUT, linked.wait_for(|linked| linked.contains_key(&to)))
-                    .await;
-            if !matches!(up, Ok(Ok(_))) {
-                let why = format!("no link to node {} within {} s", to.short(), CONNECT_TIMEOUT.as_secs());
-                return Err(io::Error::new(io::ErrorKind::NotConnected, why));
+        let in_use = self.shared.usage.begin(to);
+        let deadline = tokio::time::Instant::now() + CONNECT_TIMEOUT;
+        let mut streams = self.shared.streams.clone();
+        loop {
+            self.until_linked(to, deadline).await?;
+            match streams::open(&mut streams, to, protocol.clone()).await {
+                // Two nodes that dial each other close one of their connections, and a peer that restarts closes its
+                // only one. Nothing was sent yet, so the next connection can be tried.
+                Err(error) if streams::has_link_ended(&error) && tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(RELINK_AFTER).await;
+                }
+                outcome => return outcome.map(|stream| PieceStream::new(stream, in_use)),
             }
         }
-        let mut streams = self.shared.streams.clone();
-        streams::open(&mut streams, to, protocol).await.map(|stream| PieceStream::new(stream, in_use))
+    }
+
+    async fn until_linked(&self, to: NodeId, deadline: tokio::time::Instant) -> io::Result<()> {
+        let mut linked = self.shared.linked.clone();
+        if linked.borrow_and_update().contains_key(&to) {
+            return Ok(());
+        }
+        self.command(LinkCommand::Connect(to));
+        let up = tokio::time::timeout_at(deadline, linked.wait_for(|linked| linked.contains_key(&to))).await;
+        if matches!(up, Ok(Ok(_))) {
+            return Ok(());
+        }
+        let why = format!("no link to node {} within {} s", to.short(), CONNECT_TIMEOUT.as_secs());
+        Err(io::Error::new(io::ErrorKind::NotConnected, why))
     }
 
     /// The linked nodes, in key order.

@@ -41,6 +41,12 @@ pub(super) async fn open(control: &mut Control, to: NodeId, protocol: StreamProt
     }
 }
 
+/// Whether another connection to the same node may do better.
+pub(super) fn has_link_ended(error: &io::Error) -> bool {
+    use io::ErrorKind::{ConnectionRefused, InvalidData, TimedOut, Unsupported};
+    !matches!(error.kind(), ConnectionRefused | InvalidData | TimedOut | Unsupported)
+}
+
 async fn open_once(control: &mut Control, to: NodeId, protocol: StreamProtocol) -> io::Result<Stream> {
     let mut stream = control.open_stream(peer_of(to), protocol).await.map_err(|error| match error {
         OpenStreamError::Io(error) => error,

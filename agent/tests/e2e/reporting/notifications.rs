@@ -25,19 +25,6 @@ fn until_settled(fleet: &Fleet, counts: &[u64]) {
     });
 }
 
-/// The others close their links to a restarted agent and make new ones. Meanwhile the network is split, and a message may
-/// be sent twice.
-fn until_all_can_call_each_other(fleet: &Fleet) {
-    until("calls between all machines", || {
-        fleet.machines().iter().all(|caller| {
-            fleet.machines().iter().all(|called| {
-                let line = format!("logs web --machine {} @{}", called.node(), caller.name());
-                fleet.run(&line).status.success()
-            })
-        })
-    });
-}
-
 #[test]
 fn each_kind_of_receiver_gets_one_message_for_an_event() {
     let (server, (smtp, mails), notes) =
@@ -61,7 +48,6 @@ fn each_kind_of_receiver_gets_one_message_for_an_event() {
     release(&fleet, "2", "sleep 1; exit 1", "bad", Ending::Stopped);
     until_settled(&fleet, &[5, 5, 2, 2, 2]);
     fleet.crash_and_restart(0);
-    until_all_can_call_each_other(&fleet);
     release(&fleet, "3", SLEEPS, "fix", Ending::Done);
     until_settled(&fleet, &[8, 7, 3, 2, 3]);
 
