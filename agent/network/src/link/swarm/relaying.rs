@@ -121,20 +121,15 @@ impl SwarmTask {
     }
 
     fn reserve(&mut self, now: Instant) {
-        self.relaying.relays.retain(|relay, reservation| {
-            let is_direct = self.connections.is_direct(relay);
-            match *reservation {
-                Reservation::Held(listener) if !is_direct => drop(self.swarm.remove_listener(listener)),
-                Reservation::Due(due) if is_direct && due <= now => {
-                    *reservation = self
-                        .swarm
-                        .listen_on(circuit(*relay))
-                        .map_or(Reservation::Due(now + RESERVE_EVERY), Reservation::Held);
-                }
-                _ => {}
+        // A listener closes with its connection. It must not be removed earlier: the library forgets the reservation
+        // then, and panics if the relay's answer to it is still on its way.
+        self.relaying.relays.retain(|relay, _| self.connections.is_direct(relay));
+        for (relay, reservation) in &mut self.relaying.relays {
+            if matches!(*reservation, Reservation::Due(due) if due <= now) {
+                let listener = self.swarm.listen_on(circuit(*relay));
+                *reservation = listener.map_or(Reservation::Due(now + RESERVE_EVERY), Reservation::Held);
             }
-            is_direct
-        });
+        }
     }
 }
 
