@@ -20,6 +20,8 @@ pub(super) struct Entry {
     pub(super) is_restarting: bool,
     /// Since when it has reported this state.
     pub(super) state_since: Time,
+    /// Since when it has said that it holds a seat which this grantor keeps for another.
+    disputes_since: Option<Time>,
 }
 
 impl Entry {
@@ -145,8 +147,25 @@ impl Book {
         let mut lease = before.and_then(|entry| entry.lease);
         let state_since =
             before.filter(|one| one.report.state == report.state).map_or(now, |one| one.state_since);
-        let entry = Entry { report, lease, until, heard_at: now, is_restarting: is_last, state_since };
+        let rival = report.seat.and_then(|seat| seats.taken.get(&seat).copied());
+        let rival = rival.filter(|rival| *rival != from && report.is_held && !report.is_exclusive);
+        let disputes_since = rival.map(|_| before.and_then(|one| one.disputes_since).unwrap_or(now));
+        let entry = Entry {
+            report,
+            lease,
+            until,
+            heard_at: now,
+            is_restarting: is_last,
+            state_since,
+            disputes_since,
+        };
         seats.entries.insert(from, entry);
+
+        // A holder gives up only if most grantors refuse it. If they are split evenly, all side with the lower id.
+        let is_deadlocked = disputes_since.is_some_and(|since| now >= since + context.lease(false));
+        if let Some(rival) = rival.filter(|rival| is_deadlocked && from < *rival) {
+            seats.release(&rival);
+        }
 
         // After a restart a machine has forgotten its number, and an exclusive process may still run under it.
         let may_run = report.is_exclusive && report.state != ReplicaState::Waiting;
