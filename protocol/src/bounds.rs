@@ -204,6 +204,18 @@ pub const MEASURE_EVERY_MAX: Span = Span::seconds(5);
 pub const SAMPLES_KEPT: Span = Span::seconds(60);
 /// Between votes with numbers, unless a plan's trial and bake are short.
 pub const REPORT_EVERY: Span = Span::seconds(30);
+/// How long after a vote a ballot may arrive that was cast without knowing it.
+pub const BALLOTS_CROSS_FOR: Span = Span::seconds(10);
+/// Between two looks at a trial that its requests keep open, or at an old version that has yet to recover.
+pub const JUDGE_AGAIN: Span = Span::seconds(5);
+/// How long a fault is borne while other machines have it too.
+pub const WITNESSED_MAX: Span = Span::seconds(120);
+/// How long a fault that may be an outage is borne in a release that may change data.
+pub const PATIENCE_WITH_DATA: Span = Span::seconds(30);
+/// How long after its time a trial without a verdict may keep that of another component waiting.
+pub const OTHER_TRIAL_WAIT_MAX: Span = Span::seconds(180);
+/// Pause before the last trial if the old version has not recovered. By then its history shows what has become usual.
+pub const LAST_TRIAL_BACKOFF: Span = Span::seconds(300);
 /// Pause before the next trial after a doubtful failure.
 pub const DOUBT_BACKOFF: Span = Span::seconds(60);
 /// For a done release that pause doubles, up to this while no other version works here.

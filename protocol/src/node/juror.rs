@@ -9,7 +9,7 @@ use super::record::Record;
 use super::rollout::Rollout;
 use super::rollouts::Position;
 use super::writes::AfterWrite;
-use crate::bounds::{FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_TIMEOUT};
+use crate::bounds::{BALLOTS_CROSS_FOR, FRESH_PERIODS, PROPOSE_EVERY, RECEIVING_TIMEOUT};
 use crate::facts::{Ballot, BallotKind, BallotValue, Key, Propose, Registers, Statement, StopReason};
 use crate::identity::NodeId;
 use crate::marks::mark;
@@ -278,7 +278,10 @@ impl Rollout {
         self.allowed = allowed(&self.roster, &self.derived, &self.tally, blockers);
         let clock = self.view.clock();
         let fails = self.tally.bad + self.tally.doubt >= self.tally.hold_at;
-        self.timers.failures = fails.then(|| self.timers.failures.unwrap_or((clock, open)));
+        let (since, open_then) = self.timers.failures.unwrap_or((clock, open));
+        // Ranks that open just afterwards were decided on before the jurors had heard of these failures.
+        let is_crossing = clock.0 <= since.0.saturating_add(BALLOTS_CROSS_FOR.0);
+        self.timers.failures = fails.then_some((since, if is_crossing { open } else { open_then }));
         let passed = Span(clock.0.saturating_sub(self.timers.clock.0));
         self.timers.clock = clock;
         let more = self.allowed.open > open;
