@@ -4,7 +4,6 @@
 //! heard. So a machine that dies while all wait is noticed later, by up to [`BEACON_RESTING`].
 
 use super::Node;
-use super::event::Hold;
 use super::rollout::Rollout;
 use crate::bounds::BEACON_RESTING;
 use crate::facts::Beacon;
@@ -14,16 +13,6 @@ use crate::version::AgentVersion;
 impl Node {
     /// Whether it waits for a time, an operator or devices, and this machine has no part in it meanwhile.
     pub(super) fn only_waits(&self, rollout: &Rollout, now: Time) -> bool {
-        let is_planned = matches!(
-            rollout.timers.hold,
-            Hold::Window
-                | Hold::Approval
-                | Hold::Paused
-                | Hold::Pinned
-                | Hold::Soak
-                | Hold::Devices
-                | Hold::DevicesMissing
-        );
         // Without open ranks, an agent that takes the pause for silence has nobody to blame.
         let is_understood =
             || {
@@ -33,7 +22,7 @@ impl Node {
                         *node == self.me || self.versions.shared_with(node) >= AgentVersion::DEVICES
                     })
             };
-        is_planned
+        rollout.timers.hold.is_planned()
             && self.versions.own() >= AgentVersion::DEVICES
             && !rollout.ended()
             && !rollout.has_drawn_jury()

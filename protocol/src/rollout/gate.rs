@@ -75,6 +75,22 @@ pub enum Hold {
     DevicesFailed,
 }
 
+impl Hold {
+    /// Whether the rollout waits for a time, an operator or devices, and not because something is wrong.
+    pub fn is_planned(self) -> bool {
+        matches!(
+            self,
+            Self::Window
+                | Self::Approval
+                | Self::Paused
+                | Self::Pinned
+                | Self::Soak
+                | Self::Devices
+                | Self::DevicesMissing
+        )
+    }
+}
+
 /// Keeps a rollout from opening more than `open` ranks, and from being done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ceiling {

@@ -498,7 +498,10 @@ impl Checkers {
                 let state = self.node_rollout(now, machine, *rollout);
                 state.flow = state.flow.max((*counter, *pause));
             }
-            Event::Holding { rollout, hold } => self.node_rollout(now, machine, *rollout).hold = (*hold, now),
+            Event::Holding { rollout, hold } => {
+                self.node_rollout(now, machine, *rollout).hold = (*hold, now);
+                self.releases.entry(*rollout).and_modify(|model| model.may_have_rested |= hold.is_planned());
+            }
             Event::Stage { rollout, to, .. } => {
                 self.track_trial(machine, *rollout, *to);
                 if *to == Stage::Reverted && !self.node_rollout(now, machine, *rollout).stopped {

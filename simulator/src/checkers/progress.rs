@@ -4,9 +4,9 @@
 //! go.
 
 use groundswell_protocol::bounds::{
-    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FRESH_PERIODS, FRESHEN_EVERY, LEADER_TIMEOUT, LEADER_TIMEOUT_MAX,
-    REMEASURE, REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX, SWITCH_TIMEOUT, SYNC_TIMEOUT,
-    VERDICT_EXTENSION_MIN,
+    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, BEACON_RESTING, FRESH_PERIODS, FRESHEN_EVERY, LEADER_TIMEOUT,
+    LEADER_TIMEOUT_MAX, REMEASURE, REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX, SWITCH_TIMEOUT,
+    SYNC_TIMEOUT, VERDICT_EXTENSION_MIN,
 };
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::{Hold, Stage};
@@ -227,7 +227,10 @@ fn check_hold_reported(
     since: Moment,
     reachable: usize,
 ) -> Option<(Property, Option<u32>, String)> {
-    let bound = Span(model.juror_period.times(FRESH_PERIODS + 2).0 + SLACK.0 * 2);
+    let mut bound = Span(model.juror_period.times(FRESH_PERIODS + 2).0 + SLACK.0 * 2);
+    if model.may_have_rested {
+        bound.0 += BEACON_RESTING.0;
+    }
     let unreported = matches!(hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader);
     (unreported && view.calm_time_since(since) > bound).then(|| {
         let what = format!(

@@ -102,6 +102,13 @@ impl World {
         {
             return Some(Impossible::NoLease { machine, needed: roster.quorum.quorum as usize });
         }
+        // Jurors cannot tell a liar from the others, so they also wait for one that has no place in the budget.
+        let open_members =
+            roster.members[..open as usize].iter().filter_map(|node| self.fleet.index_of(*node));
+        let mut liars = open_members.filter(|node| self.is_heard(*node) && should_begin(node));
+        if let Some(gate) = liars.find_map(|node| self.gate_of(release, node)).filter(|_| is_over) {
+            return Some(gate);
+        }
         // Single machines are left behind, unless no other of their ring runs the release.
         let is_pinned = |node: u32| self.lasting_pins(release).any(|pin| self.is_under(pin, node));
         let is_kept = |ranks: Range<u32>| {
