@@ -5,6 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use groundswell_simulator::swarm;
+use groundswell_simulator::world::fingerprint::RunOptions;
 
 use super::extras::ExtrasArgs;
 use super::{CliError, recording, runner, sizes};
@@ -28,7 +29,7 @@ pub(crate) struct Replay {
     /// Prints the scenario as TOML without running it.
     #[arg(long)]
     toml: bool,
-    /// For a recording: also prints every input.
+    /// For a recording: also prints every input. For a scenario: every event of every machine.
     #[arg(long)]
     inputs: bool,
 }
@@ -49,7 +50,9 @@ impl Replay {
             super::print_line(groundswell_simulator::scenario::file::write(&scenario).trim_end());
             return Ok(0);
         }
-        let outcome = runner::play(scenario, seed, again, runner::OutputMode::new(self.json, self.quiet));
+        let options = RunOptions { logs_events: self.inputs, ..RunOptions::default() };
+        let outcome =
+            runner::play(scenario, seed, again, runner::OutputMode::new(self.json, self.quiet), options);
         Ok(outcome.exit_code())
     }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_simulator::world::fingerprint::RunOptions;
 
 use super::{CliError, report, runner};
 
@@ -38,7 +39,7 @@ impl RunArgs {
         let mode = runner::OutputMode::new(self.json, self.quiet);
         match &self.report {
             Some(path) => report::play(scenario, seed, again, mode, path),
-            None => Ok(runner::play(scenario, seed, again, mode).exit_code()),
+            None => Ok(runner::play(scenario, seed, again, mode, RunOptions::default()).exit_code()),
         }
     }
 }

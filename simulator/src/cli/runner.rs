@@ -9,6 +9,7 @@ use groundswell_simulator::report::trace::Trace;
 use groundswell_simulator::scenario::{Scenario, catalogue, file};
 use groundswell_simulator::swarm;
 use groundswell_simulator::world::World;
+use groundswell_simulator::world::fingerprint::RunOptions;
 
 use super::{CliError, print_json, print_line};
 
@@ -74,9 +75,15 @@ impl OutputMode {
 }
 
 /// Runs a scenario and prints the result. `again` is the command that reproduces the run.
-pub(super) fn play(scenario: Scenario, seed: u64, again: String, mode: OutputMode) -> Outcome {
+pub(super) fn play(
+    scenario: Scenario,
+    seed: u64,
+    again: String,
+    mode: OutputMode,
+    options: RunOptions,
+) -> Outcome {
     let started = Instant::now();
-    let outcome = World::play(scenario, seed, mode.line_printer());
+    let (outcome, _) = World::play_with(scenario, seed, mode.line_printer(), options);
     print_outcome(outcome, started, again, mode)
 }
 

@@ -23,6 +23,8 @@ pub struct RunOptions {
     pub describe: Range<u64>,
     /// Minimum virtual duration, even if the fleet settles earlier.
     pub until_seconds: u64,
+    /// The log gets every event of every machine.
+    pub logs_events: bool,
     /// Shared with other runs of the same seed.
     pub signature_cache: Option<Arc<SignatureCache>>,
     /// The event at which a test injects a difference.

@@ -101,6 +101,7 @@ pub struct World {
     recorder: TraceRecorder,
     counters: RunCounters,
     fingerprint: Fingerprint,
+    logs_events: bool,
     reader: Arc<CachingReader>,
     /// Reused for every input.
     effects: EffectBuffer,
@@ -277,6 +278,7 @@ impl World {
             narrator: Narrator::new(on_line, &releases),
             recorder: TraceRecorder::default(),
             counters: RunCounters::default(),
+            logs_events: options.logs_events,
             fingerprint: Fingerprint::new(options),
             effects: EffectBuffer::default(),
             selection_rng,

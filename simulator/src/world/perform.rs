@@ -268,6 +268,9 @@ impl World {
         let mut fields = StableHasher(u64::from(node));
         event.hash(&mut fields);
         self.fingerprint.mix(fields.finish());
+        if self.logs_events {
+            self.narrator.log(self.now, &format!("machine {node}: {event:?}"));
+        }
         self.checkers.on_event(self.now, node, event);
         if is_activity(event)
             && !self.is_after_ending(node, event)
