@@ -129,8 +129,9 @@ impl Node {
             (Span::seconds(rollout.manifest.plan.stage_s.into()), now.since(rollout.devices.view.changed_at));
         let ranks = tally.first_rank..tally.first_rank + tally.devices;
         let waiting = ranks.filter(|rank| !rollout.devices.view.has_answered(*rank));
+        let devices = waiting.filter_map(|rank| rollout.roster.members.get(rank as usize));
         let mut intervals =
-            waiting.filter_map(|rank| self.interval_if_on(rollout.roster.members.get(rank as usize)?, now));
+            devices.filter_map(|device| self.interval_if_on(device, rollout.timers.since, now));
         tally.trying == 0
             && quiet >= stage.min(UNHEARD_MAX)
             && intervals.all(|every| quiet.0 >= stage.0 + 2 * every.0)

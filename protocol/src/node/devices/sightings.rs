@@ -6,7 +6,9 @@ use super::super::Node;
 use super::super::outbox::Outbox;
 use super::super::status::devices::DeviceStatus;
 use super::send;
-use crate::bounds::{JURY_MAX, SHARE_SIGHTINGS_EVERY, SIGHTINGS_PER_FRAME_MAX, SILENCE};
+use crate::bounds::{
+    DEVICE_LINKS_KEPT_MAX, JURY_MAX, SHARE_SIGHTINGS_EVERY, SIGHTINGS_PER_FRAME_MAX, SILENCE, UNHEARD_MAX,
+};
 use crate::device::message::{Message, Report, Sighting};
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
@@ -50,8 +52,13 @@ impl Node {
         self.hub.as_ref()?.sightings.all.get(device)
     }
 
-    pub(super) fn interval_if_on(&self, device: &NodeId, now: Time) -> Option<Span> {
-        self.seen(device).filter(|seen| seen.is_on(now)).map(|seen| seen.report.line.every())
+    /// A device that keeps a link is told of news at once. If it has not checked in since `news_at`, it is off.
+    pub(super) fn interval_if_on(&self, device: &NodeId, news_at: Time, now: Time) -> Option<Span> {
+        let seen = self.seen(device).filter(|seen| seen.is_on(now))?;
+        let keeps_link = !seen.report.line.metered && self.members.devices.len() <= DEVICE_LINKS_KEPT_MAX;
+        let news_age = now.since(news_at);
+        let has_missed_news = keeps_link && news_age >= UNHEARD_MAX && seen.ago(now) > news_age;
+        (!has_missed_news).then(|| seen.report.line.every())
     }
 
     pub(super) fn record_check_in(&mut self, now: Time, device: NodeId, report: &Report) {
