@@ -1,10 +1,13 @@
 //! Reads process information from /proc, without caching.
 
+use rustix::param::clock_ticks_per_second;
 use rustix::process::Pid;
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
+use std::time::Duration;
 
 /// Read limit in bytes; stat and status have a few hundred.
 const FILE_MAX: u64 = 64 * 1024;
@@ -43,6 +46,13 @@ fn parse_stat(text: &str) -> Option<ProcessStat> {
 /// Whether the process exists, and has not ended.
 pub fn is_running(pid: Pid) -> bool {
     stat(pid).is_some_and(|stat| !stat.zombie)
+}
+
+/// How long the process has been running, to a hundredth of a second.
+pub fn age(pid: Pid) -> Option<Duration> {
+    let started_ms = stat(pid).filter(|stat| !stat.zombie)?.started_ticks * 1000 / clock_ticks_per_second();
+    let since_boot = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
+    Some(since_boot.saturating_sub(Duration::from_millis(started_ms)))
 }
 
 pub fn parent(pid: Pid) -> Option<Pid> {
