@@ -24,6 +24,7 @@ use super::rules::{broken_rule, describe, figures};
 
 /// Every start waits for a moment, and so does a single crash. Nor does a single failed request count.
 const WAITING_PATIENCE_S: u64 = 8;
+const GOING_BACK_PATIENCE_S: u64 = 45;
 const STARTING_PATIENCE_S: u64 = 5 * 60;
 /// Time to fetch and try a release that is done elsewhere.
 const CATCHING_UP_PATIENCE_S: u64 = 30 * 60;
@@ -175,7 +176,12 @@ fn ongoing<'a>(all: &'a BTreeMap<Subject, Watched>, component: &ComponentName) -
 /// A version on trial is its rollout's matter, but has not mended anything before it is healthy.
 fn symptom(seen @ Seen { status, view, .. }: &Seen, before: Option<&Trouble>) -> Option<Symptom> {
     let ongoing = before.filter(|one| one.kind == TroubleKind::Unhealthy).map(|one| &*one.why);
-    status.installed.active.as_ref().filter(|_| status.installed.trial.is_none() || ongoing.is_some())?;
+    let active = status.installed.active.as_ref()?;
+    // The core holds a trial for as long as the way back from it fails.
+    let is_going_back = status.installed.trial.is_some() && view.tree == Some(active.tree);
+    if status.installed.trial.is_some() && !is_going_back && ongoing.is_none() {
+        return None;
+    }
     let found = |kind, why: &str, patience_s| {
         Some(Symptom {
             subject: (kind, Some(view.component.clone())),
@@ -192,6 +198,9 @@ fn symptom(seen @ Seen { status, view, .. }: &Seen, before: Option<&Trouble>) ->
         (ComponentState::Failed, _) => found(TroubleKind::Unhealthy, note.unwrap_or("it keeps failing"), 0),
         (ComponentState::Waiting, _) if note.is_some() => {
             found(TroubleKind::Unhealthy, note?, WAITING_PATIENCE_S)
+        }
+        (ComponentState::Switching, _) if is_going_back && note.is_some() && ongoing.is_none() => {
+            found(TroubleKind::Unhealthy, note?, GOING_BACK_PATIENCE_S)
         }
         // A restart makes its health unknown, and only a probe that passes shows that it has helped.
         (ComponentState::Switching, _) | (_, Some(Health::Unknown)) if ongoing.is_some() => {

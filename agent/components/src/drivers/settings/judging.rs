@@ -31,13 +31,15 @@ pub(super) struct ReaderWatch {
     delivered_at: Option<Instant>,
     /// While its readers' health is its own: their restarts when that began.
     watched: Option<BTreeMap<ComponentName, u32>>,
+    /// When the probes began, which may be aimed at one of them.
+    readers: Vec<ComponentName>,
     /// A reader was switching or had yet to start since then.
     has_reader_changed: bool,
 }
 
 impl ReaderWatch {
     pub(super) fn new(demand: watch::Receiver<Demand>) -> Self {
-        Self { demand, delivered_at: None, watched: None, has_reader_changed: false }
+        Self { demand, delivered_at: None, watched: None, readers: Vec::new(), has_reader_changed: false }
     }
 
     pub(super) fn mark_delivered(&mut self) {
@@ -61,7 +63,9 @@ impl ReaderWatch {
     pub(super) fn begin(&mut self, site: &Site<'_>) {
         let restarts = |reader: Reader| (reader.name, reader.status.service().restarts);
         let all = || readers::of_current(site.installed()).into_iter().map(restarts).collect();
-        (self.watched, self.has_reader_changed) = (self.is_due(site).then(all), false);
+        self.watched = self.is_due(site).then(all);
+        self.readers = readers::of_current(site.installed()).into_iter().map(|reader| reader.name).collect();
+        self.has_reader_changed = false;
     }
 
     pub(super) fn is_over(&self, site: &Site<'_>) -> bool {
@@ -71,8 +75,11 @@ impl ReaderWatch {
     /// A reader that is down for a job of its own, such as its next version, says nothing about the settings. Watching
     /// begins anew afterwards.
     pub(super) fn judge(&mut self, installed: &Installation, report: &mut HealthReport) -> Judgement {
-        let Some(watched) = &self.watched else { return Judgement::Stands };
         let readers = readers::of_current(installed);
+        let Some(watched) = &self.watched else {
+            let are_the_same = readers.iter().map(|reader| &reader.name).eq(&self.readers);
+            return if are_the_same { Judgement::Stands } else { Judgement::Outdated };
+        };
         if let Some(Reader { name, .. }) = readers.iter().find(|reader| is_changing(&reader.status)) {
             (report.health, report.note) = (Health::Unknown, format!("{name}, which reads it, is changing"));
             self.has_reader_changed = true;
@@ -103,6 +110,10 @@ impl ReaderWatch {
             let has_keepers = !readers::keepers(installed).is_empty();
             return probes.retain(|probe| !has_keepers && !means_a_service(probe));
         };
+        if probes.is_empty() && self.watched.is_none() {
+            target.service = None;
+            return;
+        }
         target.service.clone_from(&reader.service_status);
         let Some(subject) = &reader.subject else { return };
         target.addresses = subject.ports.iter().map(|port| port.address).collect();
