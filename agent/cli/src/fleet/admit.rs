@@ -36,7 +36,7 @@ pub struct AdmitArgs {
     /// The machines to admit, by name or fingerprint
     #[arg(value_name = "MACHINE", conflicts_with = "all")]
     machines: Vec<String>,
-    /// Admit all whose tokens are good
+    /// Admit all whose tokens are good, and exit with 1 if others are left waiting
     #[arg(long)]
     all: bool,
     /// Do not ask: unless machines are named, this admits all whose tokens are good
@@ -92,10 +92,15 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
     if editor.is_member(&editor.status.node.node) {
         text += &agent::remember_first(context);
     }
-    Ok(CommandOutput::new(text, &report))
+    let has_left_out = args.asks_for_all() && !left.is_empty();
+    Ok(CommandOutput::new(text, &report).with_success(!has_left_out))
 }
 
 impl AdmitArgs {
+    fn asks_for_all(&self) -> bool {
+        self.all || self.yes && self.machines.is_empty()
+    }
+
     /// Returns those to admit, and the others.
     fn choose(
         &self,
@@ -107,7 +112,7 @@ impl AdmitArgs {
             .iter()
             .map(|text| find(text, waiting.iter().map(Applicant::named), "waiting machine"));
         let named = named.collect::<Result<Vec<_>, _>>()?;
-        let mut all = self.all || self.yes && named.is_empty();
+        let mut all = self.asks_for_all();
         let good = waiting.iter().filter(|one| one.problem.is_none()).count();
         if !all && named.is_empty() && good > 0 && !screen.json && prompt::is_interactive() {
             prompt::print_note(&rows(&[], &waiting, screen));
