@@ -1,6 +1,7 @@
 //! Runs a release's migration and an operator's tasks, beside the component's other jobs.
 
 use std::path::Path;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::node::event::ServiceStep;
@@ -34,6 +35,8 @@ struct Prepared {
     limit: Duration,
     deadline: watch::Receiver<Deadline>,
     output: Option<mpsc::Sender<String>>,
+    /// Its release was stopped, and the next one must not wait for it.
+    unwanted: CancellationToken,
 }
 
 pub(crate) struct Ended {
@@ -56,15 +59,23 @@ impl OneOffs {
             Ok(both) => both,
             Err(error) => return drop(answer.send(Err(OneOffError::NotStarted(words(&error))))),
         };
-        let Prepared { name, role, version, program, limit, deadline, output } = prepared;
-        let (runner, stop) = (component.processes().supervisor().runner(version.runner), self.stop.clone());
+        let Prepared { name, role, version, program, limit, deadline, output, unwanted } = prepared;
+        let runner = component.processes().supervisor().runner(version.runner);
+        let stop = self.stop.child_token();
         let user = program.account.as_ref().map_or(rustix::process::geteuid().as_raw(), Account::uid);
         component.installed().outbox().show_activity(format!("{name} runs"));
         self.names.push(name.clone());
         self.running.spawn(async move {
             let (began, mut serving) = (Instant::now(), JoinSet::new());
             serving.spawn(watch.serve(user, deadline, output));
-            let ran = runner.run_until(role, program, limit, stop).await;
+            let mut running = pin!(runner.run_until(role, program, limit, stop.clone()));
+            let ran = tokio::select! {
+                ran = &mut running => ran,
+                () = unwanted.cancelled() => {
+                    stop.cancel();
+                    running.await
+                }
+            };
             let outcome =
                 ran.map(|()| began.elapsed()).map_err(|failure| failure.of_command(name.clone()).into());
             let _ = tokio::time::timeout(OUTPUT_WAIT, serving.join_next()).await;
@@ -159,6 +170,7 @@ async fn migration(
         version,
         deadline,
         output: None,
+        unwanted: release.stopped.clone(),
     })
 }
 
@@ -183,5 +195,6 @@ async fn task(
         version,
         deadline: watch::channel(Deadline::NEVER).1,
         output: Some(output),
+        unwanted: CancellationToken::new(),
     })
 }

@@ -89,6 +89,8 @@ pub(super) struct Components {
     pub(super) shared: Shared,
     /// Each component's latest trial, with the means to end its switch early.
     trials: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
+    /// The same for its latest migration.
+    migrations: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
 }
 
 impl Components {
@@ -109,8 +111,15 @@ impl Components {
             keyring: Arc::clone(&shared.keyring),
             limits: shared.limits.subscribe(),
         };
-        let mut all =
-            Self { handles: BTreeMap::new(), host, reports, launched, shared, trials: BTreeMap::new() };
+        let mut all = Self {
+            handles: BTreeMap::new(),
+            host,
+            reports,
+            launched,
+            shared,
+            trials: BTreeMap::new(),
+            migrations: BTreeMap::new(),
+        };
         all.open_new(node, config);
         tokio::spawn(stop_unconfigured(all.host.statuses.clone(), config.data.clone()));
         all
@@ -193,7 +202,11 @@ impl Components {
     }
 
     pub(super) fn rollout_stopped(&self, rollout: RolloutId) {
-        self.trials.values().filter(|(of, _)| *of == rollout).for_each(|(_, stopped)| stopped.cancel());
+        for (of, stopped) in self.trials.values().chain(self.migrations.values()) {
+            if *of == rollout {
+                stopped.cancel();
+            }
+        }
     }
 
     pub(super) fn revert(&self, node: &Node, component: &ComponentName, tree: Option<Digest>) {
@@ -226,7 +239,7 @@ impl Components {
 
     /// The rollout may have been stopped while the lease was asked for.
     pub(super) fn migrate(
-        &self,
+        &mut self,
         node: &Node,
         (rollout, component): (RolloutId, &ComponentName),
         deadline: watch::Receiver<Deadline>,
@@ -244,6 +257,7 @@ impl Components {
             keepers: Vec::new(),
             stopped: CancellationToken::new(),
         });
+        self.migrations.insert(component.clone(), (rollout, release.stopped.clone()));
         self.update_limits(node);
         self.enqueue(component, Job::Run(OneOff::Migration { release, deadline }, answer));
     }
