@@ -9,6 +9,11 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 pub const READY: &str = "READY=1";
 /// Shutdown has begun. It may take as long as the components' grace periods.
 pub const STOPPING: &str = "STOPPING=1";
+/// The manager restarts the agent after three minutes without [`ALIVE`]. The agent asks for that, and not its unit, since
+/// an older agent under the same unit would send nothing.
+pub const WATCHDOG_ON: &str = "WATCHDOG_USEC=180000000";
+pub const WATCHDOG_OFF: &str = "WATCHDOG_USEC=0";
+pub const ALIVE: &str = "WATCHDOG=1";
 
 /// Does nothing unless `NOTIFY_SOCKET` is set.
 pub fn notify(state: &str) {

@@ -34,6 +34,8 @@ use groundswell_storage::slots::Slots;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::vitals::Vitals;
+
 /// Capacity of a task's queue. The core has only a few jobs in flight.
 const JOBS_MAX: usize = 32;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +80,7 @@ pub(super) struct Shared {
     pub(super) keyring: Arc<Keyring>,
     pub(super) flags: Arc<Flags>,
     pub(super) limits: watch::Sender<ReleaseLimits>,
+    pub(super) vitals: Vitals,
 }
 
 /// All components of this machine.
@@ -132,7 +135,8 @@ impl Components {
         // None runs before it can find the status of all others.
         let setups: Vec<_> = new.into_iter().map(|config| self.add(config)).collect();
         for (setup, queue) in setups {
-            tokio::spawn(task::run(setup, queue));
+            let name = format!("component {}", setup.config.name);
+            tokio::spawn(self.shared.vitals.watch(&name, task::run(setup, queue)));
         }
     }
 

@@ -18,6 +18,7 @@ use tokio::time::{Duration, timeout};
 
 use super::Agent;
 use super::backend::{AgentBackend, Request};
+use super::vitals::Vitals;
 use crate::control::server::BindError;
 use crate::discovery::directory::Fleet;
 use crate::discovery::{dns, resolver};
@@ -84,13 +85,19 @@ impl Fleet for AgentBackend {
 }
 
 impl AgentBackend {
-    pub(super) fn start_discovery(&self, dns: Option<(Dns, dns::Sockets)>, tasks: &mut JoinSet<()>) {
-        tasks.spawn(self.directory.clone().run(self.clone()));
+    pub(super) fn start_discovery(
+        &self,
+        dns: Option<(Dns, dns::Sockets)>,
+        vitals: &Vitals,
+        tasks: &mut JoinSet<()>,
+    ) {
+        tasks.spawn(vitals.keep("directory", self.directory.clone().run(self.clone())));
         let Some((setting, sockets)) = dns else { return };
         let (upstream, servers) = watch::channel(Vec::new());
-        tasks.spawn(dns::Server::new(self.clone(), self.directory.clone(), servers).serve(sockets));
+        let server = dns::Server::new(self.clone(), self.directory.clone(), servers);
+        tasks.spawn(vitals.keep("DNS", server.serve(sockets)));
         if setting == Dns::System {
-            tasks.spawn(resolver::keep_first(upstream));
+            tasks.spawn(vitals.keep("resolver", resolver::keep_first(upstream)));
         }
     }
 

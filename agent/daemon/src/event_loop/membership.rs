@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use groundswell_api::calls::permit::Challenges;
 use groundswell_api::calls::{Call, Caller, CopyView};
 use groundswell_api::messages::{ImportView, MembershipView};
@@ -135,6 +136,7 @@ impl Agent {
     /// The tasks end when the set is dropped.
     pub(super) fn start_member_tasks(&self, backend: &AgentBackend) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
+        let vitals = &self.vitals;
         if let Some(asking) = Asking::new(
             Arc::clone(&self.membership.hearing),
             self.link.clone(),
@@ -142,7 +144,9 @@ impl Agent {
             self.membership.join.clone(),
         ) {
             let backend = backend.clone();
-            tasks.spawn(async move { asking.run(|fact| backend.submit(fact)).await });
+            let joining =
+                vitals.watch("joining", async move { asking.run(|fact| backend.submit(fact)).await });
+            tasks.spawn(joining.map(drop));
         }
         let caller = backend.clone();
         self.membership.keyring.ask.get_or_init(|| {
@@ -151,17 +155,22 @@ impl Agent {
                 Box::pin(async move { caller.call(node, call).await })
             })
         });
-        tasks.spawn(backend.clone().accept_calls());
-        tasks.spawn(self.exchange.clone().run(backend.clone()));
-        tasks.spawn(backend.clone().notify_of_troubles());
-        tasks.spawn(self.reporting.notifier.clone().run(backend.clone()));
-        tasks.spawn(self.reporting.tracer.clone().run(backend.clone()));
+        tasks.spawn(vitals.keep("calls", backend.clone().accept_calls()));
+        tasks.spawn(vitals.keep("health", self.exchange.clone().run(backend.clone())));
+        tasks.spawn(vitals.keep("troubles", backend.clone().notify_of_troubles()));
+        tasks.spawn(vitals.keep("notifications", self.reporting.notifier.clone().run(backend.clone())));
+        tasks.spawn(vitals.keep("traces", self.reporting.tracer.clone().run(backend.clone())));
+        if !self.config.import_from.is_empty() {
+            let folders = self.config.import_from.clone();
+            tasks.spawn(
+                vitals.keep("imports", backend.clone().watch_folders(folders, self.config.socket.clone())),
+            );
+        }
+        tasks.spawn(vitals.keep("requests to join", pass_on_requests(backend.clone())));
+        tasks.spawn(vitals.keep("retired copies", copying::remove_retired(Arc::clone(&self.membership))));
         tasks.spawn(
-            backend.clone().watch_folders(self.config.import_from.clone(), self.config.socket.clone()),
+            vitals.keep("copies", copying::keep_all_copied(backend.clone(), self.config.data.clone())),
         );
-        tasks.spawn(pass_on_requests(backend.clone()));
-        tasks.spawn(copying::remove_retired(Arc::clone(&self.membership)));
-        tasks.spawn(copying::keep_all_copied(backend.clone(), self.config.data.clone()));
         tasks
     }
 

@@ -7,6 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `start`, `linking` | start-up and shutdown; the link's settings |
+//! | `vitals` | ends the agent when one of its tasks has ended or hangs |
 //! | `feedback` | results of background work |
 //! | `recorder` | records inputs and effects for replay |
 //! | `perform` | dispatches effects |
@@ -63,6 +64,7 @@ mod retention;
 mod snapshot;
 mod start;
 mod views;
+mod vitals;
 mod wanted;
 
 use std::collections::VecDeque;
@@ -109,6 +111,7 @@ use self::recorder::Recorder;
 use self::reporting::Reporting;
 use self::retention::Arrivals;
 use self::snapshot::History;
+use self::vitals::Vitals;
 use crate::control::EventLog;
 use crate::discovery::telling::Teller;
 use crate::health::exchange::Exchange;
@@ -138,6 +141,7 @@ struct ProcessInfo {
 /// The running agent: the core, and handles to all subsystems.
 struct Agent {
     about: ProcessInfo,
+    vitals: Vitals,
     /// The configuration in effect. A reload may apply only part of the file.
     config: Config,
     fleet: FleetId,
@@ -334,7 +338,7 @@ impl Agent {
                 self.answer_submissions(|write| write >= first, &InputVerdict::Refused(Refusal::NotKept));
                 self.feed(Input::PersistFailed(first));
             }
-            None => {}
+            None => self.vitals.fail("journal", "has ended"),
         }
     }
 

@@ -56,6 +56,7 @@ use super::recorder::Recorder;
 use super::reporting::Reporting;
 use super::retention::Arrivals;
 use super::snapshot::{History, history_path};
+use super::vitals::Vitals;
 use super::{Agent, Inboxes, ProcessInfo, migrating, replicas};
 use crate::control::EventLog;
 use crate::control::server::{BindError, Server};
@@ -144,7 +145,12 @@ pub async fn run(file: &Path, options: AgentOptions<'_>) -> Result<u8, AgentErro
     let stop = stop_signals()?;
     let (mut agent, inboxes, served, server_stop) = assemble(file, &config, options).await?;
     notify::notify(notify::READY);
-    let leave = agent.run_loop(inboxes, stop).await;
+    let vitals = agent.vitals.clone();
+    vitals
+        .start_thread()
+        .map_err(|source| AgentError::System { what: "cannot start the watchdog's thread", source })?;
+    let leave = vitals.watch("event loop", agent.run_loop(inboxes, stop)).await.unwrap_or(true);
+    vitals.shut_down();
     if agent.history.deferred_until().is_some() {
         agent.take_snapshot(false);
     }
@@ -203,6 +209,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         tracing::warn!("{}.", runs_as_root_warning(&with_all_rights));
     }
     let (reporter, reports) = mpsc::channel(FEEDBACK_MAX);
+    let vitals = Vitals::new();
     let components = Components::open(
         &node,
         config,
@@ -214,6 +221,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
             machine: Arc::new(Machine::new(key.public().to_string(), config.prometheus.clone())),
             keyring: Arc::clone(&membership.keyring),
             flags: Arc::default(),
+            vitals: vitals.clone(),
             limits: tokio::sync::watch::Sender::new(node.release_limits().cloned().unwrap_or_default()),
         },
     );
@@ -266,6 +274,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
             pid: std::process::id(),
             started_unix_ms: unix_ms(),
         },
+        vitals: vitals.clone(),
         fleet,
         node,
         clock,
@@ -312,8 +321,10 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     let stop = CancellationToken::new();
     let backend = backend(&agent, file.to_owned(), requests);
     let mut tasks = agent.start_member_tasks(&backend);
-    backend.start_discovery(for_dns, &mut tasks);
-    tasks.spawn(migrating::run(backend.clone(), wanted_migrations));
+    backend.start_discovery(for_dns, &vitals, &mut tasks);
+    tasks.spawn(vitals.keep("migrations", migrating::run(backend.clone(), wanted_migrations)));
+    tasks.spawn(vitals.keep_link(agent.link.clone()));
+    tasks.spawn(vitals.keep_transfer(agent.transfer.clone()));
     let (served, ready) = (Arc::clone(&agent.components.shared.flags), agent.components.settings_delivered());
     match for_flags {
         Some(listener) => flags::server::start(listener, served, ready, stop.clone())
@@ -321,7 +332,7 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         None if options.drill => {}
         None => drop(tasks.spawn(flags::server::start_when_needed(served, ready, stop.clone()))),
     }
-    let serving = server.serve(Arc::new(backend), stop.clone());
+    let serving = vitals.keep("control API", server.serve(Arc::new(backend), stop.clone()));
     let served = tokio::spawn(async {
         serving.await;
         drop(tasks);

@@ -77,7 +77,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
 use libp2p::metrics::Registry;
 use libp2p::{Multiaddr, StreamProtocol};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 pub use check_ins::CheckIn;
 pub(crate) use check_ins::{Reply, Visit};
@@ -176,6 +176,7 @@ enum LinkCommand {
     PreferAddress(NodeId, Multiaddr),
     /// Dial this node now unless it is linked.
     Connect(NodeId),
+    Answer(oneshot::Sender<()>),
     Close,
 }
 
@@ -389,6 +390,18 @@ impl Link {
     /// Counters since the link started.
     pub fn traffic(&self) -> Traffic {
         self.shared.counters.snapshot(&self.shared.registry)
+    }
+
+    /// Asks the link's task for a sign of life. `false` if its queue is full, or it has ended.
+    pub async fn is_answering(&self) -> bool {
+        let (answer, answered) = oneshot::channel();
+        self.command(LinkCommand::Answer(answer));
+        answered.await.is_ok()
+    }
+
+    /// Returns when the link's task has ended, for whatever reason.
+    pub async fn until_ended(&self) {
+        self.shared.commands.closed().await;
     }
 
     /// Ends all links. Without this, peers over QUIC would notice the end of the process only by its silence.

@@ -270,6 +270,7 @@ impl SwarmTask {
             LinkCommand::PreferAddress(node, address) => {
                 self.book.add_cached(node, [address].into_iter(), Instant::now());
             }
+            LinkCommand::Answer(answer) => drop(answer.send(())),
             LinkCommand::Close => {}
             LinkCommand::Connect(node) => self.connect(node),
         }

@@ -239,6 +239,11 @@ impl Transfer {
         answered.await.map_err(|_| TransferUnavailable)
     }
 
+    /// Returns when the transfer's task has ended, for whatever reason.
+    pub async fn until_ended(&self) {
+        self.commands.closed().await;
+    }
+
     /// Downloads with pieces that have been unavailable for the grace period.
     pub fn shortages(&self) -> Vec<(Digest, Shortage)> {
         self.stats.shortages()

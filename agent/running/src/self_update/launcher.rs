@@ -91,6 +91,7 @@ impl Launcher {
                     Ending::Failed { why: format!("cannot be run ({error})"), code: 1, was_up: false }
                 }
             };
+            notify::notify(notify::WATCHDOG_OFF);
             match (ending, greeting.program) {
                 (Ending::Switch, _) => failed.clear(),
                 (Ending::Failed { why, was_up, .. }, Some(program))
@@ -153,8 +154,10 @@ impl Launcher {
     fn note(&self, child: &mut Child, report: u8) {
         if child.last_report.replace((report, Instant::now())).is_none() {
             notify::notify(notify::READY);
+            notify::notify(notify::WATCHDOG_ON);
             let _ = fs::remove_file(switch_mark(&self.socket));
         }
+        notify::notify(if report == STOPPING { notify::WATCHDOG_OFF } else { notify::ALIVE });
     }
 
     /// `None` unless the program is on trial.
