@@ -1,6 +1,7 @@
 //! Releases that come from a file: takes their facts, remembers them, and watches folders for such files.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -26,7 +27,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
 const DEPTH_MAX: usize = 4;
 /// A stick may hold much else.
 const ENTRIES_MAX: usize = 4_096;
-const FILES_MAX: usize = 32;
+/// Of the outcomes that the status shows.
+const SHOWN_MAX: usize = 32;
 
 impl Agent {
     pub(super) fn restore_imported(&mut self) {
@@ -78,14 +80,30 @@ impl AgentBackend {
     /// Imports each file once it has stopped growing, and again if it changes or comes back.
     pub(super) async fn watch_folders(self, folders: Vec<PathBuf>, socket: PathBuf) {
         let mut due: BTreeMap<Found, (Option<Instant>, Duration)> = BTreeMap::new();
-        while !folders.is_empty() {
+        let mut was_cut_short = false;
+        loop {
             let searched = folders.clone();
-            let found = tokio::task::spawn_blocking(move || find(searched)).await.unwrap_or_default();
-            due.retain(|file, _| found.contains(file));
+            let (found, is_cut_short) =
+                tokio::task::spawn_blocking(move || find(searched)).await.unwrap_or_default();
+            if is_cut_short && !was_cut_short {
+                let file =
+                    folders.iter().map(|folder| folder.display().to_string()).collect::<Vec<_>>().join(", ");
+                let why = format!(
+                    "only the first {ENTRIES_MAX} files and folders are looked at: put the release nearer to the top, or use an emptier stick"
+                );
+                tracing::warn!(file, "Perhaps not imported: {why}.");
+                self.show_import(ImportView { file, outcome: Some(Err(why)) });
+            }
+            was_cut_short = is_cut_short;
+            let present: BTreeSet<&Found> = found.iter().collect();
+            due.retain(|file, _| present.contains(file));
+            let began = Instant::now();
             for file in found {
                 let name = file.0.display().to_string();
                 match due.get_mut(&file) {
                     None => drop(due.insert(file, (Some(Instant::now()), RETRY_AFTER))),
+                    // A file that arrives meanwhile must not wait for all the older ones.
+                    Some(_) if began.elapsed() > LOOK_EVERY => {}
                     Some((at, pause)) if at.is_some_and(|at| at <= Instant::now()) => {
                         self.show_import(ImportView { file: name.clone(), outcome: None });
                         let outcome = import_file(&file.0, &socket).await;
@@ -107,7 +125,7 @@ impl AgentBackend {
     fn show_import(&self, view: ImportView) {
         self.membership.imports.send_modify(|all| {
             all.retain(|other| other.file != view.file);
-            all.drain(..all.len().saturating_sub(FILES_MAX));
+            all.drain(..all.len().saturating_sub(SHOWN_MAX));
             all.push(view);
         });
     }
@@ -116,7 +134,8 @@ impl AgentBackend {
 /// A file with its size and time.
 type Found = (PathBuf, u64, Option<SystemTime>);
 
-fn find(mut folders: Vec<PathBuf>) -> Vec<Found> {
+/// The newest first, and whether there was more than is looked at.
+fn find(mut folders: Vec<PathBuf>) -> (Vec<Found>, bool) {
     let (mut found, mut left) = (Vec::new(), ENTRIES_MAX);
     for _ in 0..DEPTH_MAX {
         let entries = std::mem::take(&mut folders)
@@ -144,9 +163,8 @@ fn find(mut folders: Vec<PathBuf>) -> Vec<Found> {
             }
         }
     }
-    found.sort_unstable();
-    found.truncate(FILES_MAX);
-    found
+    found.sort_by_key(|(path, _, changed)| Reverse((*changed, path.clone())));
+    (found, left == 0)
 }
 
 /// In a process of its own, since a read from a failing stick may never return.
