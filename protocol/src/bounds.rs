@@ -79,6 +79,10 @@ pub const METRIC_TEXT_MAX: usize = 1_024;
 /// Metrics of one component that are kept: those of its running and live releases.
 pub const METRICS_MAX: usize = 4 * RULES_MAX;
 pub const BUCKETS_MAX: usize = 64;
+/// Routes of one version whose requests are told apart.
+pub const ROUTES_MAX: usize = 256;
+/// Requests that one report of another machine counts for, as a witness of an outage.
+pub const WITNESS_REQUESTS_MAX: u64 = 100;
 /// Samples of one metric that are kept.
 pub const SAMPLES_MAX: usize = 64;
 /// The sample of a rollout, whose votes carry numbers, is this many of its first ranks and `SAMPLE_LAST` of its last.

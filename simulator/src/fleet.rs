@@ -303,6 +303,7 @@ impl Fleet {
             definition: None,
             rolls_back: false,
             migrates: false,
+            changes: Default::default(),
             removes: false,
             devices: LeftOut::default(),
             labelled: None,

@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use super::extension::{
-    BEHIND, BUILD, BUILDS, BUNDLE, BUSY, CHECK, CLOCK, DEFINITION, DEVICES, EMERGENCY, ENDED, ENOUGH,
-    Extension, LANE, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS, REMOVES,
-    RESTS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension,
-    min_agent_of, since,
+    BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CHANGES, CHECK, CLOCK, DEFINITION, DEVICES, EMERGENCY,
+    ENDED, ENOUGH, Extension, LANE, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS,
+    REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES,
+    min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
 use crate::trust::audience::Labelled;
 use crate::trust::command::CommandKind;
 use crate::trust::manifest::Manifest;
+use crate::trust::plan::{JUDGE_BY_OLD, JUDGE_BY_RULES};
 use crate::version::AgentVersion;
 use crate::wire::codec::{self, Malformed};
 
@@ -48,6 +49,49 @@ fn manifest_values(manifest: &Manifest) -> Values {
         (DEVICES, (!manifest.devices.is_empty()).then(|| codec::encode(&manifest.devices))),
         (BUSY, plan.busy_s.as_ref().map(codec::encode)),
     ]
+}
+
+/// Each machine judges itself, so agents that ignore these can take part in the same rollout.
+fn ignorable_of_manifest(manifest: &Manifest) -> Vec<Extension> {
+    let plan = &manifest.plan;
+    let values = [
+        (BY_OLD, plan.is_judged_by_old().then(|| codec::encode(&plan.allow_refusals))),
+        (CHANGES, (!manifest.changes.is_nothing()).then(|| codec::encode(&manifest.changes))),
+    ];
+    values
+        .into_iter()
+        .filter_map(|(number, value)| Some(Extension { number, needs: None, value: value? }))
+        .collect()
+}
+
+/// Other agents accept the manifest with any value, so a bad one is ignored here too.
+fn extend_manifest_if_legible(manifest: &mut Manifest, number: u16, value: &[u8]) {
+    let plan = &mut manifest.plan;
+    if let (BY_OLD, true, Ok(allow_refusals)) = (number, plan.is_measured(), codec::decode(value)) {
+        plan.judge = JUDGE_BY_OLD;
+        plan.allow_refusals = allow_refusals;
+    }
+    if let (CHANGES, Ok(changes)) = (number, codec::decode(value)) {
+        manifest.changes = changes;
+    }
+}
+
+/// The form that agents of every version read.
+pub(super) fn fixed_form(manifest: &Manifest) -> Vec<u8> {
+    if !manifest.plan.is_judged_by_old() {
+        return codec::encode(manifest);
+    }
+    let mut fixed = manifest.clone();
+    fixed.plan.judge = JUDGE_BY_RULES;
+    codec::encode(&fixed)
+}
+
+/// Refuses what earlier agents refuse.
+pub(super) fn read_fixed_form(payload: &[u8]) -> Result<Manifest, Malformed> {
+    codec::decode::<Manifest>(payload)
+        .ok()
+        .filter(|manifest| !manifest.plan.is_judged_by_old())
+        .ok_or(Malformed)
 }
 
 /// Returns whether it knows the number.
@@ -124,6 +168,9 @@ impl Statement {
         if matches!(self, Self::Beacon(x) if x.rests) {
             all.push(Extension { number: RESTS, needs: None, value: Vec::new() });
         }
+        if let Self::Manifest(manifest) = self {
+            all.extend(ignorable_of_manifest(manifest));
+        }
         all
     }
 
@@ -142,6 +189,9 @@ impl Statement {
             }
             if let (RESTS, Self::Beacon(beacon)) = (*number, &mut *self) {
                 beacon.rests = true;
+            }
+            if let (None, Self::Manifest(manifest)) = (needs, &mut *self) {
+                extend_manifest_if_legible(Arc::make_mut(manifest), *number, value);
             }
             let Some(needs) = *needs else { continue };
             if *number == LEAST_AGENT && value.is_empty() {

@@ -36,6 +36,8 @@
 //! | 27 | vote | [`BUILD`]: which of the release's builds its numbers are of | 0.3.0 |
 //! | 40 | beacon | [`BEHIND`]: why its author lacks done releases | may be ignored |
 //! | 41 | beacon | [`RESTS`]: the next one comes late | may be ignored |
+//! | 42 | manifest | [`BY_OLD`]: the plan has `judge = 3`, which its fixed form states as 2 | may be ignored |
+//! | 43 | manifest | [`CHANGES`]: it may change data | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `extending.rs`. An
@@ -76,6 +78,8 @@ pub const BUSY: u16 = 26;
 pub const BUILD: u16 = 27;
 pub const BEHIND: u16 = 40;
 pub const RESTS: u16 = 41;
+pub const BY_OLD: u16 = 42;
+pub const CHANGES: u16 = 43;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

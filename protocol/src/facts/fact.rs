@@ -14,6 +14,7 @@ use std::sync::Arc;
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::body::{Body, Signatures};
+use super::extending::{fixed_form, read_fixed_form};
 use super::extension::{Extended, min_agent_of};
 use super::key::Key;
 use super::statements::{Ballot, Beacon, Propose, RolloutId, Vote};
@@ -139,7 +140,7 @@ impl Statement {
         match self {
             Self::Policy(x) => codec::encode(x.as_ref()),
             Self::Census(x) => codec::encode(x.as_ref()),
-            Self::Manifest(x) => codec::encode(x.as_ref()),
+            Self::Manifest(x) => fixed_form(x),
             Self::Vote(x) => codec::encode(x),
             Self::Ballot(x) => codec::encode(x),
             Self::Propose(x) => codec::encode(x),
@@ -170,7 +171,7 @@ impl Statement {
         Ok(match tag {
             1 => Self::Policy(Arc::new(codec::decode(payload).map_err(bad)?)),
             2 => Self::Census(Arc::new(codec::decode(payload).map_err(bad)?)),
-            3 => Self::Manifest(Arc::new(codec::decode(payload).map_err(bad)?)),
+            3 => Self::Manifest(Arc::new(read_fixed_form(payload).map_err(bad)?)),
             4 => Self::Vote(codec::decode(payload).map_err(bad)?),
             5 => Self::Ballot(codec::decode(payload).map_err(bad)?),
             6 => Self::Propose(codec::decode(payload).map_err(bad)?),

@@ -7,11 +7,15 @@ use super::reading::RuleState;
 use super::rule::{Rule, Test};
 use super::sample::{Estimate, Missing, saturate};
 use super::series::Series;
+use super::statistics::Log;
+use super::versus::Tally;
 use crate::bounds::{MEASURE_EVERY_MAX, REQUESTS_ENOUGH, SAMPLES_KEPT};
 use crate::time::{Span, Time};
 
 /// A window grows until this many bad requests would be expected at the limit, so that chance does not reset the timer.
 const EXPECTED_AT_LIMIT: u64 = 10;
+/// At odds of 128:1, the newest requests show that a trouble is over.
+const RECOVERED_BITS: Log = 7;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Alarm {
@@ -20,6 +24,7 @@ pub struct Alarm {
     episode: Option<Episode>,
     /// Requests or samples under this version.
     seen: u64,
+    notices_recovery: bool,
 }
 
 /// Begins when the value passes the limit. It outlasts gaps while the mean since then is beyond the limit too, so that
@@ -66,7 +71,32 @@ fn share_allowed(rule: &Rule) -> Option<u64> {
     }
 }
 
+/// The time of the last sample with a trouble that is over, by the requests since. A window would go on showing it.
+fn recovered_after(rule: &Rule, series: &Series, now: Time) -> Option<Time> {
+    let (Test::Above(limit), Some(allowed)) = (rule.test, share_allowed(rule)) else { return None };
+    let allowed = Value::try_from(allowed).ok()?;
+    let mut calm = Tally::default();
+    let mut samples =
+        series.counts_above(limit).map(|(at, bad, count)| (at, Tally::new(bad, count, allowed, 0)));
+    let (ended, mut trouble) = samples.find(|(_, round)| {
+        let mut with = calm;
+        with.add(*round);
+        if !with.exceeds() {
+            calm = with;
+        }
+        with.exceeds()
+    })?;
+    let half = Span(rule.lasts().0 / 2);
+    samples.take_while(|(at, _)| now < *at + half).for_each(|(_, round)| trouble.add(round));
+    calm.is_better_than(&trouble, RECOVERED_BITS).then_some(ended)
+}
+
 impl Alarm {
+    /// Under `judge = 3` the time after a trouble does not count as beyond the limit.
+    pub fn noticing_recovery() -> Self {
+        Self { notices_recovery: true, ..Self::default() }
+    }
+
     /// Call after each new sample.
     pub fn update(&mut self, rule: &Rule, series: &Series, now: Time) {
         let wanted =
@@ -84,7 +114,8 @@ impl Alarm {
                     short
                 }
         };
-        let estimate = series.estimate(&rule.metric, takes);
+        let over = if self.notices_recovery { recovered_after(rule, series, now) } else { None };
+        let estimate = series.estimate(&rule.metric, |at, count| takes(at, count) && Some(at) > over);
         let newest = series.estimate(&rule.metric, |at, _| at == now);
         self.seen = self.seen.saturating_add(newest.map_or(0, |newest| newest.count));
         let estimate = estimate.and_then(|estimate| match is_enough(&rule.metric, self.seen) {

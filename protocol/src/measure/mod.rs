@@ -1,4 +1,4 @@
-//! Health by numbers (`judge = 2`): what machines measure, and how the fleet judges it. All of it is integer arithmetic.
+//! Health by numbers (`judge = 2` and `3`): what machines measure, and how the fleet judges it. All of it is integer arithmetic.
 //!
 //! | module | job |
 //! |---|---|
@@ -6,6 +6,7 @@
 //! | [`sample`] | what a driver delivers |
 //! | [`series`], [`alarm`], [`condition`] | one machine: recent samples, a rule's state, score and trend |
 //! | [`surge`] | errors that fail a trial in seconds |
+//! | [`traffic`], [`versus`] | one machine: requests by route; the new version against the old (`judge = 3`) |
 //! | [`reading`] | the numbers in a vote |
 //! | [`panel`], [`compare`], [`statistics`] | a juror: machines with the release against those without |
 //! | [`budget`] | the error budget |
@@ -25,6 +26,8 @@ pub mod sample;
 pub mod series;
 pub mod statistics;
 pub mod surge;
+pub mod traffic;
+pub mod versus;
 pub mod words;
 mod written;
 

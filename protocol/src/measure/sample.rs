@@ -90,6 +90,12 @@ impl Histogram {
         self.buckets.iter().fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
+    /// Those in buckets that reach above `limit`.
+    pub(super) fn count_above(&self, limit: Value) -> u64 {
+        let above = self.buckets.iter().filter(|(bound, _)| *bound > limit);
+        above.fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         self.buckets.len() <= BUCKETS_MAX && self.buckets.is_sorted_by(|one, next| one.0 < next.0)
     }

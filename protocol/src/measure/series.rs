@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::metric::{Metric, ONE};
+use super::metric::{Metric, ONE, Value};
 use super::sample::{Estimate, Missing, Sample, saturate};
 use crate::bounds::{REQUESTS_ENOUGH, SAMPLES_KEPT, SAMPLES_MAX};
 use crate::time::Time;
@@ -40,6 +40,19 @@ impl Series {
 
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub fn has_levels(&self) -> bool {
+        self.0.iter().any(|(_, sample)| matches!(sample, Sample::Level(_)))
+    }
+
+    /// For each sample from the newest on: its time, its errors or its requests above `limit`, and all its requests.
+    pub(super) fn counts_above(&self, limit: Value) -> impl Iterator<Item = (Time, u64, u64)> {
+        self.0.iter().rev().filter_map(move |(at, sample)| match sample {
+            Sample::Share { bad, count } => Some((*at, *bad, *count)),
+            Sample::Histogram(histogram) => Some((*at, histogram.count_above(limit), histogram.count())),
+            _ => None,
+        })
     }
 
     /// Time, bad requests and all requests of each sample that has them.

@@ -8,6 +8,7 @@ use crate::facts::health::HealthReport;
 use crate::facts::{RolloutId, SignedFact};
 use crate::identity::NodeId;
 use crate::measure::Measurement;
+use crate::measure::traffic::Traffic;
 use crate::placement::fit::Capacity;
 use crate::placement::message::Usage;
 use crate::time::UnixSeconds;
@@ -151,4 +152,8 @@ pub enum Input<'a> {
     Imported(RolloutId),
     /// Who asks that nothing be switched now; `None` if nobody does.
     Busy(Option<String>),
+    /// What a proxy has counted of the active slot. It belongs to the `Measured` that follows it.
+    Counted { component: ComponentName, tree: Digest, traffic: Traffic },
+    /// An operator puts earlier data of this component back.
+    Restored(ComponentName),
 }

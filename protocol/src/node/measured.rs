@@ -7,7 +7,7 @@ use super::event::{Event, Stage};
 use super::install::Component;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
-use crate::bounds::{MEASURE_EVERY_MAX, METRICS_MAX, SAMPLES_KEPT};
+use crate::bounds::{MEASURE_EVERY_MAX, METRICS_MAX, ROUTES_MAX, SAMPLES_KEPT};
 use crate::digest::Digest;
 use crate::facts::RolloutId;
 use crate::facts::health::Health;
@@ -15,12 +15,14 @@ use crate::measure::alarm::{Alarm, is_enough};
 use crate::measure::condition::{AlertLevel, Condition, MetricValue, RuleCondition, ScoreHistory, score};
 use crate::measure::rule::usual_rules;
 use crate::measure::series::Series;
+use crate::measure::traffic::Traffic;
+use crate::measure::versus::History;
 use crate::measure::words::amount;
 use crate::measure::{Budget, Measurement, Metric, Missing, Rule, RuleState, Sample, Served, Value, Wanted};
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::trust::names::ComponentName;
 
-/// One component's measurements. Except for `before` and `served`, they are of the running version alone.
+/// One component's measurements. Except for `served` and what is of the version before, they are of the running version alone.
 #[derive(Debug, Default)]
 pub(super) struct Measured {
     series: BTreeMap<Metric, Series>,
@@ -34,11 +36,24 @@ pub(super) struct Measured {
     pub(super) newest_at: Option<Time>,
     /// All that the running version has served.
     pub(super) requests: u64,
+    pub(super) history: History,
+    pub(super) history_before: History,
+    tree_before: Option<Digest>,
+    /// What a proxy has counted for the next round. `None` if none counts the running version's requests.
+    counted: Option<Traffic>,
 }
 
 impl Measured {
     /// Another version runs from now on.
-    pub(super) fn switch(&mut self, now: Time) {
+    pub(super) fn switch(&mut self, from: Option<Digest>, to: Option<Digest>, now: Time) {
+        // A version that comes back goes on with its history.
+        if to.is_some() && to == self.tree_before {
+            std::mem::swap(&mut self.history, &mut self.history_before);
+        } else if from.is_some() {
+            self.history_before = std::mem::take(&mut self.history);
+        }
+        self.tree_before = from;
+        self.counted = None;
         let last_minute = |metric: &Metric| Some((metric.clone(), self.last_minute(metric, now)?));
         self.before = self.series.keys().filter_map(last_minute).collect();
         self.series.clear();
@@ -79,6 +94,13 @@ impl Measured {
             value: alarm.value(now),
             beyond_ms: alarm.beyond_for().map(|span| span.0),
         }
+    }
+
+    /// Returns the round's requests.
+    fn add_to_history(&mut self, samples: &[(Metric, Sample)], now: Time) -> Traffic {
+        let traffic = self.counted.as_mut().map_or_else(|| Traffic::of_samples(samples), std::mem::take);
+        self.history.add(&traffic, self.newest_at.map_or(Span(0), |at| now.since(at)));
+        traffic
     }
 
     fn add(&mut self, samples: Vec<(Metric, Sample)>, now: Time) {
@@ -129,10 +151,19 @@ impl Node {
         let rollout = self.rollouts.get(component.running()?.rollout)?;
         let readings = rollout.vote_of(&self.registers, self.me)?.readings.as_ref()?;
         let pairs = rollout.panel.as_ref()?.rules().iter().zip(&readings.rules);
-        let before =
+        let before: BTreeMap<Metric, Value> =
             pairs.filter_map(|(rule, reading)| Some((rule.metric.clone(), reading.before?))).collect();
-        component.measured = Some(Box::new(Measured { before, ..Measured::default() }));
+        let history_before =
+            before.get(&Metric::ErrorRatio).copied().map(History::of_error_ratio).unwrap_or_default();
+        component.measured = Some(Box::new(Measured { before, history_before, ..Measured::default() }));
         Some(())
+    }
+
+    pub(super) fn handle_counted(&mut self, name: &ComponentName, tree: Digest, mut traffic: Traffic) {
+        if let Some(component) = self.components.get_mut(name).filter(|one| one.running_tree == Some(tree)) {
+            traffic.routes.truncate(4 * ROUTES_MAX);
+            component.measured.get_or_insert_default().counted = Some(traffic);
+        }
     }
 
     pub(super) fn handle_measured(
@@ -149,18 +180,27 @@ impl Node {
         };
         let running = component.running().and_then(|slot| self.rollouts.get(slot.rollout));
         let panel = running.and_then(|rollout| Some((rollout.id, rollout.panel.as_ref()?)));
+        let is_judged_by_old = running.is_some_and(|rollout| rollout.manifest.plan.is_judged_by_old());
+        let alarm = if is_judged_by_old { Alarm::noticing_recovery() } else { Alarm::default() };
         let is_failing = component.is_failing();
         let measured = component.measured.get_or_insert_default();
         let release = panel.map(|(id, _)| id);
         if measured.release != release || measured.newest_at.is_none() {
             let rules = panel.map_or_else(|| usual_rules().to_vec(), |(_, panel)| panel.rules().to_vec());
-            measured.alarms = rules.into_iter().map(|rule| (rule, Alarm::default())).collect();
+            measured.alarms = rules.into_iter().map(|rule| (rule, alarm)).collect();
             measured.release = release;
         }
         measured.served = measurement.served.filter(|served| served.bad <= served.total);
+        let traffic = measured.add_to_history(&measurement.samples, now);
         measured.add(measurement.samples, now);
         measured.update_alarms(name, now, out);
         measured.scores.add(now, measured.score(is_failing, now));
+        let judged = self.rollouts.of_component(name).filter(|rollout| rollout.install.judging.is_some());
+        for id in judged.map(|rollout| rollout.id).collect::<Vec<_>>() {
+            if let Some(rollout) = self.rollouts.get_mut(id) {
+                rollout.install.add_traffic(&traffic, rollout.manifest.tree == tree, now);
+            }
+        }
         if self.rollouts.of_component(name).any(Rollout::awaits_measurements) {
             self.schedule.mark_changed();
         }

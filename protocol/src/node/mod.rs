@@ -256,6 +256,7 @@ impl Node {
                 | Input::Received { .. }
                 | Input::Probed { .. }
                 | Input::Measured { .. }
+                | Input::Counted { .. }
                 | Input::Receiving(_)
                 | Input::Usage { .. }
         ) {
@@ -322,7 +323,9 @@ impl Node {
             Input::Capacity(capacity) => self.placing.capacity = Some(Box::new(capacity)),
             Input::Usage { component, usage } => self.handle_usage(now, &component, usage),
             Input::Vacate(component) => self.handle_vacate(now, &component),
+            Input::Counted { component, tree, traffic } => self.handle_counted(&component, tree, traffic),
             Input::Retry(component) => self.retry_now(&component, now),
+            Input::Restored(component) => self.handle_restored(&component),
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
             Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
             Input::Leaving => self.handle_leaving(now, out),

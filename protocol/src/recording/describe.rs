@@ -39,6 +39,10 @@ pub fn describe_input(input: &Input<'_>) -> String {
             let note = &report.note;
             format!("probed {component} at {}: {:?} {note}", tree.short(), report.health)
         }
+        Input::Counted { component, traffic, .. } => {
+            format!("has counted the requests to {} routes of {component}", traffic.routes.len())
+        }
+        Input::Restored(component) => format!("an operator restores the data of {component}"),
         Input::Retry(component) => format!("an operator has {component} tried again"),
         Input::Checked { rollout, result } => {
             format!("has checked {}: {}", rollout.0.short(), if result.passed { "passed" } else { "failed" })

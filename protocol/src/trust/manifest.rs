@@ -180,6 +180,28 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placement: Option<Arc<Placement>>,
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Changes::is_nothing")]
+    pub changes: Changes,
+}
+
+/// What a release may leave behind when a machine goes back from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[wincode(tag_encoding = "u8")]
+pub enum Changes {
+    #[default]
+    Nothing,
+    /// Its program has data on the machine.
+    ByItself,
+    /// A migration or a hook runs for it, which may harm the old version too.
+    ByHooks,
+}
+
+impl Changes {
+    pub fn is_nothing(&self) -> bool {
+        *self == Self::Nothing
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -22,6 +22,10 @@ use crate::measure::{Metric, Objective, Rule};
 use crate::rollout::quorum::Quorum;
 use crate::time::Span;
 
+/// The values of [`Plan::judge`] beyond 1, which leaves it to the probes.
+pub const JUDGE_BY_RULES: u8 = 2;
+pub const JUDGE_BY_OLD: u8 = 3;
+
 /// A cumulative wave size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -55,7 +59,7 @@ pub struct Plan {
     pub probes: Vec<Probe>,
     /// The ranking algorithm; must be 1.
     pub order: u8,
-    /// What decides about health: 1 for probes, 2 for probes and rules.
+    /// What decides about health: 1 for probes, 2 for probes and rules, 3 for those and the old version.
     pub judge: u8,
     /// The new version's percentage of new connections on a machine, in equal steps over its trial. Empty: all at once.
     #[wincode(skip)]
@@ -104,6 +108,10 @@ pub struct Plan {
     #[wincode(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub busy_s: Option<u32>,
+    /// Paths that used to succeed are meant to be refused or gone.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_refusals: bool,
 }
 
 /// When a trial ends before its time.
@@ -158,6 +166,7 @@ impl Default for Plan {
             enough: None,
             whole_waves: false,
             busy_s: None,
+            allow_refusals: false,
         }
     }
 }
@@ -178,10 +187,12 @@ pub enum BadPlan {
     Bands,
     #[error(transparent)]
     Probes(#[from] ProbeFault),
-    #[error("order must be 1, and judge 1 (probes) or 2 (probes and rules): this version knows no other")]
+    #[error(
+        "order must be 1, and judge 1 (probes), 2 (probes and rules) or 3 (those, and the old version): this version knows no other"
+    )]
     Rule,
     #[error(
-        "a plan has at most {RULES_MAX} rules, the usual ones included, each within its bounds and under judge = 2"
+        "a plan has at most {RULES_MAX} rules, the usual ones included, each within its bounds and under judge = 2 or 3"
     )]
     Rules,
     #[error(
@@ -240,7 +251,7 @@ impl Plan {
             return Err(BadPlan::Bands);
         }
         check_probes(&self.probes)?;
-        if self.order != 1 || !(1..=2).contains(&self.judge) {
+        if self.order != 1 || !(1..=JUDGE_BY_OLD).contains(&self.judge) {
             return Err(BadPlan::Rule);
         }
         self.check_rules()?;
@@ -276,7 +287,16 @@ impl Plan {
 
     /// Whether rules judge it, besides its probes.
     pub fn is_measured(&self) -> bool {
-        self.judge == 2
+        self.judge >= JUDGE_BY_RULES
+    }
+
+    /// Whether the usual rules on requests ask "worse than the old version?" in place of their limits.
+    pub fn is_judged_by_old(&self) -> bool {
+        self.judge == JUDGE_BY_OLD
+    }
+
+    pub fn watches_refusals(&self) -> bool {
+        self.is_judged_by_old() && !self.allow_refusals && !self.without.iter().any(|name| name == "all")
     }
 
     /// Its own rules, then the usual ones that it neither replaces nor leaves out.
@@ -384,7 +404,7 @@ impl Plan {
         Span::seconds(u64::from(self.bake_s))
     }
 
-    pub(crate) fn hold_time(&self) -> Span {
+    pub fn hold_time(&self) -> Span {
         Span::seconds(u64::from(self.hold_s))
     }
 }

@@ -39,6 +39,10 @@ pub struct Probe {
     /// How many failures in a row make the probe fail, from 1 to 1,000. Default: 3.
     #[serde(default = "default_failure_threshold")]
     pub failure_threshold: u32,
+    /// Names and values for the request of an HTTP probe. Only a definition's probes have any.
+    #[wincode(skip)]
+    #[serde(skip)]
+    pub headers: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
@@ -105,6 +109,7 @@ impl Probe {
             timeout_ms: default_timeout_ms(),
             success_threshold: default_success_threshold(),
             failure_threshold: default_failure_threshold(),
+            headers: Vec::new(),
         }
     }
 

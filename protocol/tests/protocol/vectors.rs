@@ -114,12 +114,17 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     let with_readings = Vote { readings: Some(Box::new(readings)), ..vote.clone() };
     let propose = Propose { rollout, term: 3, leader: node, open: 4 };
     let of_gates = gates::statements(fixtures, &vote, &beacon);
+    let mut by_old = measured.clone();
+    by_old.plan.judge = groundswell_protocol::trust::plan::JUDGE_BY_OLD;
+    by_old.plan.allow_refusals = true;
+    by_old.changes = groundswell_protocol::trust::manifest::Changes::ByHooks;
     let mut all = vec![
         ("policy", fixtures.policy_fact.clone()),
         ("census", fixtures.census.clone()),
         ("manifest", manifest),
         ("manifest-extended", later),
         ("manifest-defined", fixtures.sign(defined).1),
+        ("manifest-by-old", fixtures.sign(by_old).1),
         ("manifest-measured", fixtures.sign(measured).1),
         ("vote-readings", fixtures.sign_as_node(0, Statement::Vote(with_readings))),
         ("vote", fixtures.sign_as_node(0, Statement::Vote(vote))),

@@ -83,6 +83,7 @@ fn plan() -> Plan {
             timeout_ms: 1_000,
             success_threshold: 1,
             failure_threshold: 2,
+            headers: Vec::new(),
         }],
         ..Plan::default()
     }

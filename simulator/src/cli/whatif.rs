@@ -196,7 +196,7 @@ fn read_plan(path: &Path, from: u64) -> Result<Plan, CliError> {
 fn describe_rules(question: &Question) -> String {
     let Question { plan, load, slower, errors, .. } = question;
     if !plan.is_measured() {
-        let note = "the plan has no rules, so only probes judge a release: add `judge = 2` or [[rules]]\n";
+        let note = "the plan has no rules, so only probes judge a release: add `judge = 3` or [[rules]]\n";
         return slower.or(*errors).map_or_else(String::new, |_| note.to_owned());
     }
     let LoadSpec { requests, errors, spread, .. } = load;

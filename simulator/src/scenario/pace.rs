@@ -37,6 +37,7 @@ fn probe() -> Probe {
         timeout_ms: 200,
         success_threshold: 1,
         failure_threshold: 2,
+        headers: Vec::new(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::retry::Retrying;
 use super::{Installer, Node};
 use crate::bounds::{
     ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FEW_ROLLOUTS_MAX, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT,
@@ -71,6 +72,7 @@ impl<O: Outbox> Installer<'_, O> {
 
     pub(super) fn consider_activation(&mut self) {
         self.ensure_vote(VoteState::Staged);
+        self.remember_before_migration();
         self.retract_announcement();
         self.skip_without_earlier_part();
         let rollout = self.rollout();
@@ -177,7 +179,9 @@ impl<O: Outbox> Installer<'_, O> {
         let (now, slot, attempt) = (self.now, self.rollout().slot(), self.state().attempt);
         self.save_slots(|slots| (slots.trial, slots.trial_boots, slots.attempts) = (Some(slot), 0, attempt));
         self.forget_failed_rule();
+        self.forget_complaint();
         let state = self.state_mut();
+        state.retrying = Retrying::default();
         (state.announced_at, state.lacks_news) = (Some(now), false);
         (state.check, state.lease_refused) = (None, None);
         state.baseline = SortedMultimap::default();

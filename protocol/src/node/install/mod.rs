@@ -7,14 +7,20 @@
 //! | `trial` | `Activating → Trial → Healthy → Confirmed` |
 //! | `revert` | `Reverting → Reprobing → Failed`, or `Reverted` or `Stuck` |
 //!
-//! `resume` restores the stage after a restart, `readings` applies rules and reports numbers, `check` runs a ring's
-//! check, `migration` waits for a release's migration, `sharing` decides which trials may run at once, `pairing` ties a service to its settings, `busy` puts a switch off, `device` has what differs on one, and `retry` times
-//! further trials.
+//! | file | job |
+//! |---|---|
+//! | `resume` | restores the stage after a restart |
+//! | `readings`, `judging` | applies rules and reports numbers; has the old version judge the new one |
+//! | `check`, `migration` | runs a ring's check; waits for a release's migration |
+//! | `sharing`, `pairing` | decides which trials may run at once; ties a service to its settings |
+//! | `busy`, `retry` | puts a switch off; times further trials |
+//! | `device` | what differs on one |
 
 mod announce;
 mod busy;
 mod check;
 mod device;
+mod judging;
 mod migration;
 mod pairing;
 mod readings;
@@ -28,7 +34,9 @@ mod trial;
 
 use self::check::CheckRun;
 use self::device::OnDevice;
+use self::judging::Judging;
 use self::readings::Reported;
+use self::retry::Retrying;
 use super::Node;
 use super::event::{Event, Stage};
 use super::measured::Measured;
@@ -126,6 +134,8 @@ pub(super) struct Install {
     healthy_since: Option<Time>,
     revert_to: Option<SlotRecord>,
     reported: Option<Box<Reported>>,
+    pub(super) judging: Option<Box<Judging>>,
+    retrying: Retrying,
     check: Option<Box<CheckRun>>,
     is_migrated: bool,
     /// `deadline` only limits a wait that may end sooner: for the machine's replicas to leave, or while it is busy.
@@ -168,6 +178,8 @@ impl Default for Install {
             healthy_since: None,
             revert_to: None,
             reported: None,
+            judging: None,
+            retrying: Retrying::default(),
             check: None,
             is_migrated: false,
             drains: false,

@@ -1,11 +1,12 @@
-//! Under `judge = 2`: fails a release whose rule fires here, and keeps the numbers in this node's vote current.
+//! Under `judge = 2` and `3`: fails a release whose rule fires here, and keeps the numbers in this node's vote current.
 
 use super::Installer;
 use crate::facts::{Statement, Vote, VoteState};
 use crate::measure::alarm::{blames_release, is_no_worse_than};
 use crate::measure::reading::Standing;
+use crate::measure::versus::{Fault, Symptom, Verdict};
 use crate::measure::words::{amount, breach};
-use crate::measure::{Action, Missing, Reading, Readings, Rule, RuleState, Served, Value, surge};
+use crate::measure::{Action, Metric, Missing, Reading, Readings, Rule, RuleState, Served, Value, surge};
 use crate::node::event::Stage;
 use crate::node::measured::Measured;
 use crate::node::outbox::Outbox;
@@ -30,11 +31,11 @@ pub(super) struct Reported {
 }
 
 impl<O: Outbox> Installer<'_, O> {
-    fn rules(&self) -> &[Rule] {
+    pub(super) fn rules(&self) -> &[Rule] {
         self.rollout().panel.as_ref().map_or(&[], |panel| panel.rules())
     }
 
-    fn measured(&self) -> Option<&Measured> {
+    pub(super) fn measured(&self) -> Option<&Measured> {
         self.component()?.measured.as_deref()
     }
 
@@ -44,10 +45,14 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// Fails the release if a rule says so, unless the version before was as bad, or this is an urgent rollback.
     pub(super) fn fail_by_rule(&mut self) -> bool {
+        if let Some(fault) = self.fault_to_go_back_for() {
+            self.fail_for(&fault);
+            return true;
+        }
         let Some(measured) = self.measured().filter(|_| !self.rollout().roster.goes_back_at_once) else {
             return false;
         };
-        let mut stops = self.rules().iter().enumerate().filter(|(_, rule)| rule.then == Action::Stop);
+        let mut stops = self.limits().filter(|(_, rule)| rule.then == Action::Stop);
         let fired = stops.find_map(|(index, rule)| {
             let condition = measured.rule_state(self.rollout().id, index, rule, self.now);
             let value = condition.value.filter(|_| condition.state == RuleState::Firing)?;
@@ -55,25 +60,48 @@ impl<O: Outbox> Installer<'_, O> {
                 measured.before(&rule.metric).is_some_and(|before| is_no_worse_than(rule, value, before));
             (!was_as_bad).then(|| (index, value, breach(rule, value)))
         });
+        drop(stops);
         let Some((index, value, note)) = fired.or_else(|| self.surge()) else { return false };
+        self.keep_numbers_of_failure(Some((index, value)));
+        self.reported_mut().failed = Some((index, value));
+        self.fail(None, &note);
+        true
+    }
+
+    /// The rules that are judged by their limit, with their index.
+    fn limits(&self) -> impl Iterator<Item = (usize, &Rule)> {
+        self.rules().iter().enumerate().filter(|(index, rule)| !self.is_compared(*index, rule))
+    }
+
+    fn fail_for(&mut self, fault: &Fault) {
+        let index = self.rules().iter().position(|rule| rule.metric == Metric::ErrorRatio);
+        let index = index.filter(|_| fault.symptom == Symptom::Errors);
+        self.keep_numbers_of_failure(index.map(|index| (index, fault.tally.share())));
+        let is_refused = matches!(fault.symptom, Symptom::Lost(_)) && !fault.is_of_errors;
+        let remedy = if is_refused { "; if that is meant, release it with --allow-refusals" } else { "" };
+        self.fail(None, &format!("{fault}{remedy}"));
+    }
+
+    /// `fired` is a rule's index, and the value to show for it.
+    fn keep_numbers_of_failure(&mut self, fired: Option<(usize, Value)>) {
         if let Some(report) = self.component().and_then(|component| component.report.as_ref()) {
             self.state_mut().numbers = report.numbers;
         }
         let mut readings = self.readings(VoteState::Trying).map(|readings| *readings);
-        if let Some(reading) = readings.as_mut().and_then(|readings| readings.rules.get_mut(index)) {
-            (reading.value, reading.count) = (value, reading.count.max(1));
+        if let Some((index, value)) = fired
+            && let Some(reading) = readings.as_mut().and_then(|readings| readings.rules.get_mut(index))
+        {
+            reading.value = value;
+            reading.count = reading.count.max(1);
         }
-        let reported = self.reported_mut();
-        (reported.failed, reported.at_failure) = (Some((index, value)), readings);
-        self.fail(None, &note);
-        true
+        self.reported_mut().at_failure = readings;
     }
 
     /// The rule, value and note of errors that fail a trial at once.
     fn surge(&self) -> Option<(usize, Value, String)> {
         self.rollout().manifest.plan.enough.filter(|_| self.state().stage == Stage::Trial)?;
         let measured = self.measured()?;
-        self.rules().iter().enumerate().find_map(|(index, rule)| {
+        self.limits().find_map(|(index, rule)| {
             let threshold = surge::threshold(rule, measured.before(&rule.metric))?;
             let value = surge::share(measured.series(&rule.metric)?, threshold)?;
             let note = format!("{} of its requests fail", amount(value, rule.metric.unit()));
@@ -89,7 +117,12 @@ impl<O: Outbox> Installer<'_, O> {
             (0..).zip(&rollout.roster.members).filter(|(rank, _)| rollout.roster.is_in_sample(*rank));
         let (mut failing, mut heard) = (0, 0);
         for vote in sample.filter_map(|(_, node)| rollout.vote_of(&self.node.registers, *node)) {
-            let is_witness = matches!(vote.effective_state(), VoteState::Staged | VoteState::Healthy);
+            let is_witness = match vote.effective_state() {
+                VoteState::Staged => true,
+                // It would share the release's faults. Plans that were signed before count it.
+                VoteState::Healthy => !self.is_judged_by_old(),
+                _ => false,
+            };
             let reading = vote.readings.as_ref().and_then(|readings| readings.rules.get(rule));
             if let Some(reading) = reading.filter(|reading| is_witness && reading.count > 0) {
                 heard += 1;
@@ -109,7 +142,7 @@ impl<O: Outbox> Installer<'_, O> {
         };
         let is_clear = |readings: Box<Readings>| readings.standing(self.rules()) == Standing::Clear;
         self.now + Span::seconds((plan.trial_s - plan.shortest_trial_s()).into()) >= ends
-            && measured.requests >= enough.requests.into()
+            && self.successes().unwrap_or(measured.requests) >= enough.requests.into()
             && self.readings(VoteState::Trying).is_some_and(is_clear)
     }
 
@@ -148,6 +181,19 @@ impl<O: Outbox> Installer<'_, O> {
         platforms.position(|one| *one == self.node.platform).and_then(|at| u8::try_from(at).ok()).unwrap_or(0)
     }
 
+    /// A rule that the comparison stands in for is pending while that leaves doubt. Jurors of any version read it so.
+    fn rule_state(&self, measured: &Measured, (index, rule): (usize, &Rule), verdict: Verdict) -> RuleState {
+        let state = measured.rule_state(self.rollout().id, index, rule, self.now).state;
+        if !self.is_compared(index, rule) {
+            return state;
+        }
+        let is_of_latency = verdict.fault().is_some_and(|fault| fault.symptom.is_of_latency());
+        if verdict != Verdict::Sound && is_of_latency == matches!(rule.metric, Metric::Latency(_)) {
+            return RuleState::Pending;
+        }
+        if matches!(state, RuleState::Pending | RuleState::Firing) { RuleState::Ok } else { state }
+    }
+
     /// The numbers for a vote of this state. `None` under `judge = 1`.
     pub(super) fn readings(&self, state: VoteState) -> Option<Box<Readings>> {
         self.rollout().panel.as_ref()?;
@@ -167,10 +213,11 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let values =
             if reported.role == Some((is_canary, self.state().attempt)) { &reported.values[..] } else { &[] };
+        let verdict = if is_canary { self.verdict() } else { Verdict::Sound };
         let reading = |(index, rule): (usize, &Rule)| {
             let (value, count) = values.get(index).copied().unwrap_or_default();
             let state = match is_canary {
-                true => match measured.rule_state(self.rollout().id, index, rule, self.now).state {
+                true => match self.rule_state(measured, (index, rule), verdict) {
                     // The traffic that the old version had may be over. Then the probes decide.
                     RuleState::NotKnown(why @ Missing::TooFewRequests)
                         if rule.optional && self.rollout().manifest.plan.enough.is_some() =>

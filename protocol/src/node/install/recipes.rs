@@ -108,6 +108,7 @@ mod tests {
             definition: None,
             rolls_back: false,
             migrates: false,
+            changes: Default::default(),
             removes: false,
             devices: crate::trust::left_out::MemberSet::default(),
             labelled: None,

@@ -1,19 +1,47 @@
 //! When a release that failed here is tried again, and what a machine says while it lacks a done one.
 //!
 //! Before it is done, only a doubtful failure is retried, as often as votes can count. A done release is what the
-//! machine should run, so it is retried for ever.
+//! machine should run, so it is retried for ever. One that may have changed data waits for an operator in either case,
+//! unless an outage has clearly been the cause.
 
 use super::{Install, Installer, Node};
 use crate::bounds::{
-    ATTEMPTS_MAX, DOUBT_BACKOFF, RETRY_PAUSE_DOWN_MAX, RETRY_PAUSE_MAX, RETRY_PAUSES_OF_RESTARTS,
+    ATTEMPTS_MAX, DOUBT_BACKOFF, JUDGE_AGAIN, LAST_TRIAL_BACKOFF, RETRY_PAUSE_DOWN_MAX, RETRY_PAUSE_MAX,
+    RETRY_PAUSES_OF_RESTARTS,
 };
+use crate::facts::health::{Health, NOTE_MAX};
 use crate::facts::{BeaconBehind, BehindReason, Failure, VoteState};
 use crate::marks::mark;
 use crate::node::event::Stage;
 use crate::node::outbox::Outbox;
 use crate::node::rollout::Rollout;
 use crate::time::{Span, Time};
+use crate::trust::manifest::Changes;
 use crate::trust::names::{ComponentName, to_note};
+
+/// Since the latest trial began.
+#[derive(Debug, Default)]
+pub(super) struct Retrying {
+    /// The machine has refused the switch before it touched anything.
+    pub(super) has_not_run: bool,
+    is_restored: bool,
+    is_asked_for: bool,
+    /// Since when the old version is as well as it was before.
+    recovered_at: Option<Time>,
+}
+
+impl Rollout {
+    fn may_have_changed_data(&self) -> bool {
+        self.manifest.changes != Changes::Nothing && !self.install.retrying.has_not_run
+    }
+
+    /// Whether it has failed here, and would be tried again if it could not have changed data.
+    fn awaits_operator(&self) -> bool {
+        let Install { stage, failure, attempt, .. } = self.install;
+        let has_retry = self.is_done() || failure == Failure::Doubt && attempt < ATTEMPTS_MAX;
+        stage == Stage::Failed && has_retry && !self.is_stopped() && self.may_have_changed_data()
+    }
+}
 
 impl Install {
     /// The end of the pause after a failed fetch, build or trial.
@@ -30,8 +58,13 @@ impl<O: Outbox> Installer<'_, O> {
     /// `None` if there is no further trial for now.
     pub(super) fn pause_after_failure(&self) -> Option<Span> {
         let (rollout, Install { attempt, failure, .. }) = (self.rollout(), self.state());
+        if rollout.may_have_changed_data() {
+            return None;
+        }
         if !rollout.is_done() {
-            return (*failure == Failure::Doubt && *attempt < ATTEMPTS_MAX).then_some(DOUBT_BACKOFF);
+            let is_last = self.has_complaint() && *attempt + 1 == ATTEMPTS_MAX;
+            let pause = if is_last { LAST_TRIAL_BACKOFF } else { DOUBT_BACKOFF };
+            return (*failure == Failure::Doubt && self.has_trials_left()).then_some(pause);
         }
         let (first, longest) = match failure {
             _ if self.node.replaces_own_software(&rollout.manifest) => RETRY_PAUSES_OF_RESTARTS,
@@ -41,6 +74,58 @@ impl<O: Outbox> Installer<'_, O> {
         Some(first.times(1 << attempt.saturating_sub(1).min(16)).min(longest))
     }
 
+    pub(super) fn has_trials_left(&self) -> bool {
+        self.state().attempt < ATTEMPTS_MAX
+    }
+
+    /// An outage explains the failure only if it has ended without a restore.
+    fn may_retry_unasked(&self) -> bool {
+        !self.rollout().may_have_changed_data() || self.was_outage() && !self.state().retrying.is_restored
+    }
+
+    pub(super) fn say_if_retry_is_left_to_operator(&mut self) {
+        const NOTE: &str = "it may have changed data, so only `swell component start` tries it again";
+        let has_retry =
+            self.rollout().is_done() || self.state().failure == Failure::Doubt && self.has_trials_left();
+        // A note that is recalled after a restart says so already.
+        if has_retry && !self.may_retry_unasked() && self.state().is_in_progress() {
+            let note = &self.state().note;
+            let room = NOTE_MAX - NOTE.len() - 2;
+            self.state_mut().note = format!("{}; {NOTE}", &note[..note.floor_char_boundary(room)]);
+        }
+    }
+
+    fn is_retry_due(&mut self) -> bool {
+        let (now, state) = (self.now, self.state());
+        let follows_old = self.is_judged_by_old()
+            && state.failure == Failure::Doubt
+            && self.has_trials_left()
+            && self.active_slot().is_some();
+        if state.retrying.is_asked_for || !follows_old {
+            return state.is_due(now);
+        }
+        let report = self.component().and_then(|component| component.report.as_ref());
+        let is_healthy = report.is_some_and(|report| report.health == Health::Healthy);
+        let has_recovered = is_healthy && self.has_old_recovered();
+        let recovered_at = has_recovered.then(|| state.retrying.recovered_at.unwrap_or(now));
+        self.state_mut().retrying.recovered_at = recovered_at;
+        if recovered_at.is_some_and(|at| now >= at + JUDGE_AGAIN) && self.may_retry_unasked() {
+            self.keep_past();
+            return true;
+        }
+        if !self.state().is_due(now) {
+            return false;
+        }
+        // There are few trials, and the last one must not be spent on an outage.
+        let is_last = self.state().attempt + 1 == ATTEMPTS_MAX;
+        let is_futile = self.is_outage_going_on() || is_last && !is_healthy;
+        if is_futile && !self.rollout().is_done() {
+            self.state_mut().deadline = Some(now + JUDGE_AGAIN);
+            return false;
+        }
+        !self.rollout().may_have_changed_data()
+    }
+
     pub(super) fn consider_another_trial(&mut self) {
         // Repeated until the vote is durable.
         self.ensure_vote(VoteState::Failed(self.state().failure));
@@ -48,7 +133,7 @@ impl<O: Outbox> Installer<'_, O> {
         if is_done && self.state().deadline.is_none() {
             self.state_mut().deadline = self.pause_after_failure().map(|pause| now + pause);
         }
-        if !self.state().is_due(now) || self.rollout().is_stopped() {
+        if self.rollout().is_stopped() || !self.is_retry_due() {
             return;
         }
         // The trial would delay the later release, which may be the fix. If that is stopped, this one goes on.
@@ -65,12 +150,35 @@ impl<O: Outbox> Installer<'_, O> {
 impl Node {
     /// The version that [`Input::Retry`](crate::node::Input::Retry) would have tried at once.
     pub fn awaits_retry(&self, name: &ComponentName) -> Option<&str> {
-        let rollout = self.lacking_of(name).filter(|rollout| rollout.install.retry_at().is_some())?;
-        Some(&rollout.manifest.version)
+        let paused = self.lacking_of(name).filter(|rollout| rollout.install.retry_at().is_some());
+        Some(&paused.or_else(|| self.left_to_operator(name))?.manifest.version)
+    }
+
+    /// Not while the old version is down, since an operator who starts that has asked for nothing else.
+    fn left_to_operator(&self, name: &ComponentName) -> Option<&Rollout> {
+        let component = self.components.get(name)?;
+        let active = component.installed.active.as_ref();
+        let is_healthy = component.report.as_ref().is_some_and(|report| report.health == Health::Healthy);
+        let later = self.rollouts.of_component(name).filter(|rollout| {
+            rollout.awaits_operator()
+                && active.is_none_or(|slot| is_healthy && slot.order < rollout.manifest.order)
+        });
+        later.max_by_key(|rollout| rollout.manifest.order)
+    }
+
+    pub(in crate::node) fn handle_restored(&mut self, name: &ComponentName) {
+        for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.manifest.component == *name) {
+            rollout.install.retrying.is_restored = true;
+        }
     }
 
     /// Also for the components that it needs, which may be what fails.
     pub(in crate::node) fn retry_now(&mut self, name: &ComponentName, now: Time) {
+        let asked = self.left_to_operator(name).map(|rollout| rollout.id);
+        if let Some(rollout) = asked.and_then(|id| self.rollouts.get_mut(id)) {
+            rollout.install.retrying.is_asked_for = true;
+            rollout.install.deadline = Some(now);
+        }
         let uses = self.lacking_of(name).map(|rollout| rollout.manifest.uses.clone()).unwrap_or_default();
         self.end_pauses(now, |rollout| {
             rollout.manifest.component == *name || uses.contains(&rollout.manifest.component)

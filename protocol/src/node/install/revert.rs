@@ -1,5 +1,6 @@
 //! Reverts a release that failed here or was stopped, and decides whether a failure was the release's fault.
 
+use super::judging::Blame;
 use super::{Installer, Node};
 use crate::bounds::{REMEASURE, REPROBE, REVERT_RETRY, START_RETRY, SWITCH_TIMEOUT};
 use crate::digest::Digest;
@@ -12,9 +13,12 @@ use crate::node::input::DriverError;
 use crate::node::outbox::Outbox;
 use crate::node::record::{Ending, SlotRecord};
 use crate::time::Span;
+use crate::trust::manifest::Changes;
 use crate::trust::names::ComponentName;
 
 const OLD_FAILS_TOO: &str = "the old version fails too: perhaps not the release's fault";
+const OLD_FAILS_AFTER_HOOKS: &str =
+    "the old version fails too: perhaps because of the release's migration or hook";
 
 impl<O: Outbox> Installer<'_, O> {
     /// Reverts at once, then votes. `reason` is used if the report has no note.
@@ -112,7 +116,11 @@ impl<O: Outbox> Installer<'_, O> {
         }
         self.record_revert();
         match (self.state().failed_here, tree.is_some()) {
-            (true, true) => self.begin_reprobe(if self.has_failed_by_rule() { REMEASURE } else { REPROBE }),
+            (true, true) => {
+                self.begin_hearing_old();
+                let needs_requests = self.has_failed_by_rule() || self.has_complaint();
+                self.begin_reprobe(if needs_requests { REMEASURE } else { REPROBE });
+            }
             (true, false) if self.is_agent() => {
                 self.conclude(Failure::Recovered, "the installed agent runs again");
             }
@@ -173,11 +181,20 @@ impl<O: Outbox> Installer<'_, O> {
         match report.map_or(Health::Unknown, |report| report.health) {
             // Whatever kept the old version from starting at first may have hit the release too.
             Health::Healthy if !self.state().old_version_failed => {
-                match self.is_blamed_by_numbers().zip(by_silence).map(|(one, other)| one && other) {
-                    Some(true) => {
+                let blame = match self.is_blamed_by_numbers().zip(by_silence) {
+                    Some((true, true)) => self.blame_by_requests(),
+                    Some(_) => Some(Blame::Elsewhere),
+                    None => None,
+                };
+                match blame {
+                    Some(Blame::Release) => {
                         self.conclude(Failure::Recovered, "the old version is well: the release is bad");
                     }
-                    Some(false) => self.doubt(OLD_FAILS_TOO),
+                    Some(Blame::Unclear) => self.doubt("the trouble may have been a passing one"),
+                    Some(Blame::Elsewhere) if self.rollout().manifest.changes == Changes::ByHooks => {
+                        self.doubt(OLD_FAILS_AFTER_HOOKS);
+                    }
+                    Some(Blame::Elsewhere) => self.doubt(OLD_FAILS_TOO),
                     None => {
                         self.ensure_vote(VoteState::Failed(Failure::Unknown));
                     }
@@ -197,6 +214,7 @@ impl<O: Outbox> Installer<'_, O> {
 
     pub(super) fn conclude(&mut self, failure: Failure, note: &str) {
         self.state_mut().failure = failure;
+        self.say_if_retry_is_left_to_operator();
         self.enter(Stage::Failed, self.pause_after_failure().map(|pause| self.now + pause), note);
     }
 }

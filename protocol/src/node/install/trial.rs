@@ -56,6 +56,7 @@ impl<O: Outbox> Installer<'_, O> {
         state.trial_ends = Some(ends);
         state.verdict_by = None;
         state.acknowledged.clear();
+        self.begin_judging();
         self.enter(Stage::Trial, Some(ends), "");
     }
 
@@ -83,6 +84,9 @@ impl<O: Outbox> Installer<'_, O> {
             return self.revert(false, "makes way for a critical release");
         }
         self.vote_that_it_runs();
+        if !is_failing && self.holds_trial_open() {
+            return;
+        }
         match self.health_report() {
             Some(report) if report.health == Health::Unhealthy => self.fail(Some(report), ""),
             Some(report) if report.health == Health::Healthy && self.has_served_enough() => self.pass(report),
@@ -180,6 +184,7 @@ impl<O: Outbox> Installer<'_, O> {
             self.out.confirm(name, tree, &keep);
         }
         self.save_slots(|slots| slots.anchor = slots.active.clone());
+        self.state_mut().judging = None;
         self.enter(Stage::Confirmed, None, "done fleet-wide");
         if self.rollout().is_imported {
             self.node.pass_on_imported(self.now, self.out);
@@ -217,7 +222,10 @@ impl Node {
         match (position.map(|position| self.installer(position, now, out)), outcome) {
             (Some(mut installer), outcome) if is_revert => installer.handle_reverted(tree, outcome),
             (Some(mut installer), Ok(())) if is_trial => installer.begin_trial(),
-            (Some(mut installer), Err(error)) if is_trial => installer.fail(None, error.words()),
+            (Some(mut installer), Err(error)) if is_trial => {
+                installer.state_mut().retrying.has_not_run = matches!(error, DriverError::Refused(_));
+                installer.fail(None, error.words());
+            }
             (_, Err(error)) => self.schedule_restart(name, &error, now, out),
             (_, Ok(())) => {}
         }
@@ -239,7 +247,7 @@ impl Node {
     ) {
         let Some(component) = self.components.get_mut(name) else { return };
         if let Some(measured) = component.measured.as_mut().filter(|_| component.running_tree != tree) {
-            measured.switch(now);
+            measured.switch(component.running_tree, tree, now);
         }
         component.running_tree = tree;
         component.report = None;

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use super::Plan;
 use super::Rung::{Nodes, Permille};
+use super::{JUDGE_BY_OLD, Plan};
 use crate::trust::lane::Lane;
 use crate::trust::traffic::BLUE_GREEN;
 
@@ -37,7 +37,7 @@ impl Preset {
             ladder: ladder.to_vec(),
             trial_s,
             bake_s,
-            judge: 2,
+            judge: JUDGE_BY_OLD,
             ..Plan::default()
         };
         let all = Permille(1000);

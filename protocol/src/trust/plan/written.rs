@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::item::Item;
 use super::preset::Preset;
-use super::{Enough, Plan, Rung};
+use super::{Enough, JUDGE_BY_OLD, Plan, Rung};
 use crate::bounds::{LADDER_MAX, PLAN_SECONDS_MAX};
 use crate::measure::{Objective, Rule, Unit, read_amount, read_seconds};
 use crate::trust::lane::Lane;
@@ -137,9 +137,13 @@ pub struct WrittenPlan {
     /// Checks that each machine runs on the new version. Without any, it is healthy while its process keeps running.
     probes: Vec<Probe>,
     order: Option<u8>,
-    /// 1 judges the release by probes alone, and 2 also by rules. Default: 2 for a release with a `component.toml` and
-    /// for a plan with `preset`, otherwise 1. With `rules`, `without`, `objective` or `enough` it is always 2.
+    /// 1 judges the release by probes alone, and 2 also by rules with fixed limits. 3 compares its requests with the old
+    /// version's, which keeps running through the trial. Default: 3 for a release with a `component.toml` and for a plan
+    /// with `preset`, otherwise 1. With `rules`, `without`, `objective` or `enough`, 1 counts as 3.
     judge: Option<u8>,
+    /// With `true`, paths that used to succeed may now be refused or gone, as with `--allow-refusals`. Default: `false`.
+    /// Needs agent 0.4.0. Earlier ones ignore it, and watch no refusals anyway.
+    allow_refusals: bool,
     /// The percentage of new connections that the new version gets on each machine, in equal steps over its trial. Write
     /// up to 16 rising numbers that end with 100, such as `[5, 25, 100]`, or `"blue-green"` for `[0, 100]`. The versions
     /// must overlap, on ports that the agent or the proxy opens. Default: all at once.
@@ -204,11 +208,12 @@ impl WrittenPlan {
             rules: self.rules,
             enough: self.enough.as_ref().map(read_enough).transpose()?,
             whole_waves: self.whole_waves,
+            allow_refusals: self.allow_refusals,
             ..plan
         };
-        // Whoever writes rules means `judge = 2`, even below the `judge = 1` of an older template.
+        // Whoever writes rules means them to judge, even below the `judge = 1` of an older template.
         if plan.judge == 1 && plan.has_measured_fields() {
-            plan.judge = 2;
+            plan.judge = JUDGE_BY_OLD;
         }
         Ok(plan)
     }

@@ -43,6 +43,7 @@ pub(crate) fn plan() -> Plan {
             timeout_ms: 100,
             success_threshold: 1,
             failure_threshold: 1,
+            headers: Vec::new(),
         }],
         ..Plan::default()
     }
@@ -165,6 +166,7 @@ impl Fixtures {
             definition: None,
             rolls_back: false,
             migrates: false,
+            changes: Default::default(),
             removes: false,
             devices: LeftOut::default(),
             labelled: None,

@@ -308,6 +308,8 @@ impl Recording {
             Err(error) => format!("{what}: {}", error.words()),
         };
         match input {
+            Input::Counted { .. } => "a proxy's counts".to_owned(),
+            Input::Restored(_) => "an operator's restore".to_owned(),
             Input::Retry(_) => "an operator's wish to try again".to_owned(),
             Input::Checked { .. } => "the result of a check".to_owned(),
             Input::Migrated { outcome, .. } => ended("a migration has ended", outcome),

@@ -41,7 +41,7 @@ check = ["./bin/smoke", " a b "]
 fn every_new_field_reaches_the_plan() {
     let plan = plan(FULL);
     assert_eq!(plan.ladder, [Rung::Nodes(1), Rung::Permille(50), Rung::Permille(250), Rung::Permille(1000)]);
-    assert_eq!((plan.trial_s, plan.bake_s, plan.judge, plan.lane), (300, 600, 2, Lane::High));
+    assert_eq!((plan.trial_s, plan.bake_s, plan.judge, plan.lane), (300, 600, 3, Lane::High));
     assert_eq!(
         (plan.unavailable.zone, plan.unavailable.fleet),
         (Some(Rung::Nodes(1)), Some(Rung::Permille(100)))

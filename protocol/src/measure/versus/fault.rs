@@ -1,0 +1,84 @@
+//! What is wrong with a version's requests, how long that must last, and its words.
+
+use std::fmt;
+
+use super::tally::Tally;
+use crate::measure::metric::{ONE, Unit, Value};
+use crate::measure::traffic::RouteId;
+use crate::measure::words::amount;
+use crate::time::Span;
+
+/// A grave fault must last this long once it is proven, so that a hiccup or a cold start does not count.
+const GRAVE_PATIENCE: Span = Span::seconds(7);
+/// Lesser ones get the times of the usual rules.
+const ERRORS_PATIENCE: Span = Span::seconds(120);
+const LATENCY_PATIENCE: Span = Span::seconds(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Symptom {
+    Errors,
+    Unanswered,
+    /// Requests take several times as long as those of their route did.
+    Slow,
+    /// A route that used to succeed mostly fails, in whatever way.
+    Lost(RouteId),
+}
+
+impl Symptom {
+    /// Whatever the old version did.
+    pub(super) fn share_allowed_anyway(self) -> Value {
+        match self {
+            Self::Errors => ONE / 100,
+            Self::Unanswered | Self::Lost(_) => ONE / 20,
+            Self::Slow => ONE * 3 / 10,
+        }
+    }
+
+    pub fn is_of_latency(self) -> bool {
+        matches!(self, Self::Unanswered | Self::Slow)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fault {
+    pub symptom: Symptom,
+    pub tally: Tally,
+    /// How long it has gone on since chance was ruled out. `None` until then.
+    pub proven_for: Option<Span>,
+    /// The version did better before this began, so the fault has not come with it.
+    pub has_served_well: bool,
+    /// Its bad requests are server errors.
+    pub is_of_errors: bool,
+}
+
+impl Fault {
+    pub(super) fn patience(&self) -> Span {
+        let share = self.tally.share();
+        match self.symptom {
+            Symptom::Errors if share >= ONE / 20 && share > self.tally.allowed_share() * 5 / 4 => {
+                GRAVE_PATIENCE
+            }
+            Symptom::Errors => ERRORS_PATIENCE,
+            Symptom::Unanswered if share >= ONE / 2 => GRAVE_PATIENCE,
+            Symptom::Unanswered | Symptom::Slow => LATENCY_PATIENCE,
+            Symptom::Lost(_) => GRAVE_PATIENCE,
+        }
+    }
+}
+
+/// Such as "33 % of its requests fail (30 of 90)".
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (share, Tally { bad, count, .. }) = (amount(self.tally.share(), Unit::Share), self.tally);
+        match self.symptom {
+            Symptom::Errors => write!(f, "{share} of its requests fail"),
+            Symptom::Unanswered => write!(f, "{share} of its requests get no answer in time"),
+            Symptom::Slow => write!(f, "{share} of its requests take over four times as long as before"),
+            Symptom::Lost(_) if self.is_of_errors => f.write_str("a path that used to succeed now fails"),
+            Symptom::Lost(_) => {
+                f.write_str("a path that used to succeed is now refused, redirected for ever or given up")
+            }
+        }?;
+        write!(f, " ({bad} of {count})")
+    }
+}

@@ -1,0 +1,188 @@
+//! Sites under an old and a new version, second by second.
+
+use super::{Evidence, History, Symptom, Verdict, Watched};
+use crate::measure::traffic::{Outcomes, Repeats, RouteId, Traffic};
+use crate::time::{Span, Time};
+
+const ALL: Watched = Watched { errors: true, latency: true, refusals: true, needs_success: true };
+
+fn shop() -> RouteId {
+    RouteId::new(2, false)
+}
+
+fn served(successes: u32, errors: u32) -> Outcomes {
+    timed(successes, 10, Outcomes { errors, ..Outcomes::default() })
+}
+
+fn timed(successes: u32, milliseconds: i64, mut outcomes: Outcomes) -> Outcomes {
+    outcomes.successes += successes;
+    outcomes.times.add(milliseconds * 1000, successes);
+    outcomes
+}
+
+fn refused(count: u32) -> Outcomes {
+    Outcomes { refused: count, ..Outcomes::default() }
+}
+
+fn of_shop(outcomes: Outcomes) -> Traffic {
+    Traffic { routes: vec![(shop(), outcomes)], repeats: Repeats::default() }
+}
+
+/// The old version is asked for every error, and fails `failed` of them.
+fn repeated(outcomes: Outcomes, failed: u32) -> Traffic {
+    Traffic { repeats: Repeats { asked: outcomes.errors, failed, skipped: 0 }, ..of_shop(outcomes) }
+}
+
+struct Site {
+    past: History,
+    evidence: Evidence,
+    now: Time,
+}
+
+impl Site {
+    /// The old version has had this traffic in each of 120 seconds.
+    fn after(traffic: impl Fn(u32) -> Traffic) -> Self {
+        let mut past = History::default();
+        for second in 0..120 {
+            past.add(&traffic(second), Span::seconds(1));
+        }
+        Self { past, evidence: Evidence::new(ALL, Time::default()), now: Time::default() }
+    }
+
+    fn busy() -> Self {
+        Self::after(|_| of_shop(served(50, 0)))
+    }
+
+    /// Ends early if the version is found worse.
+    fn run(&mut self, seconds: u32, mut traffic: impl FnMut(u32) -> Traffic) -> Verdict {
+        for second in 0..seconds {
+            self.now = self.now + Span::seconds(1);
+            self.evidence.add(&traffic(second), &self.past, self.now);
+            if matches!(self.evidence.verdict(&self.past, self.now), Verdict::Worse(_)) {
+                break;
+            }
+        }
+        self.evidence.verdict(&self.past, self.now)
+    }
+
+    fn convicts(&mut self, seconds: u32, traffic: impl FnMut(u32) -> Traffic) -> Option<Symptom> {
+        match self.run(seconds, traffic) {
+            Verdict::Worse(fault) => Some(fault.symptom),
+            _ => None,
+        }
+    }
+}
+
+/// One request in six seconds.
+fn quiet(second: u32, outcomes: Outcomes) -> Traffic {
+    if second.is_multiple_of(6) { of_shop(outcomes) } else { Traffic::default() }
+}
+
+/// How many of `count` requests fail, each with a chance of `per_cent`.
+fn failures(seed: &mut u64, count: u32, per_cent: u64) -> u32 {
+    let mut failed = 0;
+    for _ in 0..count {
+        *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        failed += u32::from((*seed >> 33) % 100 < per_cent);
+    }
+    failed
+}
+
+#[test]
+fn bad_versions_of_a_busy_site_are_found_within_ten_seconds() {
+    let mut hanging = Outcomes::default();
+    hanging.times.add_unanswered(50);
+    for (outcomes, symptom) in [
+        (served(0, 50), Symptom::Errors),
+        (served(45, 5), Symptom::Errors),
+        (hanging, Symptom::Unanswered),
+        (refused(50), Symptom::Lost(shop())),
+    ] {
+        assert_eq!(Site::busy().convicts(10, |_| of_shop(outcomes)), Some(symptom), "{outcomes:?}");
+    }
+}
+
+#[test]
+fn a_slow_version_is_found_and_a_cold_start_is_forgiven() {
+    let slow = || of_shop(timed(50, 200, Outcomes::default()));
+    assert_eq!(Site::busy().convicts(70, |_| slow()), Some(Symptom::Slow));
+    let warming = |second| if second < 20 { slow() } else { of_shop(served(50, 0)) };
+    assert_eq!(Site::busy().run(40, warming), Verdict::Sound);
+}
+
+#[test]
+fn one_rare_route_that_fails_is_found_among_many_successes() {
+    let with_orders = |outcomes| {
+        let mut traffic = of_shop(served(500, 0));
+        traffic.routes.push((RouteId::new(4, false), outcomes));
+        traffic
+    };
+    let mut site = Site::after(|_| with_orders(served(1, 0)));
+    assert_eq!(site.convicts(15, |_| with_orders(served(0, 1))), Some(Symptom::Lost(RouteId::new(4, false))));
+}
+
+#[test]
+fn a_handful_of_requests_convict_a_version_of_a_quiet_site() {
+    let mut site = Site::after(|second| quiet(second, served(1, 0)));
+    assert!(site.convicts(36, |second| quiet(second, served(0, 1))).is_some());
+}
+
+#[test]
+fn failures_without_a_success_never_pass() {
+    let mut site = Site::after(|_| of_shop(served(0, 1)));
+    assert_ne!(site.run(600, |second| quiet(second, served(0, 1))), Verdict::Sound);
+}
+
+#[test]
+fn an_outage_that_the_old_version_shares_neither_passes_nor_blames() {
+    let mut site = Site::busy();
+    assert!(matches!(site.run(600, |_| repeated(served(0, 50), 50)), Verdict::Shared(_)));
+    assert_eq!(site.run(15, |_| of_shop(served(50, 0))), Verdict::Sound);
+}
+
+#[test]
+fn random_errors_that_the_old_version_had_too_convict_nobody() {
+    for mut seed in 0..100 {
+        let mut site = Site::after(|second| {
+            let errors = failures(&mut (seed * 1000 + u64::from(second)), 20, 3);
+            of_shop(served(20 - errors, errors))
+        });
+        // The old version wins nearly every repeat.
+        let verdict = site.convicts(180, |_| {
+            let errors = failures(&mut seed, 20, 3);
+            repeated(served(20 - errors, errors), failures(&mut seed, errors, 3))
+        });
+        assert_eq!(verdict, None);
+    }
+}
+
+#[test]
+fn long_polls_and_a_fix_that_is_not_perfect_pass() {
+    let mut polls = served(10, 0);
+    polls.times.add_unanswered(10);
+    assert_eq!(Site::after(|_| of_shop(polls)).run(120, |_| of_shop(polls)), Verdict::Sound);
+    assert_eq!(Site::after(|_| of_shop(served(67, 33))).run(120, |_| of_shop(served(97, 3))), Verdict::Sound);
+}
+
+#[test]
+fn refusals_that_a_stranger_adds_stop_nothing() {
+    let scanned = |second| {
+        let mut traffic = of_shop(timed(50, 10, refused(500)));
+        traffic.routes.push((RouteId::new(100 + 2 * second, false), refused(100)));
+        traffic
+    };
+    assert_eq!(Site::busy().run(120, scanned), Verdict::Sound);
+}
+
+#[test]
+fn under_overload_the_old_version_is_not_free_of_the_fault_once_it_has_the_load() {
+    let mut site = Site::busy();
+    let Verdict::Worse(fault) = site.run(10, |_| repeated(served(60, 40), 0)) else {
+        panic!("an idle old version wins every repeat");
+    };
+    for (outcomes, is_free) in [(served(60, 40), false), (served(100, 0), true)] {
+        site.evidence = Evidence::new(ALL, site.now);
+        site.run(5, |_| of_shop(outcomes));
+        assert_eq!(site.evidence.is_free_of(&fault, &site.past, site.now), Some(is_free));
+    }
+}
