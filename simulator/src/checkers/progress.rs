@@ -4,9 +4,9 @@
 //! go.
 
 use groundswell_protocol::bounds::{
-    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, BEACON_RESTING, FRESH_PERIODS, FRESHEN_EVERY, LEADER_TIMEOUT,
-    LEADER_TIMEOUT_MAX, REMEASURE, REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX, SWITCH_TIMEOUT,
-    SYNC_TIMEOUT, VERDICT_EXTENSION_MIN,
+    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, BEACON_RESTING, FRESH_PERIODS, FRESHEN_EVERY, JUDGE_AGAIN,
+    LEADER_TIMEOUT, LEADER_TIMEOUT_MAX, REMEASURE, REPROBE, REVERT_RETRY, SILENCE, STAGE_RETRY_MAX,
+    SWITCH_TIMEOUT, SYNC_TIMEOUT, VERDICT_EXTENSION_MIN,
 };
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::{Hold, Stage};
@@ -64,6 +64,12 @@ pub fn stage_bound(stage: Stage, plan: &Plan) -> Option<Span> {
         Stage::Freshening => Span(SYNC_TIMEOUT.0 * 6 + FRESHEN_EVERY.0),
         Stage::Announcing => Span(ANNOUNCE_TIMEOUT.0 + ANNOUNCE_EVERY.0),
         Stage::Activating => SWITCH_TIMEOUT,
+        // While its requests leave doubt, a trial stays open for as long as a rollout may be held.
+        Stage::Trial if plan.is_judged_by_old() => Span(
+            seconds(plan.trial_s).0
+                + plan.hold_time().max(seconds(plan.trial_s)).max(VERDICT_EXTENSION_MIN).0
+                + JUDGE_AGAIN.0,
+        ),
         Stage::Trial => Span(seconds(plan.trial_s).0 + seconds(plan.trial_s).max(VERDICT_EXTENSION_MIN).0),
         Stage::Reverting => Span(SWITCH_TIMEOUT.0 + REVERT_RETRY.0),
         Stage::Reprobing if plan.is_measured() => REMEASURE.times(2),

@@ -4,6 +4,7 @@
 
 use std::f64::consts::TAU;
 
+use groundswell_protocol::measure::traffic::{Outcomes, Repeats, RouteId, Traffic};
 use groundswell_protocol::measure::{
     Histogram, Measurement, Metric, Missing, ONE, Sample, Served, Value, Wanted,
 };
@@ -181,6 +182,36 @@ impl Load {
     /// Serves one interval and measures it as an agent would.
     pub fn measure(&mut self, wanted: &Wanted, interval: &Interval) -> Measurement {
         let activity = self.serve(interval);
+        self.measurement_of(&activity, wanted, interval)
+    }
+
+    /// What the proxy makes of an interval. `None` without one.
+    pub fn count(&mut self, activity: &Activity, interval: &Interval, is_on_trial: bool) -> Option<Traffic> {
+        if !self.spec.proxy {
+            return None;
+        }
+        let samples = [
+            (Metric::ErrorRatio, Sample::Share { bad: activity.errors, count: activity.requests }),
+            (Metric::Latency(500), Sample::Histogram(activity.times.clone())),
+        ];
+        let requests = u32::try_from(activity.requests).unwrap_or(u32::MAX);
+        let mut outcomes = Outcomes::default();
+        if interval.regression.hangs {
+            outcomes.abandoned = requests;
+            outcomes.times.add_unanswered(requests);
+        } else if interval.regression.refuses {
+            outcomes.refused = requests;
+        } else {
+            outcomes = Traffic::of_samples(&samples).total();
+        }
+        let asked = if is_on_trial { outcomes.errors } else { 0 };
+        let of_old = (self.spec.errors.fraction() * self.errors + interval.more_errors).min(1.0);
+        let failed = u32::try_from(self.rng.binomial(asked.into(), of_old)).unwrap_or(asked);
+        let routes = vec![(RouteId::new(2, false), outcomes)];
+        Some(Traffic { routes, repeats: Repeats { asked, failed, skipped: 0 } })
+    }
+
+    pub fn measurement_of(&self, activity: &Activity, wanted: &Wanted, interval: &Interval) -> Measurement {
         Measurement {
             samples: wanted
                 .metrics
@@ -260,7 +291,7 @@ mod tests {
             slower: Share::per_cent(50),
             errors: Some(Share::per_cent(2)),
             fills_memory: Some(4 * HOUR),
-            loses_metrics: false,
+            ..Regression::default()
         };
         let bad = hour(spec, 0, regression);
         assert!(

@@ -216,6 +216,11 @@ impl Machine {
         self.node.as_ref()?.wanted(component)
     }
 
+    pub fn is_on_trial(&self, component: &ComponentName) -> bool {
+        let installed = self.node.as_ref().and_then(|node| node.installed(component));
+        installed.is_some_and(|installed| installed.trial.is_some())
+    }
+
     /// The core's table sizes and number of pending writes; empty while the machine is off.
     pub fn sizes(&self) -> (Vec<TableSize>, usize) {
         self.node.as_ref().map_or((Vec::new(), 0), |node| (node.sizes(), node.writes_under_way()))

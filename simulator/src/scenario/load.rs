@@ -103,6 +103,9 @@ pub struct LoadSpec {
     /// The error ratio before the run, for the error budget; by default `errors`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub past_errors: Option<Share>,
+    /// The agent's proxy counts the requests, and during a trial gives failed ones to the old version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub proxy: bool,
 }
 
 impl Default for LoadSpec {
@@ -116,6 +119,7 @@ impl Default for LoadSpec {
             drift: Share::per_cent(30),
             warm_up: 5_000,
             past_errors: None,
+            proxy: false,
         }
     }
 }
@@ -159,6 +163,12 @@ pub struct Regression {
     /// Its endpoint no longer has the metrics of requests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub loses_metrics: bool,
+    /// It answers every request with a 4xx. Only a proxy notices this, and the next.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refuses: bool,
+    /// It answers no request.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub hangs: bool,
 }
 
 impl Regression {

@@ -2,7 +2,7 @@
 //! other faults stay as they are.
 
 use groundswell_protocol::measure::{Action, Metric, ONE, Objective, Rule, Test};
-use groundswell_protocol::trust::plan::Enough;
+use groundswell_protocol::trust::plan::{Enough, JUDGE_BY_OLD};
 
 use super::families::FAULTS_END_MILLISECONDS;
 use super::load::{LoadSpec, Regression, Share};
@@ -20,7 +20,7 @@ fn between(draw: &mut Generator, low: u32, high: u32) -> u32 {
     u32::try_from(draw.between(low.into(), high.into())).unwrap_or(high)
 }
 
-/// Puts the scenario of `seed` under `judge = 2`.
+/// Puts the scenario of `seed` under `judge = 2`, or for half of the seeds under `judge = 3`.
 pub fn add(scenario: &mut Scenario, seed: u64) {
     let root = Generator::new(seed).split("rules", 0);
     scenario.about.push_str(", with rules");
@@ -42,6 +42,10 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
     }
     add_regression(scenario, root.split("regression", 0));
     add_degradation(scenario, root.split("degradation", 0));
+    let mut draw = root.split("judge", 0);
+    if draw.chance(500) {
+        let_old_version_judge(scenario, draw);
+    }
     let mut draw = root.split("liars", 0);
     for liar in &mut scenario.liars {
         let lie = if draw.chance(500) { Lie::ReportsWorse } else { Lie::ReportsBetter };
@@ -53,6 +57,22 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
     let casts_doubt = |lie| matches!(lie, Lie::ReportsWorse | Lie::ReportsBetter | Lie::Colludes);
     if scenario.liars.iter().any(|liar| casts_doubt(liar.lie)) {
         allow_stop(scenario);
+    }
+}
+
+/// The limits on requests give way to the comparison with the old version.
+fn let_old_version_judge(scenario: &mut Scenario, mut draw: Generator) {
+    scenario.plan.judge = JUDGE_BY_OLD;
+    scenario.plan.rules.retain(|rule| !rule.metric.is_of_requests());
+    scenario.load.proxy = draw.chance(700);
+    let worse = &mut scenario.releases[1].worse;
+    if scenario.load.proxy && worse.is_none() && draw.chance(200) {
+        worse.hangs = draw.chance(500);
+        worse.refuses = !worse.hangs;
+    }
+    // A trial of these plans may be over before the old version has a history, or the new one a measurement.
+    if !worse.is_none() && matches!(scenario.goal, Goal::Completes(1) | Goal::Stops(1)) {
+        scenario.goal = Goal::Ends(1);
     }
 }
 
@@ -153,6 +173,8 @@ mod tests {
             "loses-metrics",
             "compare",
             "objective",
+            "proxy",
+            "hangs",
         ] {
             assert!(all.contains(word), "no seed generates {word}");
         }

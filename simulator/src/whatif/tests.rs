@@ -3,7 +3,7 @@
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::inventory::Description;
-use groundswell_protocol::trust::plan::{Enough, Plan, Rung};
+use groundswell_protocol::trust::plan::{Enough, JUDGE_BY_OLD, Plan, Rung};
 
 use super::{
     PUBLISH_AT_MS, Question, Rehearsal, Situation, durations, play, predict, read_roster, scenario_for,
@@ -149,7 +149,7 @@ fn a_release_that_expires_before_its_window_is_stopped() {
 
 /// The default plans of `swell release build` and of `swell deploy`, for up to three machines.
 fn full_and_early_plans() -> [Plan; 2] {
-    let full = Plan { trial_s: 60, bake_s: 100, judge: 2, ..Plan::default() };
+    let full = Plan { trial_s: 60, bake_s: 100, judge: JUDGE_BY_OLD, ..Plan::default() };
     [full.clone(), Plan { trial_s: 30, bake_s: 5, enough: Some(Enough::default()), ..full }]
 }
 
@@ -186,9 +186,10 @@ fn a_whole_wave_takes_all_machines_after_the_first() {
 
 /// How many good releases each plan stops. Each run has a database that fails for all machines, for 2 to 180 s, at some
 /// moment of the ten minutes after the publication, in which either plan ends.
-fn good_releases_stopped(nodes: u32, requests: u32, seeds: u64) -> [u64; 2] {
+fn good_releases_stopped(nodes: u32, requests: u32, proxy: bool, seeds: u64) -> [u64; 2] {
     full_and_early_plans().map(|plan| {
-        let question = under_load(plan, nodes, requests, Share(3_000));
+        let mut question = under_load(plan, nodes, requests, Share(3_000));
+        question.load.proxy = proxy;
         let is_stopped = |seed: &u64| {
             let (mut scenario, mut draw) = (scenario_for(&question, Situation::Good), Generator::new(*seed));
             let (who, errors) = (Selector::OfFleet(1000).into(), Share::per_cent(50));
@@ -196,9 +197,7 @@ fn good_releases_stopped(nodes: u32, requests: u32, seeds: u64) -> [u64; 2] {
             let act = Act::Fault(Fault::Degrade { who, slower: Share(0), errors, lasts });
             scenario.steps.push(Step { when: When::At(PUBLISH_AT_MS + draw.between(0, 600_000)), act });
             let (end, outcome) = swarm::play(&scenario, *seed, false);
-            // With the fault on every machine, a few runs of either plan come to rest later than L5 allows.
-            let is_late = matches!(&end, swarm::RunResult::Breached { what, .. } if what.starts_with("a rollout was still active"));
-            assert!(end.exit_code() == 0 || is_late, "seed {seed}: {end:?}");
+            assert_eq!(end.exit_code(), 0, "{nodes} machines, {requests} requests, seed {seed}: {end:?}");
             outcome.and_then(|outcome| outcome.ending).as_deref() != Some("done")
         };
         (1..=seeds).filter(is_stopped).count() as u64
@@ -207,14 +206,16 @@ fn good_releases_stopped(nodes: u32, requests: u32, seeds: u64) -> [u64; 2] {
 
 #[test]
 #[ignore = "long"]
-fn trials_that_end_early_stop_no_more_good_releases() {
-    let mut all = [0, 0];
+fn an_outage_stops_at_most_one_good_release_in_a_hundred() {
+    const RUNS: u64 = 350;
+    let mut most = 0;
     for (nodes, requests) in [(1, 50), (3, 2), (3, 50), (7, 50)] {
-        let [full, early] = good_releases_stopped(nodes, requests, 350);
+        let by_proxy = good_releases_stopped(nodes, requests, true, RUNS);
+        let by_metrics = good_releases_stopped(nodes, requests, false, RUNS);
         println!(
-            "{nodes} machines, {requests} requests a second: {full} with full trials, {early} with early ends"
+            "{nodes} machines, {requests} requests a second: {by_proxy:?} behind the proxy, {by_metrics:?} by metrics"
         );
-        all = [all[0] + full, all[1] + early];
+        most = by_proxy.into_iter().chain(by_metrics).fold(most, u64::max);
     }
-    assert!(all[1] <= all[0], "{all:?}");
+    assert!(most * 100 <= RUNS, "{most} of {RUNS}");
 }

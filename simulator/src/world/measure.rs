@@ -1,7 +1,6 @@
 //! Feeds the cores with measurements while they want them, and notes how a release was judged.
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::measure::{Measurement, Wanted};
 use groundswell_protocol::node::Input;
 use groundswell_protocol::trust::names::ComponentName;
 
@@ -64,12 +63,19 @@ impl World {
         // The first reading of a counter gives no difference yet.
         let last = std::mem::replace(&mut self.meters[meter].last, wanted.is_some().then_some(self.now));
         if let Some(((wanted, tree), last)) = wanted.zip(last) {
-            let measurement = self.measurement(meter, tree, &wanted, last);
+            let interval = self.interval(meter, tree, last);
+            let is_on_trial = self.machines[node as usize].is_on_trial(&component);
+            let load = &mut self.meters[meter].load;
+            let activity = load.serve(&interval);
+            let measurement = load.measurement_of(&activity, &wanted, &interval);
+            if let Some(traffic) = load.count(&activity, &interval, is_on_trial) {
+                self.deliver(node, Input::Counted { component: component.clone(), tree, traffic });
+            }
             self.deliver(node, Input::Measured { component, tree, measurement });
         }
     }
 
-    fn measurement(&mut self, meter: usize, tree: Digest, wanted: &Wanted, last: Moment) -> Measurement {
+    fn interval(&mut self, meter: usize, tree: Digest, last: Moment) -> Interval {
         let Meter { node, ref component, .. } = self.meters[meter];
         let machine = &self.machines[node as usize];
         let running =
@@ -89,7 +95,7 @@ impl World {
         if is_goal {
             self.times.first_measured_ms.get_or_insert(self.now.as_milliseconds());
         }
-        self.meters[meter].load.measure(wanted, &interval)
+        interval
     }
 }
 
