@@ -70,13 +70,14 @@ fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<Strin
         let line = "whether its files work, since it runs no program: add a probe to the plan";
         return is_blind.then(|| line.to_owned()).into_iter().collect();
     }
-    if !is_probed && !is_settings {
+    let is_counted = plan.is_judged_by_old() && definition.is_some_and(Definition::is_counted);
+    if !is_probed && !is_settings && !is_counted {
         let place = if definition.is_some() { "[live] to component.toml" } else { "a probe to the plan" };
         lines.push(format!("whether it answers, since only its process is watched: add {place}"));
     }
     if !plan.is_measured() {
         lines.push(
-            "errors, latency and memory, since no rule applies: write judge = 2 in the plan".to_owned(),
+            "errors, latency and memory, since no rule applies: write judge = 3 in the plan".to_owned(),
         );
         return lines;
     }
@@ -130,6 +131,6 @@ mod tests {
         assert!(bare.contains("[live]") && bare.contains("error_ratio and latency_p95"), "{bare}");
         let whole = "run = 'x'\nports.http = 80\nlive.http = '/'\nmetrics.path = '/metrics'";
         assert_eq!(of(whole, "judge = 2"), "");
-        assert!(of(whole, "judge = 1").contains("judge = 2"));
+        assert!(of(whole, "judge = 1").contains("judge = 3"));
     }
 }

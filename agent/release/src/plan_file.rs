@@ -13,8 +13,8 @@ pub(crate) mod words;
 
 use std::path::{Path, PathBuf};
 
-use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::WrittenPlan;
+use groundswell_protocol::trust::plan::{JUDGE_BY_OLD, Plan};
 use groundswell_protocol::trust::schedule::written::read_fixed_zone;
 use toml::de::DeTable;
 use toml::{Table, Value};
@@ -34,7 +34,7 @@ pub use fleet::{
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 
-const PLAN_FIELDS: [&str; 32] = [
+const PLAN_FIELDS: [&str; 33] = [
     "preset",
     "waves",
     "trial",
@@ -61,6 +61,7 @@ const PLAN_FIELDS: [&str; 32] = [
     "beacon_ms",
     "probes",
     "judge",
+    "allow_refusals",
     "traffic",
     "traffic_by",
     "keep_old",
@@ -109,7 +110,7 @@ const FIELD_SYNONYMS: [(&str, &[&str]); 7] = [
 
 /// The default plan of a large fleet, with the usual rules.
 pub fn measured_plan() -> Plan {
-    Plan { judge: 2, ..Plan::default() }
+    Plan { judge: JUDGE_BY_OLD, ..Plan::default() }
 }
 
 /// A valid plan, and the text that later checks name lines of.
@@ -362,7 +363,7 @@ mod tests {
         known.sort_unstable();
         assert_eq!(names, known);
         let shown = default_template();
-        let seldom_set = ["hold_permille", "stop_permille", "beacon_ms", "whole_waves"];
+        let seldom_set = ["hold_permille", "stop_permille", "beacon_ms", "whole_waves", "allow_refusals"];
         for field in PLAN_FIELDS.into_iter().filter(|field| !seldom_set.contains(field)) {
             assert!(
                 shown.contains(&format!("{field} = ")) || shown.contains(&format!("[{field}")),
@@ -376,6 +377,7 @@ mod tests {
             timeout_ms: 1,
             success_threshold: 1,
             failure_threshold: 1,
+            headers: Vec::new(),
         };
         for name in serde_json::to_value(probe).expect("json").as_object().expect("object").keys() {
             assert!(PROBE_FIELDS.contains(&name.as_str()), "{name}");
@@ -445,7 +447,7 @@ mod tests {
             ("trial_s = -1", "trial_s"),
             ("hold_permille = 500", "hold must not exceed stop"),
             ("ladder = []", "rungs"),
-            ("judge = 3", "judge"),
+            ("judge = 4", "judge"),
             ("\n\nbakes = 3", "line 3: "),
             ("[[probes]]\nprocess = {}\n[[probes]]\nprocess = {}\nperiod = 3", "line 5: "),
             ("[[probes]]\nprocess = {}\ntrial_s = 3", "line 3: `trial_s` is a field of the plan: move it"),

@@ -123,6 +123,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         definition: None,
         rolls_back: false,
         migrates: false,
+        changes: Default::default(),
         removes: false,
         devices: Default::default(),
         labelled: None,

@@ -88,6 +88,9 @@ struct FleetArgs {
     /// A short description of the release
     #[arg(long, value_name = "TEXT", value_parser = parse_note)]
     note: Option<String>,
+    /// Paths that used to succeed are meant to be refused or gone, so that does not stop the rollout
+    #[arg(long)]
+    allow_refusals: bool,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,

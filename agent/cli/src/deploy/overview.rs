@@ -92,6 +92,12 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, parts: &Parts<'_>)
             }
             (_, None) => writeln!(text, "sends   {} to each machine", bytes(one.bytes)),
         };
+        let serves_in_turn = definition_of(manifest).is_some_and(|definition| {
+            !definition.ports.is_empty() && definition.switch_mode() != SwitchMode::Overlap
+        });
+        if serves_in_turn && one.part.before.is_some() {
+            text += "back    if it fails, the old version must start again, since the two cannot overlap\n";
+        }
         text.extend(manifest.migrates.then_some("first   its migration runs, on one machine\n"));
         if manifest.kind != ComponentKind::Config && index + 1 < all.len() {
             text += &describe_machines(manifest, session);

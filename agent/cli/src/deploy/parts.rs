@@ -204,6 +204,7 @@ impl<'a> Parts<'a> {
             out: Some(self.session.path(&format!("{component}.release"))),
             smallest_delta_seconds: Some(SMALLEST_DELTA_SECONDS),
             force: self.args.force,
+            allow_refusals: self.args.allow_refusals,
             encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
             default_plan: DefaultPlan::OfDeploy { is_first },
             ..BuildArgs::new(component.clone(), version, tree.to_owned())

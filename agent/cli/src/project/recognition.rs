@@ -15,6 +15,11 @@ const DEPTH_MAX: usize = 3;
 const NO_SOURCES: [&str; 10] =
     ["node_modules", "target", "vendor", "venv", "env", "tests", "test", "dist", "build", "examples"];
 const USER_BYTES_MAX: usize = 32;
+const RETRY: &str = "
+# During a trial, a GET that the new version fails is also sent to the old one, and the client gets that answer.
+# Take this out if a GET may work only once, as a link that confirms a purchase does.
+retry_on_old_version = true
+";
 const BIND: &str = "127.0.0.1:${PORT}";
 
 /// What a project needs, as far as its files tell.
@@ -33,7 +38,7 @@ pub(crate) struct Recognised {
     /// Of `[build]`.
     build: Vec<(&'static str, Value)>,
     migrate: Option<Vec<String>>,
-    /// A path that it answers.
+    /// A path that it seems to answer.
     live: Option<&'static str>,
     pub(crate) has_no_port: bool,
 }
@@ -105,7 +110,7 @@ fn route(sources: &[(String, String)]) -> Option<&'static str> {
         };
         sources.iter().any(|(_, text)| text.lines().any(is_route))
     };
-    ["/health", "/healthz", "/up", "/ping", "/"].into_iter().find(has)
+    ["/health", "/healthz", "/up", "/ping"].into_iter().find(has)
 }
 
 pub(crate) fn recognise(folder: &Path) -> Option<Recognised> {
@@ -344,7 +349,6 @@ fn node(folder: &Path) -> Option<Recognised> {
             what: "a site that npm builds".to_owned(),
             serve: Some(output),
             build,
-            live: Some("/"),
             ..Recognised::default()
         });
     };
@@ -409,13 +413,7 @@ fn site(folder: &Path) -> Option<Recognised> {
         .into_iter()
         .find(|root| folder.join(root).join("index.html").is_file())?;
     let build = (root != ".").then(|| ("files", vec![root].into())).into_iter().collect();
-    Some(Recognised {
-        what: "a static site".to_owned(),
-        serve: Some(root),
-        build,
-        live: Some("/"),
-        ..Recognised::default()
-    })
+    Some(Recognised { what: "a static site".to_owned(), serve: Some(root), build, ..Recognised::default() })
 }
 
 /// The lines that every new definition begins with.
@@ -433,7 +431,7 @@ impl Recognised {
                 .map_or(port.to_string(), |inside| format!("{{ address = {port}, inside = {inside} }}"));
             return format!(
                 "# How {name} is built and run. `swell deploy` signs this file with each release.\nname = \"{name}\"\n\
-                 image = \"{file}\" # or a name like \"registry.example/shop/web:1.4\"\n\n\
+                 image = \"{file}\" # or a name like \"registry.example/shop/web:1.4\"\n{RETRY}\n\
                  [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\nhttp = {address}\n"
             );
         }
@@ -445,6 +443,9 @@ impl Recognised {
             Some(folder) => writeln!(text, "serve = \"{folder}\""),
             None => writeln!(text, "run = {}", Value::from(self.run.clone())),
         };
+        if !self.has_no_port {
+            text += RETRY;
+        }
         if !self.build.is_empty() {
             text += "\n[build]\n";
             text.extend(self.build.iter().map(|(key, value)| format!("{key} = {value}\n")));
@@ -453,13 +454,12 @@ impl Recognised {
             let _ =
                 writeln!(text, "\n[ports] # clients come to this address, and the program listens on $PORT");
             let _ = writeln!(text, "http = {{ address = {port}, opened_by = \"proxy\" }}");
-            let _ = match self.live {
-                Some(path) => writeln!(text, "\n[live] # it is restarted when this fails\nhttp = \"{path}\""),
-                None => writeln!(
-                    text,
-                    "\n# [live] # name a path that it answers; it is restarted when that fails\n# http = \"/health\""
-                ),
-            };
+            // A wrong guess would restart a sound service, so its owner must turn the probe on.
+            let path = self.live.unwrap_or("/health");
+            let _ = writeln!(
+                text,
+                "\n# [live] # it is restarted when this fails, so name a path that needs no database\n# http = \"{path}\""
+            );
         }
         if let Some(migrate) = &self.migrate {
             let _ = writeln!(
@@ -496,7 +496,7 @@ mod tests {
             ),
             (
                 &[flask, ("requirements.txt", "Flask")],
-                &["\"app:app\"", "add = [\"gunicorn\"]", "\nhttp = \"/health\""],
+                &["\"app:app\"", "add = [\"gunicorn\"]", "\n# http = \"/health\""],
             ),
             (&[flask], &["add = [\"gunicorn\", \"flask\"]"]),
             (

@@ -292,6 +292,7 @@ fn choose_plan(
     if is_measured && written.as_ref().is_some_and(PlanFile::leaves_rules_open) {
         plan.judge = plan_file::measured_plan().judge;
     }
+    plan.allow_refusals = (plan.allow_refusals || args.allow_refusals) && plan.is_judged_by_old();
     let (trial_s, revert_spread_s) = (plan.trial_s, plan.revert_spread_s);
     if let Some(lane) = args.lane {
         limits::check_lane(policy, lane, "cannot build the release")?;

@@ -102,6 +102,9 @@ pub struct BuildArgs {
     /// the release before is encrypted
     #[arg(long)]
     pub(crate) force: bool,
+    /// Paths that used to succeed are meant to be refused or gone, so that does not stop the rollout
+    #[arg(long)]
+    pub(crate) allow_refusals: bool,
     /// Let only the machines that it is for read its files; any member still carries them
     #[arg(long)]
     pub(crate) encrypt: bool,
@@ -147,6 +150,7 @@ impl BuildArgs {
             smallest_delta_seconds: None,
             leave_out: Vec::new(),
             force: false,
+            allow_refusals: false,
             encrypt: false,
             secrets_key: SecretsKeyArgs::default(),
             default_plan: DefaultPlan::OfBuild,

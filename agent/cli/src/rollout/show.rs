@@ -100,7 +100,7 @@ fn draw(rollout: &RolloutStatus, names: &Admitted) -> Result<String, Problem> {
         Problem::not_found(
             NOT_DRAWN,
             why,
-            "write judge = 2 in the next release's plan; see `swell release plan`",
+            "write judge = 3 in the next release's plan; see `swell release plan`",
         )
     })?;
     Ok(picture::draw(rollout, summary, names))

@@ -228,6 +228,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         definition: request.definition.map(|source| source.text.clone()),
         rolls_back: false,
         migrates: definition.is_some_and(Definition::migrates),
+        changes: definition.map(Definition::changes).unwrap_or_default(),
         removes: definition.is_some_and(Definition::is_removal),
         uses: request.definition.map(|source| used_components(&source.definition)).unwrap_or_default(),
         bundle: None,

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use serde::{Deserialize, de};
 use toml::Value;
 
@@ -19,12 +17,12 @@ use super::measuring::{MetricsEndpoint, Scaling};
 use super::mistakes::Mistake;
 use super::needs::{HOW_TO_WRITE, least_version};
 use super::ports::PortsFile;
+use super::probes::{ProbeFile, ReadyFile, Usual, find_port};
 use super::reload::Reload;
 use super::replicas::{PlacementRules, ReplicaCount};
 use super::types::*;
 use super::values::{Capability, Count, ResourcesFile, Time, command_line, name_or_number, unit_name};
 use crate::fields::check_fields;
-use crate::nearest::nearest;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -91,6 +89,10 @@ pub(super) struct DefinitionFile {
     /// without a `backup` hook, has `restore_on_rollback`, `exclusive` or `packages`, or is a container with a writable
     /// volume, a device or `--publish`.
     switch: Option<SwitchMode>,
+    /// During a trial, a `GET` or `HEAD` that the new version answers with a server error is sent to the old version,
+    /// and the client gets that answer. It needs the proxy, and versions that overlap. Default: `false`.
+    /// Needs agent 0.4.0.
+    retry_on_old_version: bool,
     /// Other components that must be on the same machine, each with its least version, as in `db = "1.4"`.
     needs: NeedsFile,
     /// The components whose files it reads, usually its settings. It needs them as if they were in `[needs]`.
@@ -209,61 +211,6 @@ impl<'de> de::Visitor<'de> for NeedsFile {
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct ProbeFile {
-    /// A path such as `"/health"`. The probe passes if `GET` gets a status from 200 to 399.
-    http: Option<String>,
-    /// With `true`, the probe passes if the port accepts a connection. It needs `opened_by = "program"`.
-    tcp: bool,
-    /// A command. The probe passes if it exits with 0.
-    exec: Option<Vec<String>>,
-    /// The name of the port in `[ports]` that `http` or `tcp` asks. Default: the first.
-    port: Option<String>,
-    /// How long to wait before the first try, at most an hour. Default: no delay.
-    delay: Option<Time>,
-    /// The time from one try to the next, from 100 ms to an hour. Default: 10 s.
-    period: Option<Time>,
-    /// How long one try may take, at most an hour. Default: 1 s.
-    timeout: Option<Time>,
-    /// How many tries in a row must fail before the service is restarted, from 1 to 1,000. Default: 3.
-    failures: Option<u32>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-struct ReadyFile {
-    /// The process is ready once it has run for this time.
-    settle: Option<Time>,
-    /// With `true`, it is ready once it has sent `READY=1` to `$NOTIFY_SOCKET`, as under systemd.
-    notify: bool,
-    /// A path such as `"/ready"`. It is ready once `GET` gets a status from 200 to 399.
-    http: Option<String>,
-    /// With `true`, it is ready once it accepts a connection. This is refused for a port that the program inherits.
-    tcp: bool,
-    /// A command. The service is ready once that exits with 0.
-    exec: Option<Vec<String>>,
-    /// The name of the port in `[ports]` that `http` or `tcp` asks. Default: the first.
-    port: Option<String>,
-    /// How long it may take to become ready, at most a day. Default: 30 s, or 30 min with `completes = "must"`.
-    within: Option<Time>,
-    /// The time between tries, from 100 ms to an hour. Once the service is ready it is at least 5 s. Default: 100 ms.
-    period: Option<Time>,
-    /// How long one try may take, at most an hour. Default: 1 s.
-    timeout: Option<Time>,
-    /// How many tries in a row must fail before a service that was ready counts as unhealthy. Default: 3.
-    failures: Option<u32>,
-}
-
-/// What shows that it is ready, if `[ready]` names nothing.
-#[derive(Clone, Copy)]
-enum Usual {
-    Nothing,
-    Proxy,
-    /// With the time that it may take.
-    Container(Duration),
-}
-
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
 struct StateFile {
     /// The folders to save, either inside `$STATE_DIRECTORY` or absolute. Default: all of `$STATE_DIRECTORY`.
     folders: Vec<PathBuf>,
@@ -300,9 +247,10 @@ struct HooksFile {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct HealFile {
-    /// How many times in a row the service is restarted, after pauses from 0.1 to 30 s. Default: 10.
+    /// How many times in a row the service is restarted, after pauses from 0.1 to 30 s, before `"previous"` or
+    /// `"stop"` follows. Without those it is restarted for ever. Default: 10.
     restarts: Option<u16>,
-    /// The further steps, in this order. Default: all three, but without `"previous"` if there is `[state]` or a hook.
+    /// The further steps, in this order. Default: `["repair"]`.
     then: Option<Vec<HealStep>>,
 }
 
@@ -349,9 +297,6 @@ impl DefinitionFile {
             );
         }
         let hooks = self.hooks.into_hooks();
-        // Going back by itself, weeks later, must not surprise anybody whose data has moved on.
-        let may_go_back = state.is_none() && hooks.commands.is_empty();
-        let steps = [Some(HealStep::Repair), may_go_back.then_some(HealStep::Previous), Some(HealStep::Stop)];
         Definition {
             name: self.name,
             build: self.build,
@@ -388,6 +333,7 @@ impl DefinitionFile {
             watchdog: self.watchdog.map(|time| time.0),
             grace: self.grace.map(|time| time.0),
             switch: self.switch,
+            retries_on_old: self.retry_on_old_version,
             needs: self
                 .needs
                 .0
@@ -411,7 +357,8 @@ impl DefinitionFile {
             hooks,
             heal: Some(Heal {
                 restarts: self.heal.restarts.unwrap_or(10).into(),
-                then: self.heal.then.unwrap_or_else(|| steps.into_iter().flatten().collect()),
+                // What fails a version that has passed its trial is seldom the version, and may be back any moment.
+                then: self.heal.then.unwrap_or_else(|| vec![HealStep::Repair]),
             }),
         }
     }
@@ -437,56 +384,6 @@ impl HooksFile {
     }
 }
 
-impl ReadyFile {
-    fn into_ready(self, ports: &[Port], usual: Usual) -> Result<Ready, String> {
-        let Self { settle, notify, http, tcp, exec, port, within, period, timeout, failures } = self;
-        if let (Usual::Container(usual), None, false) =
-            (usual, settle, notify || http.is_some() || tcp || exec.is_some())
-        {
-            return Ok(Ready::Container { within: within.map_or(usual, |time| time.0) });
-        }
-        let has_proxy = matches!(usual, Usual::Proxy);
-        let within = within.map_or(Ready::WITHIN, |time| time.0);
-        match (settle, notify, http.is_some() || tcp || exec.is_some()) {
-            (Some(time), false, false) => Ok(Ready::Settle(time.0)),
-            (None, true, false) => Ok(Ready::Notify { within }),
-            (None, false, _) if has_proxy && http.is_none() && exec.is_none() => {
-                Ok(Ready::Proxy { must_answer: !tcp, within })
-            }
-            (None, false, true) => {
-                let probe = ProbeFile { http, tcp, exec, port, period, timeout, delay: None, failures };
-                Ok(Ready::Probe { probe: probe.into_probe(ports, 100)?, within })
-            }
-            _ => Err("`ready` needs exactly one of settle, notify, http, tcp and exec".to_owned()),
-        }
-    }
-}
-
-impl ProbeFile {
-    fn into_probe(self, ports: &[Port], period_ms: u32) -> Result<Probe, String> {
-        let port = || find_port(self.port.as_deref(), ports);
-        let action = match (self.http, self.tcp, self.exec) {
-            (Some(path), false, None) => ProbeAction::Http { port: port()?.address.port(), path },
-            (None, true, None) if port()?.opened_by == OpenedBy::Agent => {
-                return Err("`tcp` always passes on a port that the agent or its proxy opens: use `http` or `exec`, or opened_by = \"program\"".to_owned());
-            }
-            (None, true, None) => ProbeAction::Tcp { port: port()?.address.port() },
-            (None, false, Some(command)) => ProbeAction::Exec { command },
-            _ => return Err("a probe needs exactly one of http, tcp and exec".to_owned()),
-        };
-        let milliseconds = |time: Time| u32::try_from(time.0.as_millis()).unwrap_or(u32::MAX);
-        let defaults = Probe::new(action);
-        let probe = Probe {
-            initial_delay_ms: self.delay.map_or(0, milliseconds),
-            period_ms: self.period.map_or(period_ms, milliseconds),
-            timeout_ms: self.timeout.map_or(defaults.timeout_ms, milliseconds),
-            failure_threshold: self.failures.unwrap_or(defaults.failure_threshold),
-            ..defaults
-        };
-        probe.check().map(|()| probe).map_err(|fault| fault.to_string())
-    }
-}
-
 /// A release may name only a port of its own. By its name, it follows a machine's overrides.
 fn name_port(mut metrics: MetricsEndpoint, ports: &[Port]) -> Result<MetricsEndpoint, String> {
     let advice =
@@ -501,17 +398,6 @@ fn name_port(mut metrics: MetricsEndpoint, ports: &[Port]) -> Result<MetricsEndp
         },
     }
     Ok(metrics)
-}
-
-fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, String> {
-    let Some(name) = name else {
-        return ports.first().ok_or_else(|| "the probe needs a port: add one to [ports]".to_owned());
-    };
-    ports.iter().find(|port| port.name == name || port.address.port().to_string() == name).ok_or_else(|| {
-        let names: Vec<&str> = ports.iter().map(|port| port.name.as_str()).collect();
-        let hint = nearest(name, &names).map(|near| format!(": did you mean `{near}`?")).unwrap_or_default();
-        format!("[ports] has no `{name}`{hint}")
-    })
 }
 
 /// For keys that are below the wrong heading, or come from systemd, Compose or Kubernetes.

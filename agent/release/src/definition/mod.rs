@@ -13,6 +13,7 @@ mod measuring;
 mod mistakes;
 mod needs;
 mod ports;
+mod probes;
 mod proxy;
 mod reload;
 mod replicas;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use groundswell_protocol::trust::manifest::ComponentKind;
+use groundswell_protocol::trust::manifest::{Changes, ComponentKind};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::version::AgentVersion;
@@ -46,6 +46,8 @@ pub struct Definition {
     pub grace: Option<Duration>,
     /// See [`Definition::switch_mode`].
     pub switch: Option<SwitchMode>,
+    /// In a trial, requests that only read and that fail are given to the old version.
+    pub retries_on_old: bool,
     pub needs: Vec<Need>,
     /// Components whose files it reads. Each is a required need too.
     pub config: Vec<ComponentName>,
@@ -95,6 +97,11 @@ impl Definition {
     /// The first agent that reads it. Earlier ones would refuse a key that they do not know, so a definition with a new
     /// key or value needs [`AgentVersion::UNRELEASED`].
     pub fn min_agent(&self) -> AgentVersion {
+        let has_headers =
+            self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
+        if self.retries_on_old || has_headers {
+            return AgentVersion::UNRELEASED;
+        }
         let is_newer = self.name.is_some()
             || self.build.is_some()
             || !self.proxied.is_empty()
@@ -108,6 +115,14 @@ impl Definition {
 
     pub fn migrates(&self) -> bool {
         self.hooks.commands.contains_key(&Hook::Migrate)
+    }
+
+    pub fn changes(&self) -> Changes {
+        let mut hooks = self.hooks.commands.keys();
+        if hooks.any(|hook| matches!(hook, Hook::Migrate | Hook::BeforeSwitch | Hook::AfterSwitch)) {
+            return Changes::ByHooks;
+        }
+        if self.state.is_some() { Changes::ByItself } else { Changes::Nothing }
     }
 
     pub fn has_own_user(&self) -> bool {
@@ -334,6 +349,13 @@ pub struct Heal {
     pub restarts: u32,
     /// In this order. Without `Stop`, restarts go on after the last.
     pub then: Vec<HealStep>,
+}
+
+impl Heal {
+    /// `None` if no step waits for the restarts to be used up.
+    pub fn restarts_max(&self) -> Option<u32> {
+        self.then.iter().any(|step| *step != HealStep::Repair).then_some(self.restarts)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

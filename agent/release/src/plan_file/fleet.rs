@@ -11,7 +11,7 @@ use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Placement;
-use groundswell_protocol::trust::plan::{Enough, Plan, Rung};
+use groundswell_protocol::trust::plan::{Enough, JUDGE_BY_OLD, Plan, Rung};
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::is_any_time;
 use groundswell_protocol::trust::schedule::Schedule;
@@ -248,7 +248,7 @@ pub fn boot_warnings(plan: &Plan) -> impl Iterator<Item = String> {
 /// The plan of a release that has none, within the policy's limits. `measured` adds the usual rules.
 pub fn default_plan(fleet: &Fleet, measured: bool) -> Plan {
     let (machines, limits) = (fleet.machines(), &fleet.limits);
-    let mut plan = Plan { judge: if measured { 2 } else { 1 }, ..Plan::default() };
+    let mut plan = Plan { judge: if measured { JUDGE_BY_OLD } else { 1 }, ..Plan::default() };
     let waves = ReleaseLimits { ladder: limits.ladder.clone(), ..ReleaseLimits::default() };
     if waves.check(ComponentKind::Service, &plan, machines).is_err() {
         plan.ladder = waves.ladder;

@@ -228,7 +228,10 @@ pub fn check_controls(plan: &Plan, fleet: &Fleet, what: &str) -> Result<(), Prob
 pub fn describe(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
     for (index, rule) in plan.all_rules().iter().enumerate() {
-        lines.push(describe_rule(rule, index >= plan.rules.len()));
+        let is_usual = index >= plan.rules.len();
+        let is_compared = is_usual && plan.is_judged_by_old() && rule.metric.is_of_requests();
+        let condition = if is_compared { ", if it is clearly worse than the old version" } else { "" };
+        lines.push(describe_rule(rule, is_usual) + condition);
         match &rule.metric {
             Metric::Command { command, .. } => lines.push(format!("      each machine runs {command:?}")),
             Metric::Query { query, .. } => {
@@ -236,6 +239,11 @@ pub fn describe(plan: &Plan) -> Vec<String> {
             }
             _ => {}
         }
+    }
+    if plan.watches_refusals() {
+        lines.push("stop: a path that used to succeed is refused (usual rule)".to_owned());
+    } else if plan.allow_refusals {
+        lines.push("paths that used to succeed may be refused".to_owned());
     }
     lines.extend(plan.objective.map(describe_objective));
     lines
@@ -379,7 +387,10 @@ mod tests {
         let lines = describe(&parse(&text).unwrap());
         assert_eq!(lines[1].trim(), format!("each machine runs [\"sh\", \"-c\", \"{long}; rm y\"]"));
         assert!(lines[3].ends_with(r#"up{job="web"}\n\u{202e}"#), "{}", lines[3]);
-        assert_eq!(lines[4], "stop: error_ratio above 1 % for 2 min (usual rule)");
+        assert_eq!(
+            lines[4],
+            "stop: error_ratio above 1 % for 2 min (usual rule), if it is clearly worse than the old version"
+        );
         assert_eq!(describe(&Plan::default()), [""; 0]);
     }
 }

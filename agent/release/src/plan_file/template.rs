@@ -53,7 +53,7 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
 {mark}waves = {waves:?}
 {pace}
 {more}{GATES}
-# 2 judges by probes and measurements. 1 judges by probes alone. Without this line it is 2
+# 1 judges by probes alone, 2 also by fixed limits, and 3 against the old version. Without this line it is 3
 # for a release with a component.toml, and for a plan with `preset`, `rules`, `without` or `objective`.
 {mark}judge = {judge}
 

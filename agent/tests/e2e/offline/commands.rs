@@ -468,9 +468,9 @@ fn rules_need_the_second_agent_and_are_shown_to_signers() {
     };
     assert_eq!(judge_and_agent("1", ""), (Some(1), "0.1.0".to_owned()));
     write(&workspace.path("web.toml"), "run = ['/bin/true']");
-    assert_eq!(judge_and_agent("2", "--definition web.toml"), (Some(2), "0.2.0".to_owned()));
+    assert_eq!(judge_and_agent("2", "--definition web.toml"), (Some(3), "0.2.0".to_owned()));
     write(&workspace.path("plan.toml"), "rules = [{ metric = 'backlog', command = ['./count'], above = 9 }]");
-    assert_eq!(judge_and_agent("3", "--plan plan.toml"), (Some(2), "0.2.0".to_owned()));
+    assert_eq!(judge_and_agent("3", "--plan plan.toml"), (Some(3), "0.2.0".to_owned()));
     let shown = String::from_utf8(workspace.run("release show web-3.release").stdout).expect("text");
     assert!(shown.contains("runs [\"./count\"]") && shown.contains("error_ratio above 1 %"), "{shown}");
 

@@ -202,7 +202,7 @@ fn a_bundle_goes_out_in_order_and_back_in_reverse() {
         0,
         &["web 1, then schema 11 is published"],
     );
-    assert!(!text.contains("refuse"));
+    assert!(!text.contains("refuse schema") && !text.contains("refuse web"), "{text}");
     until_done(&fleet, "web", "1");
     until_done(&fleet, "schema", "11");
 }

@@ -1,0 +1,161 @@
+//! `[ready]` and `[live]` as they are written.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use groundswell_protocol::trust::probe::{Probe, ProbeAction};
+use serde::Deserialize;
+
+use super::types::*;
+use super::values::Time;
+use crate::nearest::nearest;
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct ProbeFile {
+    /// A path such as `"/health"`. The probe passes if `GET` gets a status from 200 to 399.
+    http: Option<String>,
+    /// Headers for `http`, such as `{ Host = "shop.example" }`. Every member of the fleet can read them.
+    /// Needs agent 0.4.0.
+    headers: BTreeMap<String, String>,
+    /// With `true`, the probe passes if the port accepts a connection. It needs `opened_by = "program"`.
+    tcp: bool,
+    /// A command. The probe passes if it exits with 0.
+    exec: Option<Vec<String>>,
+    /// The name of the port in `[ports]` that `http` or `tcp` asks. Default: the first.
+    port: Option<String>,
+    /// How long to wait before the first try, at most an hour. Default: no delay.
+    delay: Option<Time>,
+    /// The time from one try to the next, from 100 ms to an hour. Default: 10 s.
+    period: Option<Time>,
+    /// How long one try may take, at most an hour. Default: 1 s.
+    timeout: Option<Time>,
+    /// How many tries in a row must fail before the service is restarted, from 1 to 1,000. Default: 3.
+    failures: Option<u32>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct ReadyFile {
+    /// The process is ready once it has run for this time.
+    settle: Option<Time>,
+    /// With `true`, it is ready once it has sent `READY=1` to `$NOTIFY_SOCKET`, as under systemd.
+    notify: bool,
+    /// A path such as `"/ready"`. It is ready once `GET` gets a status from 200 to 399.
+    http: Option<String>,
+    /// Headers for `http`, such as `{ Host = "shop.example" }`. Every member of the fleet can read them.
+    /// Needs agent 0.4.0.
+    headers: BTreeMap<String, String>,
+    /// With `true`, it is ready once it accepts a connection. This is refused for a port that the program inherits.
+    tcp: bool,
+    /// A command. The service is ready once that exits with 0.
+    exec: Option<Vec<String>>,
+    /// The name of the port in `[ports]` that `http` or `tcp` asks. Default: the first.
+    port: Option<String>,
+    /// How long it may take to become ready, at most a day. Default: 30 s, or 30 min with `completes = "must"`.
+    within: Option<Time>,
+    /// The time between tries, from 100 ms to an hour. Once the service is ready it is at least 5 s. Default: 100 ms.
+    period: Option<Time>,
+    /// How long one try may take, at most an hour. Default: 1 s.
+    timeout: Option<Time>,
+    /// How many tries in a row must fail before a service that was ready counts as unhealthy. Default: 3.
+    failures: Option<u32>,
+}
+
+/// What shows that it is ready, if `[ready]` names nothing.
+#[derive(Clone, Copy)]
+pub(super) enum Usual {
+    Nothing,
+    Proxy,
+    /// With the time that it may take.
+    Container(Duration),
+}
+
+impl ReadyFile {
+    pub(super) fn into_ready(self, ports: &[Port], usual: Usual) -> Result<Ready, String> {
+        let Self { settle, notify, http, headers, tcp, exec, port, within, period, timeout, failures } = self;
+        check_headers(&headers, http.is_some())?;
+        if let (Usual::Container(usual), None, false) =
+            (usual, settle, notify || http.is_some() || tcp || exec.is_some())
+        {
+            return Ok(Ready::Container { within: within.map_or(usual, |time| time.0) });
+        }
+        let has_proxy = matches!(usual, Usual::Proxy);
+        let within = within.map_or(Ready::WITHIN, |time| time.0);
+        match (settle, notify, http.is_some() || tcp || exec.is_some()) {
+            (Some(time), false, false) => Ok(Ready::Settle(time.0)),
+            (None, true, false) => Ok(Ready::Notify { within }),
+            (None, false, _) if has_proxy && http.is_none() && exec.is_none() => {
+                Ok(Ready::Proxy { must_answer: !tcp, within })
+            }
+            (None, false, true) => {
+                let probe =
+                    ProbeFile { http, headers, tcp, exec, port, period, timeout, delay: None, failures };
+                Ok(Ready::Probe { probe: probe.into_probe(ports, 100)?, within })
+            }
+            _ => Err("`ready` needs exactly one of settle, notify, http, tcp and exec".to_owned()),
+        }
+    }
+}
+
+impl ProbeFile {
+    pub(super) fn into_probe(self, ports: &[Port], period_ms: u32) -> Result<Probe, String> {
+        check_headers(&self.headers, self.http.is_some())?;
+        let port = || find_port(self.port.as_deref(), ports);
+        let action = match (self.http, self.tcp, self.exec) {
+            (Some(path), false, None) => ProbeAction::Http { port: port()?.address.port(), path },
+            (None, true, None) if port()?.opened_by == OpenedBy::Agent => {
+                return Err("`tcp` always passes on a port that the agent or its proxy opens: use `http` or `exec`, or opened_by = \"program\"".to_owned());
+            }
+            (None, true, None) => ProbeAction::Tcp { port: port()?.address.port() },
+            (None, false, Some(command)) => ProbeAction::Exec { command },
+            _ => return Err("a probe needs exactly one of http, tcp and exec".to_owned()),
+        };
+        let milliseconds = |time: Time| u32::try_from(time.0.as_millis()).unwrap_or(u32::MAX);
+        let defaults = Probe::new(action);
+        let probe = Probe {
+            initial_delay_ms: self.delay.map_or(0, milliseconds),
+            period_ms: self.period.map_or(period_ms, milliseconds),
+            timeout_ms: self.timeout.map_or(defaults.timeout_ms, milliseconds),
+            failure_threshold: self.failures.unwrap_or(defaults.failure_threshold),
+            headers: self.headers.into_iter().collect(),
+            ..defaults
+        };
+        probe.check().map(|()| probe).map_err(|fault| fault.to_string())
+    }
+}
+
+fn check_headers(headers: &BTreeMap<String, String>, is_http: bool) -> Result<(), String> {
+    for (name, value) in headers {
+        let is_name = !name.is_empty()
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        let is_own =
+            ["connection", "content-length", "transfer-encoding", "upgrade"].contains(&&*name.to_lowercase());
+        let why = if !is_http {
+            "only a probe with `http` has headers"
+        } else if !is_name {
+            "a header's name has only letters, digits, - and _"
+        } else if is_own {
+            "the probe sets this header itself"
+        } else if !value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {
+            "a header's value is one line of ASCII"
+        } else if value.contains("${") {
+            "no variable or secret is filled into a header: use `exec` for that"
+        } else {
+            continue;
+        };
+        return Err(format!("{name:?} in `headers`: {why}"));
+    }
+    Ok(())
+}
+
+pub(super) fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, String> {
+    let Some(name) = name else {
+        return ports.first().ok_or_else(|| "the probe needs a port: add one to [ports]".to_owned());
+    };
+    ports.iter().find(|port| port.name == name || port.address.port().to_string() == name).ok_or_else(|| {
+        let names: Vec<&str> = ports.iter().map(|port| port.name.as_str()).collect();
+        let hint = nearest(name, &names).map(|near| format!(": did you mean `{near}`?")).unwrap_or_default();
+        format!("[ports] has no `{name}`{hint}")
+    })
+}
