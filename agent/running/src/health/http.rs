@@ -6,7 +6,7 @@ use groundswell_api::output::WithOutput;
 use groundswell_http::Body;
 use groundswell_http::client::{self, Answer};
 use hyper::Request;
-use hyper::header::{CONNECTION, HOST, LOCATION, USER_AGENT};
+use hyper::header::{CONNECTION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -49,17 +49,24 @@ enum HttpOutcome {
 
 /// Passes if `GET path` ends in a status from 200 to 399, as in Kubernetes. Same-host redirects are followed; a
 /// redirect to another host passes without being followed. A pass may return a remark.
-pub(super) async fn get(endpoint: ProbeEndpoint, path: &str) -> Result<Option<String>, WithOutput> {
+pub(super) async fn get(
+    endpoint: ProbeEndpoint,
+    path: &str,
+    headers: &[(String, String)],
+) -> Result<Option<String>, WithOutput> {
     let mut stream = connect(endpoint).await?;
     let mut peer = stream.peer_addr().map_err(|error| format!("no connection to {endpoint}: {error}"))?;
     // Drop the IPv6 scope, which a URL cannot hold.
-    let start = format!("http://{}{path}", SocketAddr::new(peer.ip(), peer.port()));
+    let address = SocketAddr::new(peer.ip(), peer.port()).to_string();
+    let host = headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host")).map(|(_, host)| host);
+    let start = format!("http://{}{path}", host.unwrap_or(&address));
     let mut url = Url::parse(&start).map_err(|error| format!("GET {path} cannot be asked: {error}"))?;
     let mut target = path.to_owned();
     let mut followed = 0;
     loop {
         let at = ProbeEndpoint::Address(peer);
-        let answer = send_request(stream, if followed == 0 { endpoint } else { at }, &url, &target).await;
+        let answer =
+            send_request(stream, if followed == 0 { endpoint } else { at }, &url, &target, headers).await;
         let redirected = |failure: WithOutput| match followed {
             0 => failure,
             _ => WithOutput { why: format!("GET {path} was redirected: {}", failure.why), ..failure },
@@ -84,8 +91,11 @@ pub(super) async fn get(endpoint: ProbeEndpoint, path: &str) -> Result<Option<St
         }
         followed += 1;
         next[Position::BeforePath..Position::AfterQuery].clone_into(&mut target);
+        // The port of a name in `Host` is a public one.
+        if next.port_or_known_default() != url.port_or_known_default() {
+            peer.set_port(port);
+        }
         url = next;
-        peer.set_port(port);
         stream = connect(ProbeEndpoint::Address(peer))
             .await
             .map_err(|why| format!("GET {path} was redirected: {why}"))?;
@@ -97,14 +107,21 @@ async fn send_request(
     endpoint: ProbeEndpoint,
     url: &Url,
     target: &str,
+    headers: &[(String, String)],
 ) -> Result<HttpOutcome, WithOutput> {
     let title = shorten(target, LINE_MAX);
-    let request = Request::get(target)
+    let mut request = Request::get(target)
         .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
         .header(USER_AGENT, "groundswell-probe")
         .header(CONNECTION, "close")
         .body(Body::empty())
         .map_err(|error| format!("GET {title} cannot be asked: {error}"))?;
+    for (name, value) in headers {
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let (name, value) =
+            header.ok_or_else(|| format!("GET {title} cannot be asked with the header {name}"))?;
+        request.headers_mut().insert(name, value);
+    }
     let answer = client::send(Box::new(stream), request, HEAD_MAX).await;
     let mut answer = answer.map_err(|error| format!("GET {title} on {endpoint} broke off: {error}"))?;
     let status = answer.status().as_u16();

@@ -147,7 +147,7 @@ impl Prober {
         match &self.probe.action {
             ProbeAction::Http { port, path } => {
                 let endpoint = resolve_endpoint(*port, &self.subject.addresses)?;
-                let answer = timeout(time, http::get(endpoint, path)).await;
+                let answer = timeout(time, http::get(endpoint, path, &self.probe.headers)).await;
                 answer.unwrap_or_else(|_| Err(format!("GET {path} did not answer within {time:?}").into()))
             }
             ProbeAction::Tcp { port } => {

@@ -78,6 +78,33 @@ pub(super) async fn kill_members(group: Pid) {
     let _ = tokio::time::timeout(KILL_WAIT, rounds).await;
 }
 
+/// The processes below this one. They stay watched when their parents end.
+pub struct Descendants(Vec<(i32, ExitWatch)>);
+
+impl Descendants {
+    pub fn watch() -> Self {
+        let all = proc::descendants(rustix::process::getpid()).into_iter().take(proc::GROUP_MEMBERS_MAX);
+        Self(all.filter_map(|(pid, stat)| Some((stat.group, watch_exit(pid).ok()?))).collect())
+    }
+
+    /// Waits until all have ended. Those outside the group that was `signalled` get SIGTERM first.
+    pub async fn end(self, signalled: Option<Pid>) {
+        for (group, watch) in &self.0 {
+            if Pid::from_raw(*group) != signalled {
+                // It may have ended already.
+                let _ = pidfd_send_signal(watch.get_ref(), Signal::TERM);
+            }
+        }
+        for (_, watch) in &self.0 {
+            wait_for_exit(watch).await;
+        }
+        // The group may have members that were forked since, or that had lost their parent before.
+        for member in signalled.map(watch_members).unwrap_or_default() {
+            wait_for_exit(&member).await;
+        }
+    }
+}
+
 pub(super) async fn wait_for_exit(watch: &ExitWatch) {
     if watch.readable().await.is_err() {
         // Only when the runtime shuts down: it ends this task too.

@@ -177,7 +177,8 @@ async fn supervise(
                     ended = Some(status);
                     if left > 0 {
                         signal_descendants(Signal::TERM);
-                        kill_at = Some(Instant::now() + LEFTOVERS_GRACE);
+                        // In a shutdown they have the rest of the grace, which the agent times.
+                        kill_at = kill_at.or((!is_terminating).then(|| Instant::now() + LEFTOVERS_GRACE));
                     }
                 }
                 if childless {

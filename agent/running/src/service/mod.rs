@@ -46,6 +46,7 @@ pub use deployment::Service;
 pub use environment::base_environment;
 pub use error::ServiceError;
 pub use folders::{Folders, check_access};
+pub use group::Descendants;
 pub use keeper::KILL_NOW;
 pub(crate) use one_shot::OneShotCommand;
 pub use output::rotate as rotate_output;

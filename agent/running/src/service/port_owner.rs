@@ -2,6 +2,7 @@
 
 use super::proc;
 use rustix::process::Pid;
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -50,6 +51,15 @@ pub fn ports_below(ancestor: Pid) -> Vec<SocketAddr> {
     let open = proc::descendants(ancestor).into_iter().flat_map(|(pid, _)| descriptors(pid));
     let open: Vec<String> = open.take(DESCRIPTORS_MAX).filter(|target| !inherited.contains(target)).collect();
     listeners().filter_map(|(at, target)| open.contains(&target).then_some(at)).collect()
+}
+
+/// Whether a process or one of its descendants has a client on one of these ports.
+pub(super) fn has_clients(process: Pid, ports: &[u16]) -> bool {
+    let sockets = sockets_of(process).unwrap_or_default().into_iter();
+    let clients = sockets.filter(|socket| socket.is_connected && ports.contains(&socket.address.port()));
+    let clients: BTreeSet<String> = clients.map(|socket| socket.link).collect();
+    let processes = proc::descendants(process).into_iter().map(|(pid, _)| pid).chain([process]);
+    processes.flat_map(descriptors).take(DESCRIPTORS_MAX).any(|target| clients.contains(&target))
 }
 
 /// A TCP socket in a table of the kernel.

@@ -90,7 +90,7 @@ impl InstanceTask {
                     is_starting = false;
                     self.status.send_modify(|status| (status.state, status.pid) = (InstanceState::Running, process.pid()));
                 }
-                () = sleep(within), if is_starting => break format!("it was not ready within {within:?}"),
+                () = sleep(within), if is_starting => break format!("it was not ready within {within:?}; if it needs longer, raise `within` in [ready]"),
             }
         };
         self.leave_running();

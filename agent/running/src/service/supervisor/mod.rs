@@ -40,6 +40,8 @@ pub enum Sockets {
     Shared,
     /// From sockets of its own, by its share.
     Separate,
+    /// Shared ones if the kernel cannot split a port's connections.
+    SeparateIfPossible,
 }
 
 /// Owns one component's processes and sockets. Dropping it leaves them running for the next supervisor.

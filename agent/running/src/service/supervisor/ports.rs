@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use groundswell_protocol::trust::traffic::TrafficBy;
 use groundswell_release::definition::{OpenedBy, Port, SwitchMode};
+use rustix::process::Pid;
 use tokio::time::Instant;
 
 use super::{Sockets, Supervisor};
 use crate::service::deployment::{OpenPort, Service, socket_spec};
-use crate::service::runner::RunnerKind;
+use crate::service::runner::{RunnerKind, SocketSpec};
 use crate::service::traffic::{self, PreviewPort};
-use crate::service::{ServiceError, binding};
+use crate::service::{ServiceError, binding, port_owner};
 
 impl Supervisor {
     /// Holds the ports of a component that has no version yet. They refuse connections.
@@ -91,6 +92,15 @@ impl Supervisor {
         self.share
     }
 
+    /// Whether clients are still connected to the previous version.
+    pub fn has_clients_on_previous(&self) -> bool {
+        let ports = self.previous.iter().flat_map(|previous| &previous.ports);
+        let ports: Vec<u16> = ports.map(|port| port.address().port()).collect();
+        let [_, pids] = self.pids();
+        let mut pids = pids.into_iter().filter_map(|pid| Pid::from_raw(pid.cast_signed()));
+        pids.any(|pid| port_owner::has_clients(pid, &ports))
+    }
+
     /// Takes one system call for each port.
     pub fn set_share(&mut self, percent: u8, by: TrafficBy) -> Result<(), ServiceError> {
         if self.share.is_some() {
@@ -137,11 +147,13 @@ impl Supervisor {
                 .await;
         }
         let may_reuse = sockets == Sockets::Shared || self.current.is_none();
+        let must_reuse =
+            |open: &OpenPort| may_reuse || sockets == Sockets::SeparateIfPossible && !can_be_joined(open);
         let (mut opened, mut joined) = (Vec::new(), false);
         for port in service.inherited_ports() {
             let existing = self.ports.iter().find(|open| open.has_address_of(port)).cloned();
             opened.push(match existing {
-                Some(open) if may_reuse && open.fits(port, service.runner) => open,
+                Some(open) if open.fits(port, service.runner) && must_reuse(&open) => open,
                 first => {
                     joined |= first.is_some();
                     self.open_port(service, port, first).await?
@@ -196,6 +208,11 @@ impl Supervisor {
             self.runner(open.runner).close_socket(open.socket).await;
         }
     }
+}
+
+fn can_be_joined(first: &OpenPort) -> bool {
+    let second = SocketSpec { address: first.address(), joins: true, ..first.socket.spec.clone() };
+    traffic::allow_joining(&first.socket.listener, &second).is_ok()
 }
 
 fn cannot_split(error: &io::Error) -> ServiceError {
