@@ -1,9 +1,10 @@
 //! The metrics that a service has without an endpoint: what its proxies count, and a model's drift and GPUs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::measure::{Metric, Missing, Sample, Value};
 use groundswell_proxy::control::Served;
 use groundswell_running::gpu::{self, Gpu};
@@ -11,6 +12,8 @@ use groundswell_running::gpu::{self, Gpu};
 use crate::source::{Findings, failure};
 use crate::usage::share;
 
+/// Rounds whose routes are kept for readers, which come at least every five seconds.
+const ROUNDS_KEPT: usize = 16;
 const DRIFT: &str = "drift";
 const GPU_MEMORY: &str = "gpu_memory";
 const GPU_TEMPERATURE: &str = "gpu_temperature";
@@ -35,6 +38,8 @@ pub(super) fn supplies(proxy: Option<&ProxyLog>, uses_gpus: bool, metric: &Metri
 #[derive(Clone, Debug, Default)]
 pub struct ProxyLog {
     totals: Arc<Mutex<Totals>>,
+    /// The latest rounds with routes, and their numbers.
+    rounds: Arc<Mutex<VecDeque<(u64, Served)>>>,
     of_model: bool,
 }
 
@@ -44,6 +49,7 @@ struct Totals {
     /// What `served` covers.
     time: Duration,
     drift: Option<Value>,
+    rounds: u64,
 }
 
 impl PartialEq for ProxyLog {
@@ -67,6 +73,24 @@ impl ProxyLog {
         let mut totals = self.lock();
         totals.served.merge(served);
         (totals.time, totals.drift) = (totals.time + time, drift);
+        totals.rounds += 1;
+        if totals.served.take_traffic() != Traffic::default() {
+            let mut rounds = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
+            if rounds.len() >= ROUNDS_KEPT {
+                rounds.pop_front();
+            }
+            rounds.push_back((totals.rounds, served.clone()));
+        }
+    }
+
+    /// `None` if these rounds have no routes.
+    fn traffic(&self, after: u64, through: u64) -> Option<Traffic> {
+        let rounds = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = Served::default();
+        for (_, served) in rounds.iter().filter(|(number, _)| (after + 1..=through).contains(number)) {
+            all.merge(served);
+        }
+        Some(all.take_traffic()).filter(|traffic| *traffic != Traffic::default())
     }
 }
 
@@ -76,6 +100,8 @@ pub(super) struct ProxyReader {
     before: Option<Totals>,
     /// In millionths of a request a second.
     rate: Option<Value>,
+    /// Of the last reading.
+    pub(super) traffic: Option<Traffic>,
 }
 
 impl ProxyReader {
@@ -83,6 +109,7 @@ impl ProxyReader {
         let now = log.lock().clone();
         let before = self.before.replace(now.clone()).unwrap_or_else(|| now.clone());
         let (served, time) = (now.served.since(&before.served), now.time.saturating_sub(before.time));
+        self.traffic = log.traffic(before.rounds, now.rounds);
         if let Ok(milliseconds @ 1..) = u64::try_from(time.as_millis()) {
             self.rate = Some(share(served.requests.saturating_mul(1000), milliseconds));
         }
@@ -91,7 +118,7 @@ impl ProxyReader {
         };
         let mut samples = vec![
             (Metric::ErrorRatio, Ok(Sample::Share { bad: served.errors, count: served.requests })),
-            (Metric::LatencyMean, Ok(Sample::Mean { sum: served.microseconds, count: served.requests })),
+            (Metric::LatencyMean, Ok(Sample::Mean { sum: served.microseconds, count: served.timed() })),
             (Metric::Requests, level(self.rate, "its proxy has not reported yet")),
         ];
         if log.of_model {

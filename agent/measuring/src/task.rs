@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::measure::{Measurement, Metric, Missing, Sample, Value};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{LoadKind, Scaling};
@@ -37,7 +38,7 @@ pub trait Owner: Send + Sync {
     /// The instances of another component, which is measured in place of settings that it reads.
     fn overview_of(&self, reader: &ComponentName) -> Option<watch::Receiver<Overview>>;
     /// Hands a round to the core.
-    fn report(&self, tree: Digest, measurement: Measurement) -> BoxFuture<'_, ()>;
+    fn report(&self, tree: Digest, measurement: Measurement, traffic: Option<Traffic>) -> BoxFuture<'_, ()>;
     /// Why metrics are missing, a sentence each.
     fn show_missing(&self, sentences: Vec<String>);
 }
@@ -166,7 +167,7 @@ pub async fn run(mut channels: Channels) {
             samples: samples(findings, &needs),
             served: needs.served_over_s.map(|over_s| served.served(over_s)),
         };
-        channels.owner.report(subject.tree, measurement).await;
+        channels.owner.report(subject.tree, measurement, session.proxy.traffic.take()).await;
         served.save_if_due(needs.served_over_s).await;
     }
     drop(session);

@@ -44,8 +44,10 @@ const LIMITS: Limits = Limits {
 pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     pub(crate) passing: Passing,
-    /// They come from the old version's proxy.
+    /// They come from another version's proxy.
     pub(crate) is_from_proxy: bool,
+    /// Only the first port can be reached by another version's proxy.
+    pub(crate) is_first: bool,
 }
 
 pub(crate) fn accept(proxy: &Arc<Proxy>, listener: TcpListener, target: Target) {
@@ -114,6 +116,8 @@ async fn serve(
         activity: activity.clone(),
         address: HeaderValue::try_from(from.to_string()).ok().filter(|_| !target.is_from_proxy),
         is_local: from.is_loopback() || peer.ip() == own.ip(),
+        // The old version would take this proxy for the client, and might trust it more.
+        may_repeat: target.is_first && !target.is_from_proxy && !target.passing.proxy_protocol,
         _place: place,
     });
     let handler = Handler::new(move |request| Arc::clone(&client).answer(request));

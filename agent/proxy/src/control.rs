@@ -1,6 +1,7 @@
 //! The agent sends each proxy its route every second, and gets what it has counted since. Both are JSON, and a proxy may
 //! be older than its agent.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt;
@@ -9,6 +10,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures::future::join_all;
+use groundswell_protocol::bounds::ROUTES_MAX;
+use groundswell_protocol::measure::traffic::{Outcomes, Repeats, RouteId, Traffic};
 use groundswell_protocol::measure::{Histogram, Value};
 use groundswell_release::definition::Ab;
 use serde::de::DeserializeOwned;
@@ -21,6 +24,7 @@ use tokio::time::timeout;
 use crate::distribution::Distribution;
 
 const MESSAGE_MAX: u64 = 64 << 10;
+const FAILING_NAMED_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// From 1 ms to 10 minutes.
 const LATENCY_BUCKETS: i32 = 62;
@@ -39,6 +43,12 @@ pub struct Route {
     pub closes: bool,
     /// Another version takes over, so nobody waits for this one's end, and idle clients get all of the grace.
     pub is_replaced: bool,
+    /// The proxies of the old version, while that runs beside this one.
+    pub old_version: Vec<SocketAddr>,
+    /// A request that only reads is given to the old version if this one fails it.
+    pub repeats: bool,
+    /// The version has passed a trial, so it is ready as soon as it listens.
+    pub is_proven: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -55,6 +65,8 @@ pub struct Report {
     pub other_posts: u64,
     /// Requests for the model that its server has refused with a status from 400 to 499.
     pub refused: u64,
+    /// The names of some routes that have failed.
+    pub failing: BTreeMap<RouteId, String>,
 }
 
 /// Requests that its own server got; of a model, those for the model.
@@ -65,6 +77,9 @@ pub struct Served {
     pub errors: u64,
     pub microseconds: Value,
     buckets: Vec<u64>,
+    /// Empty from a model's proxy, and from one before 0.4.0.
+    routes: BTreeMap<RouteId, Outcomes>,
+    pub(crate) repeats: Repeats,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -85,17 +100,50 @@ static LATENCY_BOUNDS: LazyLock<Vec<Value>> = LazyLock::new(|| {
         .collect()
 });
 
+impl Report {
+    pub(crate) fn name_failing(&mut self, route: RouteId, name: impl FnOnce() -> String) {
+        if self.failing.len() < FAILING_NAMED_MAX {
+            self.failing.entry(route).or_insert_with(name);
+        }
+    }
+}
+
 impl Served {
     pub(crate) fn add(&mut self, time: Duration, is_error: bool) {
-        let microseconds = Value::try_from(time.as_micros()).unwrap_or(Value::MAX);
         self.requests = self.requests.saturating_add(1);
         self.errors = self.errors.saturating_add(is_error.into());
+        self.add_time(time);
+    }
+
+    /// Routes beyond the limit count as one.
+    pub(crate) fn of_route(&mut self, route: RouteId) -> &mut Outcomes {
+        let has_room = self.routes.len() < ROUTES_MAX || self.routes.contains_key(&route);
+        self.routes.entry(if has_room { route } else { RouteId::OTHER }).or_default()
+    }
+
+    pub fn outcomes(&self, route: RouteId) -> Outcomes {
+        self.routes.get(&route).copied().unwrap_or_default()
+    }
+
+    /// Leaves only the totals.
+    pub fn take_traffic(&mut self) -> Traffic {
+        let routes = std::mem::take(&mut self.routes).into_iter().collect();
+        Traffic { routes, repeats: std::mem::take(&mut self.repeats) }
+    }
+
+    /// Including requests that hang, or that were given up.
+    pub fn timed(&self) -> u64 {
+        self.buckets.iter().sum()
+    }
+
+    pub(crate) fn add_time(&mut self, time: Duration) {
+        let microseconds = Value::try_from(time.as_micros()).unwrap_or(Value::MAX);
         self.microseconds = self.microseconds.saturating_add(microseconds);
         self.buckets.resize(LATENCY_BOUNDS.len(), 0);
         self.buckets[LATENCY_BOUNDS.partition_point(|bound| *bound < microseconds)] += 1;
     }
 
-    /// What was added since it was `earlier`.
+    /// What was added to the totals since it was `earlier`.
     pub fn since(&self, earlier: &Self) -> Self {
         let before = earlier.buckets.iter().chain(std::iter::repeat(&0));
         Self {
@@ -108,6 +156,7 @@ impl Served {
                 .zip(before)
                 .map(|(now, before)| now.saturating_sub(*before))
                 .collect(),
+            ..Self::default()
         }
     }
 
@@ -117,6 +166,10 @@ impl Served {
         self.microseconds = self.microseconds.saturating_add(other.microseconds);
         self.buckets.resize(LATENCY_BUCKETS as usize, 0);
         self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, more)| *own = own.saturating_add(*more));
+        self.repeats.merge(other.repeats);
+        for (route, outcomes) in &other.routes {
+            self.of_route(*route).merge(outcomes);
+        }
     }
 
     pub fn latency(&self) -> Histogram {

@@ -8,28 +8,42 @@ use std::time::Duration;
 
 use groundswell_http::Body;
 use hyper::body::{Body as HttpBody, Bytes, Frame, Incoming, SizeHint};
+use hyper::header::{HeaderValue, LOCATION};
 use hyper::{Request, Response, StatusCode, Version};
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::activity::Busy;
-use crate::failures::{EventReader, is_grpc_error};
+use crate::failures::{EventReader, is_grpc_error, is_stream};
 
 /// An HTTP/1 client that sends nothing of its body for this long is cut off. A stream of gRPC may rest for longer.
 pub(crate) const UPLOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A client that leaves during a shorter pause of the answer has merely had enough of it.
+const BODY_GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
 
-/// How the client's side of a request goes. Clones share it.
+/// How the client's side of a request goes, and whom the request waits for. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Sending(Arc<Mutex<Sent>>);
 
 struct Sent {
     last_byte_at: Instant,
     is_cut_off: bool,
+    awaits_client: bool,
+    has_head: bool,
+    /// Since when the next part of the answer is waited for.
+    body_awaited_at: Option<Instant>,
 }
 
 impl Sending {
     /// Returns the request with a body that keeps this up to date.
     pub(crate) fn watch(request: Request<Incoming>, busy: &Busy, now: Instant) -> (Request<Body>, Self) {
-        let sending = Self(Arc::new(Mutex::new(Sent { last_byte_at: now, is_cut_off: false })));
+        let sent = Sent {
+            last_byte_at: now,
+            is_cut_off: false,
+            awaits_client: false,
+            has_head: false,
+            body_awaited_at: None,
+        };
+        let sending = Self(Arc::new(Mutex::new(sent)));
         let may_rest = request.version() == Version::HTTP_2;
         let request = request.map(|body| match body.is_end_stream() {
             true => Body::empty(),
@@ -42,6 +56,13 @@ impl Sending {
             }),
         });
         (request, sending)
+    }
+
+    /// How long the program has kept the client waiting. A slow client makes no wait.
+    pub(crate) fn wait_for_program(&self) -> Duration {
+        let sent = self.sent();
+        let since = if sent.has_head { sent.body_awaited_at } else { Some(sent.last_byte_at) };
+        since.filter(|_| !sent.awaits_client).map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     fn sent(&self) -> MutexGuard<'_, Sent> {
@@ -66,7 +87,9 @@ impl HttpBody for Upload {
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let frame = match Pin::new(&mut self.body).poll_frame(task) {
+        let polled = Pin::new(&mut self.body).poll_frame(task);
+        self.sending.sent().awaits_client = polled.is_pending();
+        let frame = match polled {
             Poll::Ready(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
             Poll::Pending if self.may_rest => return Poll::Pending,
             Poll::Pending => {
@@ -77,8 +100,9 @@ impl HttpBody for Upload {
             }
         };
         self.pause = None;
-        *self.sending.sent() =
-            Sent { last_byte_at: Instant::now(), is_cut_off: matches!(frame, Some(Err(_))) };
+        let mut sent = self.sending.sent();
+        sent.last_byte_at = Instant::now();
+        sent.is_cut_off = matches!(frame, Some(Err(_)));
         Poll::Ready(frame)
     }
 
@@ -98,6 +122,10 @@ pub(crate) struct Outcome {
     pub(crate) is_error: bool,
     /// From the request's last byte to the answer's head, so that neither a slow client nor a long stream counts.
     pub(crate) wait: Duration,
+    /// Set if the client has left while it waited for the program.
+    pub(crate) given_up_after: Option<Duration>,
+    /// Of a redirect.
+    pub(crate) location: Option<HeaderValue>,
 }
 
 /// Gets an answer's bytes, and at last its outcome.
@@ -113,11 +141,12 @@ pub(crate) struct Tap<C: Counter> {
     head: Option<(StatusCode, Duration)>,
     has_failed: bool,
     events: Option<EventReader>,
+    location: Option<HeaderValue>,
 }
 
 impl<C: Counter> Tap<C> {
     pub(crate) fn new(counter: C, sending: Sending) -> Self {
-        Self { counter, sending, head: None, has_failed: false, events: None }
+        Self { counter, sending, head: None, has_failed: false, events: None, location: None }
     }
 
     fn wait(&self) -> Duration {
@@ -131,7 +160,11 @@ impl<C: Counter> Tap<C> {
                 self.head = Some((response.status(), self.wait()));
                 self.has_failed = is_grpc_error(response.headers());
                 self.events = EventReader::for_answer(response.headers());
-                response.map(|body| Body::new(Download { body, tap: self, _busy: busy }))
+                self.location =
+                    response.headers().get(LOCATION).filter(|_| response.status().is_redirection()).cloned();
+                self.sending.sent().has_head = true;
+                let may_rest = is_stream(response.headers());
+                response.map(|body| Body::new(Download { body, tap: self, may_rest, _busy: busy }))
             }
             Err(_) if self.sending.sent().is_cut_off => cut_off(),
             Err(error) => {
@@ -151,7 +184,10 @@ impl<C: Counter> Drop for Tap<C> {
         // The program cannot be blamed for what it makes of half a request.
         if !self.sending.sent().is_cut_off {
             let wait = self.head.map_or_else(|| self.wait(), |(_, wait)| wait);
-            self.counter.count(&Outcome { status, is_error, wait });
+            let for_program = self.sending.wait_for_program();
+            let has_given_up = status.is_none() || for_program >= BODY_GIVEN_UP_AFTER;
+            let (given_up_after, location) = (has_given_up.then_some(for_program), self.location.take());
+            self.counter.count(&Outcome { status, is_error, wait, given_up_after, location });
         }
     }
 }
@@ -159,6 +195,8 @@ impl<C: Counter> Drop for Tap<C> {
 struct Download<C: Counter> {
     body: Incoming,
     tap: Tap<C>,
+    /// Its pauses are meant.
+    may_rest: bool,
     _busy: Busy,
 }
 
@@ -170,7 +208,13 @@ impl<C: Counter> HttpBody for Download<C> {
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(task));
+        let polled = Pin::new(&mut self.body).poll_frame(task);
+        if !self.may_rest {
+            let mut sent = self.tap.sending.sent();
+            sent.body_awaited_at =
+                polled.is_pending().then(|| sent.body_awaited_at.unwrap_or_else(Instant::now));
+        }
+        let frame = ready!(polled);
         let tap = &mut self.tap;
         match &frame {
             Some(Ok(frame)) => {

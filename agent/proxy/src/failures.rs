@@ -19,6 +19,17 @@ pub(crate) fn has_type(headers: &HeaderMap, beginning: &str) -> bool {
     written.is_some_and(|written| written.eq_ignore_ascii_case(beginning.as_bytes()))
 }
 
+fn has_events(headers: &HeaderMap) -> bool {
+    has_type(headers, "text/event-stream") || has_type(headers, "application/x-ndjson")
+}
+
+/// Whether an answer comes in parts for as long as its client listens.
+pub(crate) fn is_stream(headers: &HeaderMap) -> bool {
+    has_events(headers)
+        || has_type(headers, "application/grpc")
+        || has_type(headers, "multipart/x-mixed-replace")
+}
+
 /// Reads server-sent events, or lines of JSON, in pieces of any size.
 #[derive(Default)]
 pub(crate) struct EventReader {
@@ -28,8 +39,7 @@ pub(crate) struct EventReader {
 
 impl EventReader {
     pub(crate) fn for_answer(headers: &HeaderMap) -> Option<Self> {
-        let has_events = has_type(headers, "text/event-stream") || has_type(headers, "application/x-ndjson");
-        (has_events && !headers.contains_key(CONTENT_ENCODING)).then(Self::default)
+        (has_events(headers) && !headers.contains_key(CONTENT_ENCODING)).then(Self::default)
     }
 
     pub(crate) fn read(&mut self, mut bytes: &[u8]) {

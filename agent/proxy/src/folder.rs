@@ -13,7 +13,6 @@ use hyper::{Request, Response, StatusCode};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tower_http::services::{ServeDir, ServeFile};
-use tower_service::Service;
 
 /// The hidden subcommand of `swell` that must call [`run`].
 pub const FOLDER_COMMAND: &str = "serve-folder";
@@ -32,11 +31,12 @@ pub fn run(folder: &Path) -> io::Result<()> {
         request.headers_mut().remove(IF_MODIFIED_SINCE);
         async move {
             if is_private(request.uri().path()) {
-                let mut response = Response::new(Body::empty());
-                *response.status_mut() = StatusCode::NOT_FOUND;
-                return response;
+                return empty(StatusCode::NOT_FOUND);
             }
-            let Ok(mut response) = files.call(request).await;
+            let mut response = match files.try_call(request).await {
+                Ok(response) => response,
+                Err(error) => return empty(status_for(&error)),
+            };
             response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
             response.map(Body::new)
         }
@@ -51,6 +51,25 @@ pub fn run(folder: &Path) -> io::Result<()> {
         .await;
         Ok(())
     })
+}
+
+fn empty(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
+}
+
+/// A name that no file can have, such as a very long one, is the client's mistake and must not count as an error.
+fn status_for(error: &io::Error) -> StatusCode {
+    use io::ErrorKind::{
+        InvalidFilename, InvalidInput, IsADirectory, NotADirectory, NotFound, PermissionDenied,
+    };
+    match error.kind() {
+        NotFound | PermissionDenied | NotADirectory | IsADirectory | InvalidFilename | InvalidInput => {
+            StatusCode::NOT_FOUND
+        }
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    }
 }
 
 /// The definition and hidden files, which are in the folder if that is the whole tree.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use groundswell_http::Body;
 use groundswell_http::server::Place;
@@ -15,10 +16,13 @@ use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::TokioIo;
 use tokio::time::Instant;
 
-use crate::activity::{Activity, Before};
-use crate::counting::{Counter, Outcome, Sending, Tap, refusal};
+use crate::activity::{Activity, Before, Busy};
+use crate::counting::{Sending, Tap, refusal};
 use crate::model::{self, FORWARDED_FOR};
+use crate::repeating;
+use crate::routes::Asked;
 use crate::shared::Proxy;
+use crate::tickets::Routed;
 use crate::upstream::{BUFFER_MAX, Upstream};
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
@@ -34,16 +38,10 @@ pub(crate) struct Client {
     /// `None` for another proxy, which has added its client's.
     pub(crate) address: Option<HeaderValue>,
     pub(crate) is_local: bool,
+    /// The old version could take its requests as they are.
+    pub(crate) may_repeat: bool,
     /// What takes the connection over keeps its place too.
     pub(crate) _place: Place,
-}
-
-struct Served(Arc<Proxy>);
-
-impl Counter for Served {
-    fn count(&mut self, outcome: &Outcome) {
-        self.0.state().report.served.add(outcome.wait, outcome.is_error);
-    }
 }
 
 impl Client {
@@ -68,8 +66,7 @@ impl Client {
             } else if is_own || self.proxy.answers.is_some() {
                 Tap::new((), sending).watch(self.upstream.send(request, before.idle).await, busy)
             } else {
-                let tap = Tap::new(Served(Arc::clone(&self.proxy)), sending);
-                tap.watch(self.upstream.send(request, before.idle).await, busy)
+                self.answer_and_count(request, sending, busy, before.idle).await
             };
         if is_http1 {
             // Otherwise a server that speaks 1.0 would end the client's connection too.
@@ -87,6 +84,29 @@ impl Client {
         };
         self.proxy.relays.spawn(Arc::clone(&self).relay(client, hyper::upgrade::on(&mut response)));
         response
+    }
+
+    async fn answer_and_count(
+        &self,
+        request: Request<Body>,
+        sending: Sending,
+        busy: Busy,
+        idle: Duration,
+    ) -> Response<Body> {
+        let asked = Asked::of(&request, self.proxy.serves_files);
+        let tap = Tap::new(Routed::new(&self.proxy, asked, &sending), sending.clone());
+        let (request, copy) =
+            if self.may_repeat { repeating::with_copy(&self.proxy, request) } else { (request, None) };
+        let Some(copy) = copy else { return tap.watch(self.upstream.send(request, idle).await, busy) };
+        let own = tap.watch(self.upstream.send(request, idle).await, busy.clone());
+        if !repeating::is_failure(&own) {
+            return own;
+        }
+        // Dropping its own answer counts the error.
+        match Box::pin(repeating::ask_old_version(&self.proxy, copy)).await {
+            Some(second) => Tap::new((), sending).watch(Ok(second), busy),
+            None => own,
+        }
     }
 
     /// Returns the client's side of the upgrade, if it asks for one that may pass.

@@ -11,6 +11,8 @@
 //! | `forwarding` | one request: what is refused, its headers, its upgrade |
 //! | [`model`] | requests for a model: A/B, shadow, and what the answers say |
 //! | `counting`, `failures` | watches bodies on their way; finds errors that no status shows |
+//! | `tickets`, `ledger`, `routes` | counts requests by route, also while they hang; which route a request has |
+//! | `repeating`, `budget` | gives a request that the new version has failed to the old one |
 //! | `activity` | what a client's connection is doing, and its limits on time |
 //! | `upstream`, `translating`, `readiness` | connections to the program; HTTP/2 to 1; whether it serves yet |
 //! | [`folder`] | a program of our own to stand behind it: a server for static files |
@@ -20,6 +22,7 @@
 #![cfg(target_os = "linux")]
 
 mod activity;
+mod budget;
 mod connections;
 pub mod control;
 mod counting;
@@ -27,12 +30,16 @@ pub mod distribution;
 mod failures;
 pub mod folder;
 mod forwarding;
+mod ledger;
 pub mod model;
 pub mod process;
 mod readiness;
+mod repeating;
+mod routes;
 mod shared;
 mod sniffing;
 #[cfg(test)]
 mod tests;
+mod tickets;
 mod translating;
 mod upstream;

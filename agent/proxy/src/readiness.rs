@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use groundswell_http::Body;
 use groundswell_running::service::{ports_below, print_error};
-use hyper::header::{HOST, USER_AGENT};
+use hyper::header::{HOST, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connections::Target;
-use crate::shared::Proxy;
+use crate::shared::{Proxy, ROUTE_LASTS};
 use crate::upstream::{Upstream, proxy_header};
 
 const PERIOD: Duration = Duration::from_millis(50);
@@ -26,7 +26,8 @@ pub(crate) enum Sign<'a> {
     Listens,
     /// `GET /` gets anything but a server error. Servers like gunicorn listen before they have loaded the application.
     Answers,
-    Passes(&'a str),
+    /// A path, and the headers to ask it with.
+    Passes(&'a str, &'a [(String, String)]),
 }
 
 /// Returns the target with the address at which the program listens. `variable` names the port for it; a container has
@@ -39,10 +40,9 @@ pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable
     loop {
         let listening = find_listener(target).await;
         let fault = match &listening {
-            Some(upstream) => match timeout(TIMEOUT, ask(upstream, sign)).await {
-                Ok(Ok(())) => return Target { address: upstream.address, ..target },
-                Ok(Err(why)) => Some(why),
-                Err(_) => Some(format!("it listens, and has not answered within {TIMEOUT:?}")),
+            Some(upstream) => match ask_unless_excused(proxy, upstream, sign, began).await {
+                Ok(()) => return Target { address: upstream.address, ..target },
+                Err(why) => Some(why),
             },
             None => None,
         };
@@ -61,6 +61,42 @@ pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable
     }
 }
 
+/// Nobody has chosen `GET /` as a probe. So it decides only about a version on trial, and only if the old one passes it.
+async fn ask_unless_excused(
+    proxy: &Proxy,
+    upstream: &Upstream,
+    sign: Sign<'_>,
+    began: Instant,
+) -> Result<(), String> {
+    let asking = async {
+        let asked = timeout(TIMEOUT, ask(upstream, sign)).await;
+        asked.unwrap_or_else(|_| Err(format!("it listens, and has not answered within {TIMEOUT:?}")))
+    };
+    if !matches!(sign, Sign::Answers) {
+        return asking.await;
+    }
+    let proven = async {
+        // There is no trial without an agent.
+        while !proxy.state().route().map_or_else(|| began.elapsed() >= ROUTE_LASTS, |route| route.is_proven) {
+            sleep(PERIOD).await;
+        }
+    };
+    let answered = tokio::select! {
+        answered = asking => answered,
+        () = proven => return Ok(()),
+    };
+    if answered.is_err() && fails_on_old_version(proxy).await {
+        return Ok(());
+    }
+    answered
+}
+
+async fn fails_on_old_version(proxy: &Proxy) -> bool {
+    let Some(address) = proxy.state().next_of_old_version() else { return false };
+    let status = timeout(TIMEOUT, status_of(&Upstream::new(address, None), "/", &[])).await;
+    status.map_or(true, |status| status.is_ok_and(|status| status.is_server_error()))
+}
+
 /// Some programs take `localhost` for `::1` alone.
 async fn find_listener(target: Target) -> Option<Upstream> {
     let other =
@@ -75,12 +111,12 @@ async fn find_listener(target: Target) -> Option<Upstream> {
 }
 
 async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
-    let (path, below) = match sign {
+    let (path, headers, below) = match sign {
         Sign::Listens => return Ok(()),
-        Sign::Answers => ("/", 500),
-        Sign::Passes(path) => (path, 400),
+        Sign::Answers => ("/", &[][..], 500),
+        Sign::Passes(path, headers) => (path, headers, 400),
     };
-    match status_of(upstream, path).await {
+    match status_of(upstream, path, headers).await {
         // A server of gRPC may speak nothing else, and break off any other request.
         Err(_) if matches!(sign, Sign::Answers) && upstream.greet().await.unwrap_or(false) => Ok(()),
         Ok(status) if status.as_u16() < below => Ok(()),
@@ -91,13 +127,18 @@ async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
     }
 }
 
-async fn status_of(upstream: &Upstream, path: &str) -> io::Result<StatusCode> {
+async fn status_of(upstream: &Upstream, path: &str, headers: &[(String, String)]) -> io::Result<StatusCode> {
     // An application that checks the name knows none of a container's.
     let host = SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, upstream.address.port()));
     let request = Request::get(path)
         .header(HOST, if upstream.address.ip().is_loopback() { upstream.address } else { host }.to_string());
     let request = request.header(USER_AGENT, "groundswell-probe").body(Body::empty());
-    let response = upstream.send_once(request.map_err(io::Error::other)?).await?;
+    let mut request = request.map_err(io::Error::other)?;
+    for (name, value) in headers {
+        let name = HeaderName::try_from(name).map_err(io::Error::other)?;
+        request.headers_mut().insert(name, HeaderValue::try_from(value).map_err(io::Error::other)?);
+    }
+    let response = upstream.send_once(request).await?;
     let status = response.status();
     // A server whose answer is cut off logs an error.
     let rest = http_body_util::Limited::new(response.into_body(), 1 << 20);

@@ -10,10 +10,12 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::budget::Budget;
 use crate::control::{self, Report, Route};
+use crate::ledger::Ledger;
 
 /// A route ends with the agent that judges by it.
-const ROUTE_LASTS: Duration = Duration::from_secs(10);
+pub(crate) const ROUTE_LASTS: Duration = Duration::from_secs(10);
 /// Two versions of a model are too large to keep for connections that may never end by themselves.
 const MODEL_RELAY_TIME: Duration = Duration::from_secs(5);
 
@@ -21,6 +23,8 @@ const MODEL_RELAY_TIME: Duration = Duration::from_secs(5);
 pub(crate) struct Proxy {
     /// Set if the program serves a model.
     pub(crate) answers: Option<Answers>,
+    /// The program is our own server of a folder.
+    pub(crate) serves_files: bool,
     pub(crate) ending: CancellationToken,
     pub(crate) work: TaskTracker,
     /// Connections that pass through unread.
@@ -32,6 +36,8 @@ pub(crate) struct Proxy {
 pub(crate) struct State {
     route: Option<(Route, Instant)>,
     pub(crate) report: Report,
+    pub(crate) ledger: Ledger,
+    pub(crate) budget: Budget,
     turn: usize,
 }
 
@@ -49,6 +55,30 @@ impl State {
         self.route.as_ref().is_some_and(|(route, _)| route.is_replaced)
     }
 
+    /// A version that is taken back hears no more from the agent, and keeps that route for its last requests.
+    fn route_to_old(&self) -> Option<&Route> {
+        let last =
+            self.route.as_ref().map(|(route, _)| route).filter(|route| route.closes && route.is_replaced);
+        self.route().or(last)
+    }
+
+    pub(crate) fn repeats(&self) -> bool {
+        self.route_to_old().is_some_and(|route| route.repeats && !route.old_version.is_empty())
+    }
+
+    pub(crate) fn next_of_old_version(&mut self) -> Option<SocketAddr> {
+        self.turn = self.turn.wrapping_add(1);
+        let all = &self.route_to_old()?.old_version;
+        all.get(self.turn.checked_rem(all.len())?).copied()
+    }
+
+    /// What was counted since the last time.
+    pub(crate) fn take_report(&mut self) -> Report {
+        self.ledger.enter_waits(&mut self.report);
+        let (address, waits_for) = (self.report.address, self.report.waits_for.clone());
+        std::mem::replace(&mut self.report, Report { address, waits_for, ..Report::default() })
+    }
+
     pub(crate) fn next_of_new_version(&mut self) -> Option<SocketAddr> {
         self.turn = self.turn.wrapping_add(1);
         let all = &self.route()?.to;
@@ -57,8 +87,8 @@ impl State {
 }
 
 impl Proxy {
-    pub(crate) fn new(answers: Option<Answers>) -> Self {
-        Self { answers, ..Self::default() }
+    pub(crate) fn new(answers: Option<Answers>, serves_files: bool) -> Self {
+        Self { answers, serves_files, ..Self::default() }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -87,8 +117,7 @@ impl Proxy {
             let take = |route| {
                 let mut state = self.state();
                 state.set_route(route);
-                let Report { address, waits_for, .. } = state.report.clone();
-                std::mem::replace(&mut state.report, Report { address, waits_for, ..Report::default() })
+                state.take_report()
             };
             match listener.accept().await {
                 // The agent asks again.

@@ -58,11 +58,11 @@ impl Pair {
     async fn with(passing: Passing, answers: Option<Answers>) -> Self {
         let (front, server) =
             tokio::try_join!(TcpListener::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (proxy, address) = (Arc::new(Proxy::new(answers)), front.local_addr().unwrap());
+        let (proxy, address) = (Arc::new(Proxy::new(answers, false)), front.local_addr().unwrap());
         accept(
             &proxy,
             front,
-            Target { address: server.local_addr().unwrap(), passing, is_from_proxy: false },
+            Target { address: server.local_addr().unwrap(), passing, is_from_proxy: false, is_first: true },
         );
         Self { proxy, address, server }
     }
@@ -183,6 +183,64 @@ async fn errors_are_counted_wherever_they_show_and_probes_are_not() {
         assert!(is_closed(&mut client, PATIENCE).await);
         assert_eq!(pair.counts().await, counts, "{answer}");
     }
+}
+
+#[tokio::test]
+async fn only_a_failed_read_is_given_to_the_old_version_and_only_its_success_is_used() {
+    let failure = "HTTP/1.1 500 No\r\nContent-Length: 0\r\n\r\n";
+    let missing = "HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n";
+    let resting = "HTTP/1.1 503 No\r\nRetry-After: 5\r\nContent-Length: 0\r\n\r\n";
+    for (request, of_new, of_old, status) in [
+        (GET, failure, Some(OK), "200"),
+        (GET, "", Some(OK), "200"),
+        (GET, failure, Some(missing), "500"),
+        (GET, missing, None, "404"),
+        (GET, resting, None, "503"),
+        ("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n", failure, None, "500"),
+        ("GET / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx", failure, None, "500"),
+        (
+            "GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+            failure,
+            None,
+            "500",
+        ),
+    ] {
+        let new = Pair::new().await;
+        let old = Pair::new().await;
+        new.proxy.state().set_route(Route {
+            old_version: vec![old.address],
+            repeats: true,
+            ..Route::default()
+        });
+        let mut client = new.send(request).await;
+        let (mut server, _) = new.arrival().await;
+        say(&mut server, of_new).await;
+        if of_new.is_empty() {
+            server.shutdown().await.unwrap();
+        }
+        if let Some(answer) = of_old {
+            say(&mut old.arrival().await.0, answer).await;
+        }
+        assert!(until(&mut client, "\r\n\r\n").await.contains(status), "{request}{of_new}");
+        drop(client);
+        assert_eq!(new.counts().await, (1, u64::from(of_new != missing)), "{request}{of_new}");
+        assert_eq!(new.proxy.state().report.served.repeats.asked, u32::from(of_old.is_some()));
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_hangs_counts_while_it_waits_and_is_no_success_when_its_client_leaves() {
+    let pair = Pair::new().await;
+    let client = pair.send(GET).await;
+    let (mut server, _) = pair.arrival().await;
+    skip(Duration::from_secs(6)).await;
+    let route = crate::routes::Asked::of(&Request::get("/").body(()).unwrap(), false).route;
+    assert_eq!(pair.proxy.state().take_report().served.of_route(route).times.unanswered(), 1);
+    drop(client);
+    assert!(is_closed(&mut server, PATIENCE).await);
+    assert_eq!(pair.counts().await, (0, 0));
+    let outcomes = *pair.proxy.state().take_report().served.of_route(route);
+    assert_eq!((outcomes.successes, outcomes.abandoned), (0, 1));
 }
 
 #[tokio::test]

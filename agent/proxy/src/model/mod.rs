@@ -26,6 +26,7 @@ use crate::control::Copies;
 use crate::counting::{Counter, Outcome, Sending, Tap, cut_off};
 use crate::failures::has_type;
 use crate::shared::{Proxy, State};
+use crate::tickets::Ticket;
 use crate::upstream::Upstream;
 
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -103,8 +104,8 @@ pub(crate) async fn answer(proxy: &Arc<Proxy>, server: &Upstream, asked: Asked) 
     let is_grpc = has_type(&head.headers, "application/grpc");
     let judged = |copy| {
         let share = (!is_grpc).then(|| KEPT.share());
-        let counter =
-            Judged { proxy: Arc::clone(proxy), began: Instant::now(), body: Vec::new(), share, copy };
+        let ticket = Ticket::new(proxy, None, &sending);
+        let counter = Judged { ticket, began: Instant::now(), body: Vec::new(), share, copy };
         Tap::new(counter, sending.clone())
     };
     let body = match if is_grpc { Ok(Upload::Large(body)) } else { read_if_small(body).await } {
@@ -150,7 +151,7 @@ async fn compare_with_copy(answers: &Answers, to: SocketAddr, request: Request<B
 
 /// Keeps an answer of the proxy's own server, and judges it when it is complete.
 struct Judged {
-    proxy: Arc<Proxy>,
+    ticket: Ticket,
     began: Instant,
     body: Vec<u8>,
     /// `None` once there was no room for the body. Its content is then not judged.
@@ -169,24 +170,25 @@ impl Counter for Judged {
     }
 
     fn count(&mut self, outcome: &Outcome) {
-        let (Some(answers), mut state) = (&self.proxy.answers, self.proxy.state()) else { return };
+        let proxy = &self.ticket.proxy;
+        let Some(answers) = &proxy.answers else { return };
         // The model has not seen it, so it is evidence neither for nor against.
         if outcome.status.is_some_and(|status| status.is_client_error()) {
-            state.report.refused += 1;
+            proxy.state().report.refused += 1;
             return;
         }
         let is_whole = outcome.status.is_some_and(|status| status.is_success()) && self.share.is_some();
         let answer = is_whole.then(|| answers.read(&self.body));
         let is_error = outcome.is_error || answer == Some(Answer::NotANumber);
-        state.report.served.add(self.began.elapsed(), is_error);
+        self.ticket.close(outcome, self.began.elapsed(), is_error);
         if let Some(Answer::Json(json)) = &answer {
-            state.report.answers.add(answers.label_of(json).as_deref(), answers.score_of(json));
+            proxy.state().report.answers.add(answers.label_of(json).as_deref(), answers.score_of(json));
         }
         if let Some(((to, request), own)) = self.copy.take().zip(answer.filter(|_| !is_error))
             && let Ok(place) = COPIES.try_acquire()
-            && !self.proxy.ending.is_cancelled()
+            && !proxy.ending.is_cancelled()
         {
-            let (proxy, answers) = (Arc::clone(&self.proxy), answers.clone());
+            let (proxy, answers) = (Arc::clone(proxy), answers.clone());
             tokio::spawn(async move {
                 let copies = compare_with_copy(&answers, to, request, own).await;
                 proxy.state().report.copies.merge(copies);

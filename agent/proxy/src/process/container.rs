@@ -30,7 +30,7 @@ pub(super) async fn serve(
     let (control, direct) = (control::listen()?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?);
     let (near, far) = std::os::unix::net::UnixStream::pair()?;
     let mut child = spawn(command, |child| child.stdin(OwnedFd::from(far)))?;
-    let proxy = begin(&settings, control);
+    let proxy = begin(&settings, control, false);
     give_up_root();
     near.set_nonblocking(true)?;
     let (from, mut to) = UnixStream::from_std(near)?.into_split();

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_release::definition::{Answers, PORT_VARIABLE, Passing, Protocol, variable_name};
-use groundswell_running::service::{expand, port_variables, print_error};
+use groundswell_running::service::{Descendants, expand, port_variables, print_error};
 use listenfd::ListenFd;
 use rustix::process::{
     Pid, Resource, Rlimit, Signal, getrlimit, kill_process, kill_process_group, setrlimit,
@@ -25,6 +25,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::connections::{Target, accept};
 use crate::control::{self, Report};
+use crate::folder::FOLDER_COMMAND;
 use crate::readiness::{self, Sign};
 use crate::shared::Proxy;
 
@@ -46,6 +47,8 @@ pub struct Settings {
     pub environment: BTreeMap<String, String>,
     /// Of the first port. Without one, the server is ready when it listens.
     pub ready_path: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ready_headers: Vec<(String, String)>,
     /// Set for a model.
     pub answers: Option<Answers>,
     /// How long requests may take once the service is asked to end.
@@ -69,12 +72,13 @@ impl Settings {
             address,
             passing: named.unwrap_or(Passing { protocol, proxy_protocol: false }),
             is_from_proxy: false,
+            is_first: index == 0,
         }
     }
 
     fn sign(&self, first: Target) -> Sign<'_> {
         match &self.ready_path {
-            Some(path) => Sign::Passes(path),
+            Some(path) => Sign::Passes(path, &self.ready_headers),
             None if self.must_answer && first.passing.protocol == Protocol::Http => Sign::Answers,
             None => Sign::Listens,
         }
@@ -116,7 +120,8 @@ async fn serve(
     let (addresses, _reserved): (Vec<_>, Vec<_>) = free_addresses(sockets.len())?.into_iter().unzip();
     let (control, direct) = (control::listen()?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?);
     let mut server = start_server(command, &settings, &addresses)?;
-    let proxy = begin(&settings, control);
+    let serves_files = command.get(1).is_some_and(|word| word == FOLDER_COMMAND);
+    let proxy = begin(&settings, control, serves_files);
     let opening = async {
         let mut targets = Vec::new();
         for (index, address) in addresses.into_iter().enumerate() {
@@ -152,17 +157,20 @@ async fn serve(
         }
     }
     proxy.finish(settings.finish_within).await;
-    pid_of(&server).into_iter().for_each(|group| _ = kill_process_group(group, Signal::TERM));
+    let (group, descendants) = (pid_of(&server), Descendants::watch());
+    group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::TERM));
     let status = server.wait().await;
+    // A shell or npm ends at once, and the runner kills whatever outlives this proxy.
+    descendants.end(group).await;
     proxy.finish(LAST_ANSWERS_TIME).await;
     status
 }
 
 /// Call once the program has started, since some cannot use more descriptors than is usual.
-fn begin(settings: &Settings, control: tokio::net::UnixListener) -> Arc<Proxy> {
+fn begin(settings: &Settings, control: tokio::net::UnixListener, serves_files: bool) -> Arc<Proxy> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    let proxy = Arc::new(Proxy::new(settings.answers.clone()));
+    let proxy = Arc::new(Proxy::new(settings.answers.clone(), serves_files));
     tokio::spawn(Arc::clone(&proxy).answer_agent(control));
     proxy
 }
