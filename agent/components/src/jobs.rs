@@ -8,6 +8,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::facts::health::HealthReport;
 use groundswell_protocol::measure::Measurement;
+use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::placement::message::Usage;
@@ -121,6 +122,8 @@ pub enum Report {
     Measured {
         tree: Digest,
         measurement: Measurement,
+        /// If a proxy has counted any.
+        traffic: Option<Traffic>,
     },
     Usage(Usage),
     Checked {

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use groundswell_measuring::{Channels, Demand, Load, Machine, Owner, Subject};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::measure::Measurement;
+use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_release::definition::Ready;
@@ -134,8 +135,8 @@ impl Owner for Measured {
         self.statuses.get(reader)?.borrow().overview.clone()
     }
 
-    fn report(&self, tree: Digest, measurement: Measurement) -> BoxFuture<'_, ()> {
-        Box::pin(self.outbox.report(Report::Measured { tree, measurement }))
+    fn report(&self, tree: Digest, measurement: Measurement, traffic: Option<Traffic>) -> BoxFuture<'_, ()> {
+        Box::pin(self.outbox.report(Report::Measured { tree, measurement, traffic }))
     }
 
     fn show_missing(&self, sentences: Vec<String>) {

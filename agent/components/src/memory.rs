@@ -21,6 +21,14 @@ pub fn total_memory_bytes() -> Option<u64> {
         .min()
 }
 
+/// Whether too little is free for the running version to grow while the old one stays.
+pub(crate) fn is_short(definition: &Definition) -> bool {
+    let free = memory_mib("MemAvailable:").map(|mib| mib << 20);
+    let free = free.into_iter().chain(container_memory().map(|(_, free)| free)).min();
+    let reserve = total_memory_bytes().map(|total| total / 10).max(definition.resources.memory);
+    free.zip(reserve).is_some_and(|(free, reserve)| free < reserve)
+}
+
 /// What loads its release, such as a model, wants at least as much as that has.
 fn wanted_mib(definition: &Definition, release_bytes: u64, instances: u16) -> Option<u64> {
     let each = definition.resources.memory.or(definition.runs.loads_release().then_some(release_bytes))?;

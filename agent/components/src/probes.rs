@@ -276,6 +276,10 @@ impl Probes {
         if is_asked && self.round.liveness.is_on() && self.round.own.live.is_none() {
             worsen(report, Health::Unknown, "its [live] probe has not answered yet");
         }
+        // An old version that was kept running is the judge after a failure, and has not been asked since.
+        if self.round.readiness.is_on() && self.round.own.ready.is_none() {
+            worsen(report, Health::Unknown, "its [ready] probe has not answered yet");
+        }
         let service = site.supervisor().status().borrow().clone();
         let exit = service.last_exit.as_deref().unwrap_or("without a trace");
         if let Some(exits) = crashes {

@@ -26,6 +26,7 @@ use crate::exits::Exits;
 use crate::given::GivenSettings;
 use crate::installation::Installation;
 use crate::listing::{Listing, WITHDRAWAL_TIME};
+use crate::memory;
 use crate::needs::wait_until_up;
 use crate::offer::Offer;
 use crate::outbox::Outbox;
@@ -103,6 +104,10 @@ impl Processes {
 
     pub(crate) fn has_shares(&self) -> bool {
         self.shares.is_some()
+    }
+
+    fn has_planned_shares(&self) -> bool {
+        self.shares.as_ref().is_some_and(|shares| !shares.is_spare())
     }
 
     pub(crate) fn next_share_at(&self) -> Option<Instant> {
@@ -250,6 +255,8 @@ impl Processes {
         let (Some(service), Some(current)) = (&wanted, self.supervisor.current()) else { return Ok(wanted) };
         let mut relabelled = service.clone();
         relabelled.program.version.clone_from(&current.program.version);
+        // Earlier agents set a limit by default. Healing starts a service again that has reached it.
+        relabelled.program.restarts_max = service.program.restarts_max.or(current.program.restarts_max);
         Ok(if relabelled == *current { Some(relabelled) } else { wanted })
     }
 
@@ -262,8 +269,10 @@ impl Processes {
             .record()
             .switch
             .is_some_and(|switch| switch.is_revert && switch.next != SwitchStep::Done);
-        if self.shares.is_some() || is_tested && (!is_revert || version.definition.runs.loads_release()) {
+        if self.has_planned_shares() || is_tested && (!is_revert || version.definition.runs.loads_release()) {
             Sockets::Separate
+        } else if self.shares.is_some() {
+            Sockets::SeparateIfPossible
         } else {
             Sockets::Shared
         }
@@ -356,7 +365,7 @@ impl Processes {
 
     /// Unless shares are planned, all new connections go to the new version from now on.
     pub(crate) fn move_traffic_unless_shared(&mut self) -> Result<(), ServiceError> {
-        if self.shares.is_none() { self.supervisor.set_share(100, TrafficBy::Random) } else { Ok(()) }
+        if self.has_planned_shares() { Ok(()) } else { self.supervisor.set_share(100, TrafficBy::Random) }
     }
 
     /// Goes on from the share that an earlier agent had set. Without shares, the old version retires now.
@@ -366,7 +375,27 @@ impl Processes {
         }
     }
 
+    /// Why the old version cannot stay through the trial.
+    fn why_no_spare(&self) -> Option<&'static str> {
+        let definition = &self.running.as_ref().filter(|_| !self.has_planned_shares())?.definition;
+        if memory::is_short(definition) {
+            return Some("the machine is short of memory");
+        }
+        // Only a proxy can tell clients to connect anew.
+        let is_direct = self.supervisor.previous().is_some_and(|old| !old.program.is_proxy);
+        (is_direct && self.supervisor.has_clients_on_previous()).then_some("its clients would stay with it")
+    }
+
     pub(crate) async fn raise_share(&mut self, installed: &mut Installation) {
+        let is_last = self.supervisor.share() == Some(100);
+        let is_on_trial = installed.outbox().status().is_on_trial();
+        if is_last && is_on_trial && self.shares.as_mut().is_some_and(|shares| shares.extend(Instant::now()))
+        {
+            let Some(why) = self.why_no_spare() else { return };
+            let what =
+                format!("the old version is stopped, since {why}: going back would have to start it again");
+            installed.note(ServiceStep::Traffic, what).await;
+        }
         let least = self.supervisor.share().map_or(u8::MAX, |share| share.saturating_add(1));
         self.set_share(installed, least).await;
     }
@@ -395,6 +424,10 @@ impl Processes {
         let version =
             self.supervisor.current().map(|service| service.program.version.clone()).unwrap_or_default();
         let (step, what) = match self.supervisor.set_share(percent, by) {
+            Ok(()) if !self.has_planned_shares() => (
+                ServiceStep::Traffic,
+                format!("version {version} gets all new connections; the old one stays through its trial"),
+            ),
             Ok(()) => {
                 (ServiceStep::Traffic, format!("version {version} gets {percent} % of new connections"))
             }
@@ -409,7 +442,7 @@ async fn wait_until_ready(site: &Site<'_>, version: &Version) -> Result<(), Serv
     supervisor.wait_until_running().await?;
     let (within, mut why) = (definition.ready.within(), "its probe gave no answer".to_owned());
     let ready = async {
-        until_serving(supervisor, definition, &mut why).await;
+        until_serving(site, definition, &mut why).await;
         let Ready::Probe { probe, .. } = &definition.ready else { return };
         // An image's period is meant for later, and each try there takes three processes.
         let period_ms = definition.container().map_or(probe.period_ms, |_| CONTAINER_READY_PERIOD_MS);
@@ -432,6 +465,7 @@ async fn wait_until_ready(site: &Site<'_>, version: &Version) -> Result<(), Serv
     if definition.runs.has_proxy() {
         why += "; it may still load, not listen on ${SWELL_PORT_…}, or not speak plain HTTP";
     }
+    why += "; if it needs longer, raise `within` in [ready]";
     let name = format!("{} {}", site.installed().name(), version.name);
     Err(ServiceError::NotReady { name, within, why })
 }

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::traffic::TrafficBy;
 use tokio::time::Instant;
 
 /// The old version outlasts the trial by this much, so that a failure at its very end finds it running.
 const TRIAL_MARGIN: Duration = Duration::from_secs(1);
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct Shares {
@@ -16,11 +18,21 @@ pub(crate) struct Shares {
     step: Duration,
     keep_old: Duration,
     next_at: Instant,
+    /// The old version stays for as long as the trial lasts, which its requests decide.
+    awaits_verdict: bool,
+    /// The plan has no shares, so the old version only stays if that is cheap.
+    is_spare: bool,
 }
 
 impl Shares {
     pub(crate) fn of(plan: &Plan) -> Option<Self> {
         (!plan.traffic.is_empty()).then(|| Self::after_steps(plan, 0))
+    }
+
+    /// Keeps the old version without traffic, so that going back is a change of route. A rollback wants that one gone.
+    pub(crate) fn keeping_spare(manifest: &Manifest) -> Option<Self> {
+        let keeps = manifest.plan.is_judged_by_old() && !manifest.rolls_back;
+        keeps.then(|| Self { step: Duration::ZERO, is_spare: true, ..Self::after_steps(&manifest.plan, 0) })
     }
 
     /// For a trial that has this many `steps` first. Without shares in the plan, all traffic moves at once.
@@ -32,6 +44,8 @@ impl Shares {
             by: plan.traffic_by,
             keep_old: Duration::from_millis(plan.keep_old_time().0),
             next_at: Instant::now(),
+            awaits_verdict: plan.is_judged_by_old(),
+            is_spare: false,
         }
     }
 
@@ -43,6 +57,16 @@ impl Shares {
     /// How long each step and each share lasts.
     pub(crate) fn step(&self) -> Duration {
         self.step
+    }
+
+    pub(crate) fn is_spare(&self) -> bool {
+        self.is_spare
+    }
+
+    /// Call when the last share is over and the trial is not. Returns whether the old version stays.
+    pub(crate) fn extend(&mut self, now: Instant) -> bool {
+        self.next_at = now + LOOK_AGAIN;
+        self.awaits_verdict
     }
 
     pub(crate) fn by(&self) -> TrafficBy {

@@ -125,6 +125,10 @@ impl ComponentStatus {
         self.overview.as_ref().map(|overview| overview.borrow().status()).unwrap_or_default()
     }
 
+    pub(crate) fn is_on_trial(&self) -> bool {
+        self.demand.as_ref().is_some_and(|demand| demand.borrow().is_on_trial)
+    }
+
     /// Whether others can use it.
     pub(crate) fn is_up(&self) -> bool {
         self.version.is_some()

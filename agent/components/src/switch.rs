@@ -55,7 +55,7 @@ impl<'a> Switch<'a> {
         let manifest = release.manifest.as_deref();
         self.processes.set_shares(manifest.and_then(|manifest| match &steps {
             Some(steps) => Some(Shares::after_steps(&manifest.plan, steps.left)),
-            None => Shares::of(&manifest.plan),
+            None => Shares::of(&manifest.plan).or_else(|| Shares::keeping_spare(manifest)),
         }));
         if steps.is_some() {
             self.restart_version_before(version).await;

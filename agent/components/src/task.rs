@@ -10,6 +10,7 @@ use groundswell_api::components::ActionError;
 use groundswell_config::ComponentConfig;
 use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
@@ -221,6 +222,7 @@ impl Task {
         let component = &mut self.component;
         match job {
             Job::Activate { release } => {
+                let switches = component.processes().fresh_starts();
                 let outcome = match release.is_trial {
                     // A new job ends any wait: it may be a revert.
                     true => component.try_release(&release, &|| queue.is_empty()).await,
@@ -233,7 +235,15 @@ impl Task {
                     Err(lines) => lines.to_vec(),
                 };
                 self.outbox.show(|status| &mut status.last_lines, last_lines);
-                self.report_activation(Some(release.tree), outcome).await;
+                let is_untouched = release.is_trial
+                    && component.processes().fresh_starts() == switches
+                    && component.installed().current() != Some(release.tree);
+                match outcome {
+                    Err(error) if is_untouched && !error.is_shutdown() => {
+                        self.report_refusal(release.tree, &error).await;
+                    }
+                    outcome => self.report_activation(Some(release.tree), outcome).await,
+                }
             }
             Job::Revert(release) => {
                 let leaves = component.installed().current() != release.as_ref().map(|release| release.tree);
@@ -301,6 +311,13 @@ impl Task {
             let outcome = outcome.map_err(|error| error.to_driver_error());
             self.outbox.report(Report::Activated { tree, outcome }).await;
         }
+    }
+
+    /// Nothing of the release has run, so the core may try it again whatever it does to data.
+    async fn report_refusal(&mut self, tree: Digest, error: &WorkError) {
+        self.end_job();
+        let outcome = Err(DriverError::Refused(error.to_driver_error().words().to_owned()));
+        self.outbox.report(Report::Activated { tree: Some(tree), outcome }).await;
     }
 
     /// Whoever gets the answer finds the status up to date.

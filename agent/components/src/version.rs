@@ -10,7 +10,9 @@ use std::time::Duration;
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-use groundswell_release::definition::{Definition, Hook, OpenedBy, Port, Ready, SwitchMode, variable_name};
+use groundswell_release::definition::{
+    Definition, Heal, Hook, OpenedBy, Port, Ready, SwitchMode, variable_name,
+};
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::image::{Role, Setup};
 use groundswell_running::service::runner::{Program, RunnerKind};
@@ -270,11 +272,7 @@ impl Version {
         Ok(Program {
             notify_within: if let Ready::Notify { within } = definition.ready { Some(within) } else { None },
             watchdog: definition.watchdog,
-            restarts_max: definition
-                .heal
-                .as_ref()
-                .filter(|heal| !heal.then.is_empty())
-                .map(|heal| heal.restarts),
+            restarts_max: definition.heal.as_ref().and_then(Heal::restarts_max),
             nonblocking: definition.switch_mode() == SwitchMode::Overlap,
             // It is compared with the one that runs. `Processes::start` starts none of a forbidden version.
             forbidden: None,

@@ -47,6 +47,13 @@ fn metrics(rollout: &RolloutStatus, is_meant: impl Fn(&RuleSummary) -> bool) -> 
 }
 
 pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
+    let is_undecided = |vote: &&VoteStatus| vote.state == Some(VoteState::Trying) && !vote.note.is_empty();
+    if let Some(vote) = rollout.votes.iter().find(is_undecided) {
+        return format!(
+            "It is held by its rules, and goes on by itself when they are met. A node says that {}.",
+            vote.note
+        );
+    }
     let which = metrics(rollout, |one| one.firing + one.pending > 0);
     let tally = &rollout.tally;
     let unknown = match tally.not_known {

@@ -11,6 +11,9 @@ type Answer = oneshot::Sender<Result<ActionOutcome, ActionError>>;
 
 impl Agent {
     pub(super) fn act(&mut self, component: ComponentName, action: Action, answer: Answer) {
+        if matches!(action, Action::Restore { .. }) {
+            self.feed(Input::Restored(component.clone()));
+        }
         let has_version = self.node.installed(&component).is_some_and(|slots| slots.active.is_some());
         let retries = action == Action::Start || action == Action::Restart && !has_version;
         let Some(version) = self.node.awaits_retry(&component).filter(|_| retries) else {

@@ -55,7 +55,10 @@ impl Agent {
                 }
                 self.feed(Input::Probed { component, tree, report });
             }
-            Report::Measured { tree, measurement } => {
+            Report::Measured { tree, measurement, traffic } => {
+                if let Some(traffic) = traffic {
+                    self.feed(Input::Counted { component: component.clone(), tree, traffic });
+                }
                 self.components.update_demand(&self.node, &component);
                 self.feed(Input::Measured { component, tree, measurement });
             }

@@ -10,6 +10,7 @@ use groundswell_api::silence::{SILENT_AFTER_MS, silent_for_ms};
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::{BehindReason, RolloutId};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{BehindStatus, Status};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::names::ComponentName;
@@ -277,21 +278,24 @@ impl Survey<'_> {
             peers.clone().all(|one| one.report.is_none_or(|report| report.traits.downtime.is_some()));
         // After a rollback or a fix, that update no longer runs, and another rollback would go further back.
         let still_runs = item.later_change.as_ref().is_none_or(|later| !later.is_switch);
-        let update = item.change.as_ref().filter(|_| still_runs).filter(|change| {
-            change.is_update
-                && item
-                    .since_unix_ms
-                    .is_some_and(|since| since.saturating_sub(change.unix_ms) < SUSPECT_FOR_MS)
-        });
+        let update = item.change.as_ref().filter(|change| still_runs && change.is_update);
+        let is_suspect = update
+            .zip(item.since_unix_ms)
+            .is_some_and(|(change, since)| since.saturating_sub(change.unix_ms) < SUSPECT_FOR_MS);
         let rollback = update
             .map(|change| Operation::new(Verb::Rollback).of(&change.component).within(&item.environment));
+        // Healing stays on the fleet's version, so going back is the last thing that an operator can try.
+        let last_resort = rollback.clone().filter(|_| !is_suspect && item.kind == TroubleKind::Unhealthy);
+        let rollback = rollback.filter(|_| is_suspect);
         item.remedies = match item.kind {
             TroubleKind::Stopped => vec![new(Verb::Start)],
             TroubleKind::Behind => vec![new(Verb::Start), new(Verb::Logs)],
             _ if !has_process => Vec::from_iter(rollback),
             // If most machines run the same version well, it is hardly the cause.
             _ if item.machines.len() * 2 <= peers.count() => vec![new(Verb::Restart), new(Verb::Logs)],
-            _ => rollback.into_iter().chain([new(Verb::Restart), new(Verb::Logs)]).collect(),
+            _ => {
+                rollback.into_iter().chain([new(Verb::Restart), new(Verb::Logs)]).chain(last_resort).collect()
+            }
         };
     }
 
@@ -494,7 +498,9 @@ impl Survey<'_> {
     fn held_rollouts(&self) -> impl Iterator<Item = Item> {
         let status = &self.agent.node;
         status.rollouts.iter().filter(|one| one.ending.is_none() && needs_operator(one)).map(|one| {
-            let title = format!("the rollout of {} {} waits for an operator", one.component, one.version);
+            // A rule lets it go on by itself when the numbers recover.
+            let how = if one.hold == Hold::Rule { "is held" } else { "waits for an operator" };
+            let title = format!("the rollout of {} {} {how}", one.component, one.version);
             Item {
                 component: Some(one.component.clone()),
                 rollout: Some(one.rollout),

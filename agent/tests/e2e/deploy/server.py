@@ -14,16 +14,23 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         Handler.count += 1
-        fails = TEXT == "bad" and self.path == "/work" and Handler.count % 3 == 0
-        if fails:
-            print("the basket is None", flush=True)
         settings = os.environ.get("SWELL_CONFIG_SETTINGS")
         more = pathlib.Path(settings, "more.txt").read_text() if settings else ""
         body = (TEXT + more + os.environ.get("SECRET", "")).encode()
-        self.send_response(500 if fails else 200)
+        self.send_response(self.status())
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+    def status(self) -> int:
+        if self.path != "/work":
+            return 200
+        if TEXT == "bad" and Handler.count % 3 == 0:
+            print("the basket is None", flush=True)
+            return 500
+        if os.path.exists(os.environ.get("OUTAGE", "")):
+            return 500
+        return 404 if TEXT == "refuses" else 200
 
     def log_message(self, format: str, *args: object) -> None:
         pass

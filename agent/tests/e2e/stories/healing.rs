@@ -10,6 +10,8 @@ use crate::support::{SLEEPS, block_on, signal, until_gone, write};
 /// Fails while its state has a file that is named after its version.
 const FRAIL: &str = "test -e $STATE_DIRECTORY/$SWELL_VERSION && exit 7; exec sleep 600";
 
+const GIVES_UP: &str = "heal = { restarts = 2, then = ['repair', 'previous', 'stop'] }";
+
 #[test]
 fn a_deleted_version_comes_back_from_a_peer() {
     let mut fleet = begin(2, "");
@@ -29,7 +31,7 @@ fn a_deleted_version_comes_back_from_a_peer() {
 fn healing_restarts_then_repairs_then_goes_back_then_stops() {
     let mut fleet = begin(1, "");
     for version in ["1", "2"] {
-        fleet.release("web", version, FRAIL, "heal = { restarts = 2 }");
+        fleet.release("web", version, FRAIL, GIVES_UP);
     }
     for (file, text, running, step) in [
         ("components/web/active/server", "#!/bin/sh\nexit 1", "2", "as released again"),
@@ -50,10 +52,26 @@ fn healing_restarts_then_repairs_then_goes_back_then_stops() {
 }
 
 #[test]
+fn by_default_a_service_outlasts_its_restarts_and_is_back_with_what_it_needs() {
+    let fleet = begin(1, "");
+    for version in ["1", "2"] {
+        fleet.release("web", version, FRAIL, "heal = { restarts = 1 }");
+    }
+    let pid = fleet.until_web_runs("2");
+    write(fleet.data("state/web/2"), "");
+    signal(pid, Signal::KILL);
+    fleet.until_web("restarts", |view| view.instances.iter().any(|one| one.restarts > 3));
+    fleet.until_prints("status", "swell rollback web");
+    std::fs::remove_file(fleet.data("state/web/2")).expect("removed");
+    fleet.until_prints("status", "nothing needs attention\n");
+    fleet.until_web_runs("2");
+}
+
+#[test]
 fn a_rollback_passes_after_healing_has_gone_back_to_the_same_version() {
     let mut fleet = begin(1, "");
     for version in ["1", "2"] {
-        fleet.release("web", version, FRAIL, "heal = { restarts = 2 }");
+        fleet.release("web", version, FRAIL, GIVES_UP);
     }
     let pid = fleet.until_web_runs("2");
     write(fleet.data("state/web/2"), "");

@@ -2,21 +2,31 @@
 //!
 //! It is a process of its own: see [`groundswell_proxy`]. A model's driver collects from its proxies itself.
 
+mod failing;
+mod repeating;
+
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use groundswell_measuring::{Demand, ProxyLog, Subject};
-use groundswell_proxy::control::{Route, Served, ask_all};
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_proxy::control::{Report, Route, Served, ask_all};
 use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND, SETTINGS_VARIABLE, Settings};
 use groundswell_release::definition::{Definition, OpenedBy, Ready, Runs};
 use groundswell_running::service::runner::Program;
-use groundswell_running::service::{OWN_BINARY, Supervisor, expand, own_copy};
+use groundswell_running::service::{OWN_BINARY, expand, own_copy};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
-use super::{Driver, Observer, Request, Site};
+use self::failing::FailingRoutes;
+use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
+use crate::jobs::Release;
+use crate::permission::Permitted;
+use crate::record::Direction;
 use crate::version::Version;
 
 /// Between two requests to the proxies during a trial. Otherwise the component's regular look will do.
@@ -28,6 +38,9 @@ pub(super) struct Proxy {
     demand: watch::Receiver<Demand>,
     log: ProxyLog,
     asked_at: Option<Instant>,
+    /// The version on trial may give failed requests to the old one.
+    repeats: bool,
+    failing: FailingRoutes,
 }
 
 fn is_plain(definition: &Definition) -> bool {
@@ -40,21 +53,42 @@ fn serves_plainly(site: &Site<'_>) -> bool {
 
 /// For the current version's proxies, and the previous one's. A version closes its clients' connections while it has
 /// less than all traffic, or those that keep theirs open would never follow the shares.
-fn routes(supervisor: &Supervisor) -> [Route; 2] {
+fn routes(site: &Site<'_>) -> [Route; 2] {
+    let supervisor = site.supervisor();
     let share = supervisor.share().filter(|_| supervisor.previous().is_some());
     let route = |closes, is_replaced| Route { closes, is_replaced, ..Route::default() };
     [
-        route(share.is_some_and(|share| share < 100), supervisor.previous().is_some()),
-        route(share.is_some_and(|share| share > 0), true),
+        Route {
+            is_proven: is_proven(site),
+            ..route(share.is_some_and(|share| share < 100), supervisor.previous().is_some())
+        },
+        Route { is_proven: true, ..route(share.is_some_and(|share| share > 0), true) },
     ]
 }
 
+/// Whether the current version has passed a trial. Going back and rolling back lead to one that has.
+fn is_proven(site: &Site<'_>) -> bool {
+    let switch = site.installed().record().switch;
+    let is_back = switch.is_some_and(|switch| switch.is_revert || switch.direction == Some(Direction::Back));
+    is_back || !site.installed().outbox().status().is_on_trial()
+}
+
+fn addresses(reports: &[Report]) -> Vec<SocketAddr> {
+    reports.iter().filter_map(|report| report.address).collect()
+}
+
 /// Returns once the program of each instance serves. Until then `why` says what it lacks.
-pub(crate) async fn until_serving(supervisor: &Supervisor, definition: &Definition, why: &mut String) {
-    while is_plain(definition) {
-        let ([current, previous], [_, of_previous]) = (supervisor.pids(), routes(supervisor));
-        let (count, reports) = (current.len(), ask_all(current, &Route::default()).await);
-        if count > 0 && reports.iter().filter(|report| report.address.is_some()).count() == count {
+pub(crate) async fn until_serving(site: &Site<'_>, definition: &Definition, why: &mut String) {
+    if !is_plain(definition) {
+        return;
+    }
+    let ([_, previous], [_, of_previous]) = (site.supervisor().pids(), routes(site));
+    let old_version = addresses(&ask_all(previous.clone(), &Route::default()).await);
+    let route = Route { old_version, is_proven: is_proven(site), ..Route::default() };
+    loop {
+        let [current, _] = site.supervisor().pids();
+        let (count, reports) = (current.len(), ask_all(current, &route).await);
+        if count > 0 && addresses(&reports).len() == count {
             ask_all(previous, &of_previous).await;
             return;
         }
@@ -67,7 +101,23 @@ pub(crate) async fn until_serving(supervisor: &Supervisor, definition: &Definiti
 
 impl Proxy {
     pub(super) fn new(data: PathBuf, demand: watch::Receiver<Demand>) -> Self {
-        Self { data, demand, log: ProxyLog::default(), asked_at: None }
+        Self {
+            data,
+            demand,
+            log: ProxyLog::default(),
+            asked_at: None,
+            repeats: false,
+            failing: FailingRoutes::default(),
+        }
+    }
+
+    /// Gives all proxies their routes. Returns the reports of the current version's.
+    async fn exchange(&self, site: &Site<'_>, is_leaving: bool) -> Vec<Report> {
+        let ([current, previous], [mut route, of_previous]) = (site.supervisor().pids(), routes(site));
+        route.old_version = addresses(&ask_all(previous, &of_previous).await);
+        route.repeats = self.repeats;
+        route.closes |= is_leaving;
+        ask_all(current, &route).await
     }
 }
 
@@ -75,6 +125,42 @@ impl Proxy {
 impl Driver for Proxy {
     fn handles(&self, definition: &Definition) -> bool {
         definition.has_proxy()
+    }
+
+    async fn prepare(
+        &mut self,
+        site: &mut Site<'_>,
+        version: &Version,
+        release: Permitted<'_>,
+    ) -> Result<Flow, WorkError> {
+        self.repeats =
+            release.manifest.as_ref().is_some_and(|manifest| repeating::is_allowed(site, version, manifest));
+        self.failing = FailingRoutes::default();
+        Ok(Flow::Continue)
+    }
+
+    /// The first client must find the way to the old version open.
+    async fn ready(
+        &mut self,
+        site: &mut Site<'_>,
+        version: &Version,
+        _: &CancellationToken,
+    ) -> Result<(), WorkError> {
+        if is_plain(&version.definition) && self.repeats {
+            self.exchange(site, false).await;
+        }
+        Ok(())
+    }
+
+    /// Clients that keep their connections open must leave with the rest.
+    async fn go_back(&mut self, site: &mut Site<'_>, _: Option<&Release>, _: Option<&str>) -> Flow {
+        if serves_plainly(site) && site.supervisor().previous().is_some() {
+            self.exchange(site, true).await;
+        }
+        if let Some(what) = std::mem::take(&mut self.failing).describe() {
+            site.note(ServiceStep::Traffic, what).await;
+        }
+        Flow::Continue
     }
 
     /// The proxy starts the program, and gives it ports of its own.
@@ -95,6 +181,11 @@ impl Driver for Proxy {
                 .filter(|(_, value)| value.contains("${SWELL_") || value.contains("${PORT}"))
                 .collect(),
             ready_path: definition.ready_path().map(str::to_owned),
+            ready_headers: definition
+                .ready_path()
+                .and(definition.own_probe())
+                .map(|probe| probe.headers.clone())
+                .unwrap_or_default(),
             answers: answers.filter(|_| definition.runs.has_proxy()).cloned(),
             // The program needs some of the grace too.
             finish_within: if is_container { definition.grace() } else { program.grace.mul_f64(0.9) },
@@ -126,13 +217,20 @@ impl Observer for Proxy {
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
         if serves_plainly(site) {
             let time = self.asked_at.replace(Instant::now()).map_or(ROUND, |at| at.elapsed());
-            let ([current, previous], routes) = (site.supervisor().pids(), routes(site.supervisor()));
-            let (reports, _) = tokio::join!(ask_all(current, &routes[0]), ask_all(previous, &routes[1]));
             let mut served = Served::default();
-            reports.iter().for_each(|report| served.merge(&report.served));
+            for report in self.exchange(site, false).await {
+                served.merge(&report.served);
+                if !is_proven(site) {
+                    self.failing.add(&report);
+                }
+            }
             self.log.add(&served, time, None);
         }
         Vec::new()
+    }
+
+    fn end_steps(&mut self) {
+        self.repeats = false;
     }
 
     fn next_look_at(&self, site: &Site<'_>) -> Option<Instant> {

@@ -1,0 +1,53 @@
+//! The old version stays through a trial, answers for the new one, and judges it.
+
+use super::project::{Clients, SERVER, begin};
+use crate::support::{Fleet, until};
+
+const DEPLOY: &str = "deploy web --yes --plan judged.toml";
+const JUDGED: &str =
+    "waves = ['100%']\ntrial = '4 s'\nbake = '0 s'\nrevert_spread = '0 s'\nbeacon_ms = 500\njudge = 3\n";
+
+/// Returns once the first version has a history of serving the clients.
+fn serving() -> (Fleet, Clients) {
+    let fleet = begin(1);
+    let outage = fleet.path("outage");
+    let definition =
+        format!("{SERVER}retry_on_old_version = true\nenvironment.OUTAGE = '{}'", outage.display());
+    fleet.write_all(&[("judged.toml", JUDGED), ("web/component.toml", &definition), ("web/text", "1")]);
+    fleet.exits("deploy web --yes --plan quick.toml", 0);
+    let clients = fleet.clients();
+    until("requests", || clients.served() > 400);
+    (fleet, clients)
+}
+
+#[test]
+fn a_version_that_fails_reads_is_stopped_and_no_client_notices() {
+    let (fleet, clients) = serving();
+    fleet.write("web/text", "bad");
+    fleet.says(DEPLOY, 1, &["of its requests fail"]);
+    assert_eq!(clients.take_failures(), Vec::<String>::new());
+    assert_eq!(fleet.get(0, "/").as_deref(), Ok("1"));
+    let starts = fleet.ok("component list --instances --json");
+    assert!(!starts.contains("\"restarts\": 1"), "the old version was started again: {starts}");
+}
+
+#[test]
+fn a_version_that_refuses_a_path_is_stopped_unless_that_is_meant() {
+    let (fleet, _clients) = serving();
+    fleet.write("web/text", "refuses");
+    fleet.says(DEPLOY, 1, &["--allow-refusals"]);
+    fleet.exits(&format!("{DEPLOY} --allow-refusals --force"), 0);
+    assert_eq!(fleet.get(0, "/work"), Err("404".to_owned()));
+}
+
+#[test]
+fn a_trial_waits_for_the_end_of_an_outage_and_passes_then() {
+    let (fleet, _clients) = serving();
+    fleet.write("web/text", "2");
+    fleet.write("outage", "");
+    fleet.exits(&format!("{DEPLOY} --detach"), 0);
+    fleet.until_prints("rollout explain web", "the cause is probably elsewhere");
+    std::fs::remove_file(fleet.path("outage")).unwrap();
+    fleet.exits("rollout wait web", 0);
+    assert!(!fleet.machine(0).log().contains("going back"));
+}
