@@ -13,7 +13,7 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 
 /// Selects how the agent's claims are verified.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct LocalBundleArgs {
     /// An older way to say what --dir does.
     #[arg(long, value_name = "FILE", hide = true)]

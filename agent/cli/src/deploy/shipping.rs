@@ -25,6 +25,7 @@ use crate::release::acceptance;
 use crate::release::audience::watch_for_twin;
 use crate::release::publish::check_release;
 use crate::release::render_warnings;
+use crate::rollout::command::abort_failed;
 use crate::screen::CommandOutput;
 use crate::settings::publish::Published;
 
@@ -142,6 +143,7 @@ fn conclude(
         ))?;
     }
     let mut followed = follow(context.daemon()?, rollouts, Until::Wait, context)?;
+    followed.settle(|rollout| abort_failed(rollout, context));
     let runs = |part: &Part| {
         definition_of(part.release.manifest()).is_none_or(|one| one.has_process() || one.is_settings())
     };

@@ -13,7 +13,8 @@ use groundswell_explain::describe::describe_hold;
 use groundswell_explain::devices;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::rules::{lacks_everywhere, unwatched_in};
-use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
+use groundswell_protocol::bounds::ATTEMPTS_MAX;
+use groundswell_protocol::facts::{Failure, RolloutId, SkipReason, VoteState};
 use groundswell_protocol::measure::Missing;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
@@ -60,7 +61,8 @@ pub(crate) enum Outcome {
     Done,
     Stopped,
     Superseded,
-    /// No machine has passed, and none is about to. The fleet does not stop a release that has no version to compare with.
+    /// No machine has passed, and none is about to. The fleet does not stop a release that has no version to compare with,
+    /// so it may still go live.
     Failed,
     Waiting,
 }
@@ -92,6 +94,11 @@ pub(crate) struct Followed {
     unwatched: Option<String>,
     #[serde(skip)]
     has_probes: bool,
+    /// It will not go live, or no further.
+    is_final: bool,
+    /// The version before has failed too, and the release is tried again when that one is well.
+    #[serde(skip)]
+    is_in_doubt: bool,
 }
 
 pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<Estimate> {
@@ -131,8 +138,7 @@ pub(crate) fn follow(
                     .filter(|(outcome, _)| *outcome != Outcome::Waiting || until == Until::Wait);
                 held_since = found.map(|_| held_since.unwrap_or(seen_at));
                 let may_stop = |(outcome, part): (Outcome, &RolloutStatus)| {
-                    outcome == Outcome::Failed
-                        && !audiences::done(status, &part.component, &part.select).is_empty()
+                    outcome == Outcome::Failed && has_version_before(part, status)
                 };
                 let least = if found.is_some_and(may_stop) { STOP_WITHIN } else { HOLD_MIN };
                 let has_lasted = held_since.is_some_and(|since| since.elapsed() >= least);
@@ -173,6 +179,14 @@ fn has_ended(part: &RolloutStatus) -> bool {
 
 fn has_failed(vote: &VoteStatus) -> bool {
     matches!(vote.state, Some(VoteState::Failed(_)))
+}
+
+fn awaits_retry(vote: &VoteStatus) -> bool {
+    vote.state == Some(VoteState::Failed(Failure::Doubt)) && vote.attempt < ATTEMPTS_MAX
+}
+
+fn has_version_before(part: &RolloutStatus, status: &Status) -> bool {
+    !audiences::done(status, &part.component, &part.select).is_empty()
 }
 
 /// Whether a machine has failed with it, and none has passed. Others may still be trying it.
@@ -254,6 +268,8 @@ impl Followed {
             unread: None,
             unwatched: unwatched_in(part).filter(|_| outcome == Outcome::Done),
             has_probes: !lacks_everywhere(part, Missing::NoProbe),
+            is_final: !matches!(outcome, Outcome::Failed | Outcome::Waiting),
+            is_in_doubt: has_version_before(part, status) && part.votes.iter().any(awaits_retry),
         }
     }
 
@@ -277,6 +293,8 @@ impl Followed {
             unread: None,
             unwatched: None,
             has_probes: false,
+            is_final: true,
+            is_in_doubt: false,
         }
     }
 
@@ -303,6 +321,17 @@ impl Followed {
         }
     }
 
+    /// Has a release that has failed stopped, lest it go live later when nobody expects that.
+    pub(crate) fn settle(&mut self, abort: impl FnOnce(RolloutId) -> Result<(), CliError>) {
+        if self.outcome != Outcome::Failed || self.is_in_doubt {
+            return;
+        }
+        match abort(self.rollout) {
+            Ok(()) => self.is_final = true,
+            Err(error) => self.why = Some(format!("it could not be stopped: {}", error.why)),
+        }
+    }
+
     /// For a release that serves no requests.
     pub(crate) fn without_rules(self) -> Self {
         Self { unwatched: None, ..self }
@@ -318,8 +347,8 @@ impl Followed {
         context.screen.print(&CommandOutput::new(text + &self.describe(context), report))?;
         Ok(ExitCode::from(match self.outcome {
             Outcome::Done => 0,
-            Outcome::Waiting => Code::Waiting as u8,
-            Outcome::Stopped | Outcome::Superseded | Outcome::Failed => Code::Bad as u8,
+            _ if self.is_final => Code::Bad as u8,
+            _ => Code::Waiting as u8,
         }))
     }
 
@@ -345,7 +374,14 @@ impl Followed {
             Outcome::Superseded => {
                 format!("{} {name}: a later release has taken its place\n", screen.warn("ended  "))
             }
-            Outcome::Failed => format!("{} {name} runs on no machine\n", screen.bad("failed ")),
+            Outcome::Failed if self.is_final => {
+                format!("{} {name} runs on no machine, and is stopped\n", screen.bad("failed "))
+            }
+            Outcome::Failed => format!(
+                "{} {name} runs on no machine, but may go live once the cause is gone; `swell rollout abort {id}` prevents that{}\n",
+                screen.bad("failed "),
+                if why.is_empty() { String::new() } else { format!(" ({why})") }
+            ),
             Outcome::Waiting => format!(
                 "{} {name} on {} of {}: {why}\n",
                 screen.warn("waits  "),

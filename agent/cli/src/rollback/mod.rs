@@ -27,6 +27,7 @@ use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::Review;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::sign::sign;
+use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
 use self::bundled::LeftBundle;
@@ -42,6 +43,8 @@ use crate::release::bundle::PartReport;
 use crate::release::check_agent_knows_all_releases;
 use crate::release::review::render_reviews;
 use crate::release::surroundings::Surroundings;
+use crate::rollout::command::{listen_for_jurors, promote_to_all};
+use crate::rollout::find::RolloutSelector;
 use crate::screen::{CommandOutput, Screen};
 use crate::secrets_key::SecretsKeyArgs;
 
@@ -360,6 +363,30 @@ impl Fleet {
         Ok(Self { bundle, has_own_bundle: own.is_some(), context: own_context, status })
     }
 
+    /// Says what comes next. A rollback is urgent, and would wait silently if too few jurors are heard.
+    fn offer_way_on(&self, rollout: &str, never_asks: bool) -> String {
+        let context = &self.context;
+        let explain = context.next(&format!("rollout explain {rollout}"));
+        let absent = listen_for_jurors(&RolloutSelector::named(rollout), context).unwrap_or_default();
+        if absent.is_empty() {
+            return explain;
+        }
+        let names = context.wording(&self.status.node);
+        let absent: Vec<String> = absent.iter().map(|node| names.machine(node)).collect();
+        let waits = format!(
+            "it waits, since too few machines are heard to decide: no word from {}",
+            truncated_list(&absent, 5)
+        );
+        if !never_asks && prompt::is_interactive() {
+            prompt::print_note(&waits);
+            if promote_to_all(RolloutSelector::named(rollout), context).is_ok() {
+                return format!("it goes on without them\n{explain}");
+            }
+        }
+        format!("{waits}\nif they are off, and not only cut off from here, it can go on without them\n")
+            + &context.next(&format!("rollout promote {rollout} --to all"))
+    }
+
     /// Publishes the signed rollback, or saves it for further signers.
     fn deliver(
         &self,
@@ -392,8 +419,7 @@ impl Fleet {
             let published: Vec<_> =
                 set.releases().iter().map(|one| (one.rollout(), one.manifest().as_ref())).collect();
             watch_for_twin(daemon, &published)?;
-            let text =
-                format!("{name} is published\n") + &self.context.next(&format!("rollout explain {first}"));
+            let text = format!("{name} is published\n") + &self.offer_way_on(&first, args.yes);
             return Ok((text, Outcome::Published { review }));
         }
         set.copy_to(&directory)?;

@@ -9,7 +9,7 @@ use groundswell_api::{command, promotion};
 use groundswell_explain::commands;
 use groundswell_explain::describe::describe_instruction;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::{Instruction, Waiver};
 use groundswell_protocol::trust::names::ComponentName;
@@ -138,22 +138,39 @@ pub(super) fn promote(args: &PromoteArgs, context: &Context) -> Result<CommandOu
     })
 }
 
-fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<(), CliError> {
+/// Returns those that are still absent then, if the others are no quorum.
+pub(crate) fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<Vec<NodeId>, CliError> {
     let (daemon, since) = (context.daemon()?, Instant::now());
-    while since.elapsed() < LISTEN_TIME {
+    loop {
         let status = daemon.status()?.node;
-        if promotion::absent_jurors(which.find_for_command(&status, || past::records(context))?).is_empty() {
-            break;
+        let absent = promotion::absent_jurors(which.find_for_command(&status, || past::records(context))?);
+        if absent.is_empty() || since.elapsed() >= LISTEN_TIME {
+            return Ok(absent);
         }
         std::thread::sleep(LISTEN_TIME / 10);
     }
-    Ok(())
 }
 
 pub(super) fn abort(args: &AbortArgs, context: &Context) -> Result<CommandOutput, CliError> {
     send_command(&args.order, (args.yes, false), context, |_, rollout| {
         Ok((vec![Instruction::Stop], commands::abort(rollout)))
     })
+}
+
+/// For the command that has published it, and has seen it fail on every machine that tried.
+pub(crate) fn abort_failed(rollout: RolloutId, context: &Context) -> Result<(), CliError> {
+    let order = CommandArgs {
+        which: RolloutSelector::named(&rollout.0.to_string()),
+        reason: "it runs on no machine".to_owned(),
+        own: LocalBundleArgs::default(),
+    };
+    abort(&AbortArgs { order, yes: true }, context).map(drop)
+}
+
+/// Asks first, and opens all machines without the jurors that are absent.
+pub(crate) fn promote_to_all(which: RolloutSelector, context: &Context) -> Result<(), CliError> {
+    let order = CommandArgs { which, reason: String::new(), own: LocalBundleArgs::default() };
+    promote(&PromoteArgs { order, to: Some(PromoteTarget::All), yes: false }, context).map(drop)
 }
 
 fn ranks_to_open(

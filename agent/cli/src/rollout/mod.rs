@@ -1,7 +1,7 @@
 //! `swell rollout`: inspects rollouts and sends operator commands.
 
 mod approve;
-mod command;
+pub(crate) mod command;
 mod explain;
 pub(crate) mod find;
 mod gates;

@@ -12,12 +12,14 @@ use crate::following::{Followed, Until, follow};
 
 /// Follows a rollout until it ends, or waits for people or for its time
 #[derive(Args, Debug)]
-#[command(after_help = "Exits with 0 when it is done, with 1 when it was stopped, and with 8 when it waits.
+#[command(
+    after_help = "Exits with 0 when it is done, with 1 when it was stopped, and with 8 when it waits or may still go live.
 Ctrl-C leaves it running.
 
 EXAMPLES:
   swell rollout wait
-  swell rollout wait web --to-the-end")]
+  swell rollout wait web --to-the-end"
+)]
 pub struct WaitArgs {
     #[command(flatten)]
     which: RolloutSelector,
