@@ -1,10 +1,12 @@
 //! `swell init`, `swell deploy` and what follows them, on real agents that take any component.
 
 mod deploying;
+mod judging;
 mod labels;
 mod migrations;
 mod platforms;
 mod project;
+mod recovering;
 mod registries;
 mod replicas;
 mod switches;
