@@ -14,6 +14,7 @@ use groundswell_lab::demo::publisher::{Draft, build_and_sign, publish_to_agent};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use liblzma::read::XzDecoder;
 use rustix::process::Signal;
@@ -63,7 +64,7 @@ fn agents_start_from_first_version_data_and_install_a_new_release() {
         tree: fleet.path("5.0"),
         from: vec![fleet.path("releases/4.0")],
         sequence: 5,
-        plan: trees::plan(),
+        plan: Plan { trial_s: 3, ..trees::plan() },
         needs_agent: AgentVersion::FIRST,
         out: fleet.path("release-5.0"),
     };
