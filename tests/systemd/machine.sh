@@ -30,10 +30,16 @@ machine_need() {
     [ -z "$obstacle" ] || machine_skip "$obstacle"
 }
 
+# machine_download SUITE: only the first call needs the network.
+machine_download() {
+    mkdir -p "$machine_cache"
+    (flock 9 && _machine_bootstrap "$1") 9>"$machine_cache/$1.lock"
+}
+
 # machine_create FOLDER SUITE
 machine_create() {
-    mkdir -p "$machine_cache" "$1"
-    (flock 9 && _machine_bootstrap "$2") 9>"$machine_cache/$2.lock" || return
+    machine_download "$2" || return
+    mkdir -p "$1"
     cp -a --reflink=auto "$machine_cache/$2" "$1/root"
 }
 

@@ -1,0 +1,90 @@
+"""The service of every component. `release.json` beside it says which version it is, and how that misbehaves."""
+import fcntl
+import json
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import TextIO
+
+RELEASE = json.loads(Path(__file__).with_name("release.json").read_text())
+NAME, VERSION, MODE = RELEASE["name"], RELEASE["version"], RELEASE["mode"]
+# All machines see this folder.
+SHARED = Path(RELEASE["shared"])
+
+
+def record(what: str) -> None:
+    with open(SHARED / "lives", "a") as lives:
+        print(f"{time.time():.2f} {what} {NAME} {VERSION} {socket.gethostname()}", file=lives)
+
+
+def lock(name: str) -> TextIO:
+    """The kernel frees the lock when its holder dies, so an overlap shows whatever the clocks say."""
+    file = open(SHARED / name, "a")
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError:
+        record(f"OVERLAP {name}")
+    return file
+
+
+def migrate() -> None:
+    with lock("migration"):
+        record("migration-begins")
+        time.sleep(5)
+        record("migration-ends")
+    sys.exit(1 if MODE == "badmigrate" else 0)
+
+
+def read_setting() -> int:
+    if NAME != "web":
+        return 0
+    return int(Path(os.environ["SWELL_CONFIG_SITE"], "app.toml").read_text().split()[-1])
+
+
+def status_of(request: bytes) -> int:
+    if NAME != "web":
+        return 500 if MODE == "errors" else 200
+    # The probes of web pass, so that only its requests can give a bad version away.
+    if b"/ready" in request:
+        return 200
+    if MODE == "hangs":
+        time.sleep(60)
+    if MODE == "errors" or (SHARED / "outage").exists():
+        return 500
+    return 404 if MODE == "refuses" else 200
+
+
+def answer(client: socket.socket, body: str) -> None:
+    with client:
+        status = status_of(client.recv(4096))
+        head = f"HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"
+        client.sendall((head + body).encode())
+
+
+def shut_down(*_: object) -> None:
+    record("ends")
+    time.sleep(0.2)
+    os._exit(0)
+
+
+def serve() -> None:
+    record("starts")
+    setting = read_setting()
+    if MODE == "crash" or setting < 0:
+        sys.exit("this version cannot start")
+    seat = lock("seat") if NAME == "cron" else None
+    signal.signal(signal.SIGTERM, shut_down)
+    body = f"{VERSION} {setting} {os.environ.get('TOKEN', '-')}"
+    server = socket.create_server(("", 8082 if seat else int(os.environ["PORT"])))
+    while True:
+        client, _ = server.accept()
+        threading.Thread(target=answer, args=(client, body), daemon=True).start()
+
+
+if sys.argv[1] == "migrate":
+    migrate()
+serve()

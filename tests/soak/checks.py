@@ -1,0 +1,196 @@
+"""What must hold, seen from outside: during a round, and once its faults have healed."""
+import json
+import re
+import subprocess
+import time
+from collections import Counter
+from pathlib import Path
+
+from faults import HARMLESS
+from fleet import PORTS, Fleet, say
+from machines import Json, Machine, get
+from operations import MODES_SEEN_IN_REQUESTS, PYTHON
+
+UNNOTICED_MAX_S = 45
+SLOW_S = 45
+# What an agent may gain over the first round's figures, and what its machine may have at all.
+DESCRIPTORS_GAINED_MAX = 60
+MEMORY_GAINED_MIB_MAX = 100
+DISK_MIB_MAX = 400
+PROCESSES_MAX = 30
+# By their kind, the details of what is not as it should be.
+Troubles = dict[str, str]
+
+
+def be_client(fleet: Fleet, machine: Machine) -> None:
+    """Asks web five times a second, for as long as the machine is a member."""
+    while machine.number in fleet.machines:
+        current = fleet.round
+        status, body = get((machine.address, PORTS["web"]), "/", 15)
+        fleet.counts["request"]["all"] += 1
+        if status != 200:
+            current.failed_requests[machine.number].append(f"{time.strftime('%T')} {status} {body[:60]}")
+        time.sleep(0.2)
+
+
+def watch_agent(fleet: Fleet, machine: Machine) -> None:
+    while machine.number in fleet.machines:
+        code = machine.restart_ended_agent()
+        faults = fleet.round.faults[machine.number]
+        if code is not None and (code != 0 or not faults & {"hup", "reboot"}):
+            fleet.report("note" if "full" in faults else "violation", "agent ends", f"{machine.name} with {code}")
+        time.sleep(0.2)
+
+
+class Checks:
+    def __init__(self, fleet: Fleet, patience_s: int) -> None:
+        self.fleet = fleet
+        self.patience_s = patience_s
+        self.read_to: Counter[Path] = Counter()
+
+    def until_settled(self) -> bool:
+        began = time.time()
+        unnoticed_since = None
+        last: Troubles = {}
+        good_looks = 0
+        while good_looks < 2 and time.time() - began < self.patience_s:
+            found = self.troubles()
+            is_wrong = any(kind.startswith("wrong") for kind in found) and "rollout stays active" not in found
+            alarms = self.alarms() if is_wrong or not found else []
+            if alarms and not found:
+                found = {"status is alarmed for nothing": str(alarms)}
+            unnoticed_since = (unnoticed_since or time.time()) if is_wrong and not alarms else None
+            if unnoticed_since and time.time() - unnoticed_since > UNNOTICED_MAX_S:
+                self.fleet.report("violation", "status says that all is well", str(found))
+                self.keep_evidence("unnoticed")
+                unnoticed_since = None
+            good_looks = 0 if found else good_looks + 1
+            last = found or last
+            time.sleep(3 if found else 1)
+        took = time.time() - began
+        if good_looks == 0:
+            for kind, details in last.items():
+                self.fleet.report("violation", kind, details)
+            self.keep_evidence("unsettled")
+            return False
+        if took > SLOW_S:
+            self.fleet.report("note", "slow to settle", f"{took:.0f} s, at last for {last}")
+        say(f"  settled in {took:.0f} s")
+        return True
+
+    def alarms(self) -> list[str]:
+        code, output = self.fleet.swell("status", "--json", timeout=60)
+        if code != 0:
+            return [f"status exits with {code}"]
+        return [f"{item['title']}: {item['why']}" for item in json.loads(output)["attention"]]
+
+    def troubles(self) -> Troubles:
+        found: Troubles = {}
+        newest: dict[str, dict[str, Json]] = {}
+        for machine in self.fleet.all():
+            status = machine.api("/v1/status")
+            if not status:
+                return {"agent does not answer": machine.name}
+            rollouts = sorted(status["node"]["rollouts"], key=lambda one: one["order"]["sequence"])
+            newest[machine.name] = {one["component"]: one for one in rollouts if one["ending"] == "done"}
+            for live in (one for one in rollouts if not one["ending"]):
+                found["rollout stays active"] = f"{machine.name}: {live['component']} {live['version']} {live['hold']}"
+                # A fault may have kept the step that paused it from resuming it.
+                if live["paused"]:
+                    self.fleet.swell("rollout", "resume", live["rollout"][:12], via=machine)
+        versions = {name: {part: one["version"] for part, one in done.items()} for name, done in newest.items()}
+        if any(one != next(iter(versions.values())) for one in versions.values()):
+            return found | {"agents disagree": str(versions)}
+        for name in PORTS:
+            found |= self.troubles_of(name, next(iter(newest.values())))
+        return found
+
+    def troubles_of(self, name: str, done: dict[str, Json]) -> Troubles:
+        fleet = self.fleet
+        found: Troubles = {}
+        version = done[name]["version"] if name in done else "removed"
+        answers = {one.number: get((one.address, PORTS[name]), "/", 5) for one in fleet.all()}
+        serving = {number: body.split() for number, (status, body) in answers.items() if status == 200}
+        wanted = {"web": [len(answers)], "api": [fleet.replicas] if fleet.replicas else [2, 3], "cron": [1]}[name]
+        if len(serving) not in ([0] if version == "removed" else wanted):
+            found[f"wrong number of {name}"] = f"{version} is wanted on {wanted}: {answers}"
+        if any(words[0] != version for words in serving.values()):
+            found[f"wrong version of {name}"] = f"{version} is current: {serving}"
+        if name != "web" and fleet.drained & set(serving):
+            found["replica on a drained machine"] = f"{name}: {serving}, while {fleet.drained} are drained"
+        if name == "web" and serving:
+            expected = set(re.findall(r"^is (\S+) (\S+)", done.get("site", {}).get("note", "")))
+            values = {tuple(words[1:]) for words in serving.values()}
+            if len(values) > 1 or expected and values != expected:
+                found["wrong settings"] = f"{expected} is current: {serving}"
+        for machine in fleet.all():
+            lines = [line for line in machine.processes().values() if line.startswith(PYTHON) and line.endswith(name)]
+            if len(lines) > (1 if machine.number in serving else 0):
+                found["orphan"] = f"{machine.name} has {len(lines)} of {name}"
+            if version == "removed" and "Refused" not in answers[machine.number][1]:
+                found["port of a removed component is open"] = f"{machine.name}: {name} {answers[machine.number]}"
+        return found
+
+    def audit(self) -> None:
+        """Looks back at the round."""
+        self.audit_claims()
+        for line in self.new_lines(Path("shared/lives")):
+            if "OVERLAP" in line:
+                self.fleet.report("violation", "overlap", line)
+        for machine in self.fleet.all():
+            for line in self.new_lines(machine.log):
+                if "panicked" in line or "BUG:" in line:
+                    self.fleet.report("violation", "panic", f"{machine.name}: {line}")
+            self.audit_requests(machine)
+            self.audit_use(machine)
+
+    def audit_claims(self) -> None:
+        histories = [machine.api("/v1/rollouts") for machine in self.fleet.all()]
+        records = [record for history in histories if history for record in history["rollouts"]]
+        for claim in self.fleet.round.claims:
+            endings = {one["ending"] for one in records if one["rollout"] == claim.rollout}
+            if claim.code == 0 and endings != {"done"} or claim.code == 1 and "done" in endings:
+                details = f"{claim.what} exited with {claim.code}, and the agents have {endings}"
+                self.fleet.report("violation", "exit code is untrue", details)
+
+    def audit_requests(self, machine: Machine) -> None:
+        current = self.fleet.round
+        failed = current.failed_requests[machine.number]
+        faults = current.faults[machine.number]
+        harmful = [("remove", ["web"])] + [("deploy", ["web", mode]) for mode in MODES_SEEN_IN_REQUESTS]
+        has_harmful_step = any((step.verb, step.arguments) in harmful for step in current.steps)
+        if failed and current.has_baseline and faults <= HARMLESS and not has_harmful_step:
+            details = f"{len(failed)} on {machine.name} {faults or ''}, from {failed[0]} to {failed[-1]}"
+            self.fleet.report("violation", "requests fail", details)
+
+    def audit_use(self, machine: Machine) -> None:
+        if not machine.api("/v1/status"):
+            return
+        use = machine.use()
+        first = machine.first_use = machine.first_use or use
+        if (
+            use.descriptors > first.descriptors + DESCRIPTORS_GAINED_MAX
+            or use.memory_mib > first.memory_mib + MEMORY_GAINED_MIB_MAX
+            or use.disk_mib > DISK_MIB_MAX
+            or use.processes > PROCESSES_MAX
+        ):
+            self.fleet.report("violation", "growth", f"{machine.name}: {use}, at first {first}")
+
+    def new_lines(self, path: Path) -> list[str]:
+        if not path.exists():
+            return []
+        lines = path.read_text(errors="replace").splitlines()
+        new = lines[self.read_to[path] :]
+        self.read_to[path] = len(lines)
+        return new
+
+    def keep_evidence(self, why: str) -> None:
+        name = f"round-{self.fleet.round.number}-{why}"
+        with open(name, "w") as file:
+            for machine in self.fleet.all():
+                for words in ("status", "component list --instances", "rollout list", "rollout explain"):
+                    print(f"## {machine.name}: {words}", file=file, flush=True)
+                    command = ["timeout", "20", self.fleet.program, *words.split(), "--agent", machine.socket]
+                    subprocess.run(command, stdout=file, stderr=file, check=False)
+                print(*machine.processes().values(), sep="\n", file=file)
+                Path(f"{name}-{machine.name}.json").write_text(json.dumps(machine.api("/v1/status")))

@@ -1,0 +1,119 @@
+"""The fleet under test, what it should be doing, and what was found."""
+import itertools
+import os
+import random
+import subprocess
+import threading
+import time
+import traceback
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+
+from machines import Machine
+
+PORTS = {"web": 8080, "api": 8081, "cron": 8082}
+# With the weights by which they are drawn.
+FAULTS = {
+    "kill": 4, "power": 5, "freeze": 3, "split": 3, "cut": 3, "full": 3, "reboot": 2, "hup": 1, "crash": 1,
+    "blackout": 1, "outage": 2,
+}
+
+
+@dataclass
+class Step:
+    """Written as SECOND:VERB:ARGUMENT:..."""
+
+    second: float
+    verb: str
+    arguments: list[str]
+
+    @staticmethod
+    def parse(text: str) -> "Step":
+        second, verb, *arguments = text.split(":")
+        return Step(float(second), verb, arguments)
+
+
+@dataclass
+class Claim:
+    """What a command's exit code has said of a rollout."""
+
+    what: str
+    rollout: str
+    code: int
+
+
+@dataclass
+class Round:
+    number: int
+    steps: list[Step]
+    # Every machine served web when it began.
+    has_baseline: bool = False
+    claims: list[Claim] = field(default_factory=list)
+    # By machine.
+    faults: dict[int, set[str]] = field(default_factory=lambda: defaultdict(set))
+    failed_requests: dict[int, list[str]] = field(default_factory=lambda: defaultdict(list))
+
+    def is_calm(self) -> bool:
+        """Whether nothing in it gives a good release a reason to fail."""
+        return not any(step.verb in FAULTS or step.verb in ("steer", "retire", "overtake") for step in self.steps)
+
+
+def say(text: str) -> None:
+    print(time.strftime("%T"), text, flush=True)
+
+
+class Fleet:
+    def __init__(self, program: str, kind: Callable[[int, str], Machine]) -> None:
+        self.program = program
+        self.kind = kind
+        self.machines: dict[int, Machine] = {}
+        self.machine_numbers = itertools.count(1)
+        self.round = Round(0, [])
+        self.counts: dict[str, Counter[str]] = defaultdict(Counter)
+        # None after a command whose effect is not known.
+        self.replicas: int | None = 2
+        self.drained: set[int] = set()
+
+    def all(self) -> list[Machine]:
+        return list(self.machines.values())
+
+    def report(self, group: str, kind: str, details: str) -> None:
+        self.counts[group][kind] += 1
+        say(f"{group.upper()} {kind} in round {self.round.number} (load {os.getloadavg()[0]:.0f}): {details}")
+
+    def any_machine(self) -> Machine:
+        answering = [one for one in self.all() if one.should_run and "freeze" not in self.round.faults[one.number]]
+        return random.choice(answering or self.all())
+
+    def swell(self, *words: str, via: Machine | None = None, text: str = "", timeout: int = 300) -> tuple[int, str]:
+        """Returns the exit code and the output."""
+        machine = via or self.any_machine()
+        command = [self.program, *words, "--agent", machine.socket]
+        began = time.time()
+        try:
+            done = subprocess.run(command, input=text, text=True, capture_output=True, timeout=timeout, check=False)
+        except subprocess.TimeoutExpired:
+            done = subprocess.CompletedProcess(command, 124, "", "it did not end")
+        if "panicked" in done.stderr or done.returncode < 0:
+            self.report("violation", "panic", f"{words}: {done.stderr[:300]}")
+        if words[0] != "status":
+            with open("commands", "a") as log:
+                print(f"## {time.strftime('%T')} {machine.name}: {' '.join(words)} -> {done.returncode}", file=log)
+                print(done.stdout + done.stderr, file=log)
+            why = " ".join(done.stderr.split())[:200] if done.returncode else ""
+            say(f"  {machine.name}: {' '.join(words[:4])} -> {done.returncode} in {time.time() - began:.0f} s {why}")
+        return done.returncode, done.stdout
+
+    def together(self, jobs: Iterable[Callable[[], None]]) -> None:
+        def run(job: Callable[[], None]) -> None:
+            try:
+                job()
+            except Exception:
+                self.report("error", "of the test itself", traceback.format_exc())
+
+        threads = [threading.Thread(target=run, args=(job,), daemon=True) for job in jobs]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()

@@ -1,0 +1,205 @@
+"""What operators do. Each public method of `Operations` is a verb of a step."""
+import itertools
+import json
+import random
+import shutil
+import subprocess
+import threading
+import time
+from pathlib import Path
+
+from fleet import PORTS, Claim, Fleet
+from machines import Machine
+
+PYTHON = "/usr/bin/python3"
+GOOD_MODES = ("good", "both", "migrate")
+# The probes of web pass in these modes.
+MODES_SEEN_IN_REQUESTS = ("errors", "refuses", "hangs")
+BAD_INPUT, REFUSED = 4, 6
+DEFINITIONS = {
+    "web": """config = ["site"]
+environment.TOKEN = "${secret:token}"
+ports.http = { address = 8080, opened_by = "proxy" }
+retry_on_old_version = true
+""",
+    "api": """replicas = { min = 2, max = 3 }
+ports.http = { address = 8081, opened_by = "proxy" }
+""",
+    "cron": """exclusive = true
+ports.http = { address = 8082, opened_by = "program" }
+""",
+}
+
+
+def write_plan(path: str, trial_s: int, has_whole_waves: bool, more: str = "") -> None:
+    Path(path).write_text(f"""waves = ["1", "100%"]
+trial = "{trial_s} s"
+bake = "0 s"
+stage = "40 s"
+hold = "120 s"
+revert_spread = "2 s"
+whole_waves = {json.dumps(has_whole_waves)}
+{more}""")
+
+
+def write_project(name: str, version: str, mode: str) -> None:
+    folder = Path(name)
+    shutil.copy(Path(__file__).with_name("app.py"), folder)
+    release = {"name": name, "version": version, "mode": mode, "shared": str(Path("shared").absolute())}
+    (folder / "release.json").write_text(json.dumps(release))
+    hook = f'hooks.migrate = ["{PYTHON}", "-IS", "app.py", "migrate"]\n' if "migrate" in mode else ""
+    (folder / "component.toml").write_text(f"""name = "{name}"
+run = ["{PYTHON}", "-IS", "app.py", "{name}"]
+grace = "3s"
+ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}
+{DEFINITIONS[name]}{hook}""")
+
+
+class Operations:
+    def __init__(self, fleet: Fleet, has_whole_waves: bool) -> None:
+        self._fleet = fleet
+        # One command at a time works in a folder.
+        self._folders = {name: threading.Lock() for name in [*PORTS, "fleet"]}
+        self._serial = itertools.count(1)
+        self._setting = 0
+        self._secret = ""
+        for folder in ("web/site", "api", "cron", "shared"):
+            Path(folder).mkdir(parents=True)
+        Path("web/site/component.toml").write_text('kind = "config"\n')
+        write_plan("plan.toml", 2, has_whole_waves)
+        write_plan("judging.toml", 20, True, 'enough = { requests = 20, after = "2 s" }\n')
+        command = [fleet.program, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--json"]
+        self._token: str = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["token"]
+
+    def found(self, machines: str) -> None:
+        for machine in [self._plug_in() for _ in range(int(machines))]:
+            self._admit(machine, [self._fleet.machines[1]])
+        self._write_settings(is_good=True, has_new_secret=True)
+
+    def deploy(self, name: str, mode: str, *options: str) -> None:
+        with self._folders[name]:
+            if name == "web" and (mode == "both" or self._setting < 0):
+                self._write_settings(is_good=True, has_new_secret=False)
+            version = f"{next(self._serial)}-{mode}"
+            write_project(name, version, mode)
+            plan = "judging.toml" if name == "web" and mode in MODES_SEEN_IN_REQUESTS else "plan.toml"
+            words = ["deploy", name, "--yes", "--release-version", version, "--plan", plan, "--note", self._note()]
+            self._ship(f"{name} {version}", mode in GOOD_MODES, [*words, *options])
+
+    def overtake(self, name: str, pause: str) -> None:
+        self.deploy(name, "good", "--detach")
+        time.sleep(int(pause))
+        self.deploy(name, "good", "--force")
+
+    def setting(self, mode: str) -> None:
+        with self._folders["web"]:
+            self._write_settings(is_good=mode != "bad", has_new_secret=mode == "secret")
+            words = ["config", "publish", "--tree", "web/site", "--replace", "--wait", "--plan", "plan.toml"]
+            self._ship(f"site {self._note()}", mode != "bad", [*words, "--note", self._note()])
+
+    def rollback(self, name: str) -> None:
+        fleet = self._fleet
+        with self._folders["web" if name == "site" else name]:
+            via = fleet.any_machine()
+            if fleet.swell("rollback", name, "--yes", via=via)[0] != 0:
+                return
+            if fleet.swell("rollout", "wait", name, via=via)[0] != 0 and fleet.round.is_calm():
+                fleet.report("violation", "good release fails", f"the rollback of {name}")
+
+    def remove(self, name: str) -> None:
+        with self._folders[name]:
+            self._ship(f"{name} removed", True, ["component", "remove", name, "--yes", "--plan", "plan.toml"])
+
+    def steer(self, name: str, how: str, pause: str) -> None:
+        if how == "abort":
+            self._fleet.swell("rollout", "abort", name, "--yes")
+            return
+        self._fleet.swell("rollout", "pause", name)
+        time.sleep(int(pause))
+        self._fleet.swell("rollout", "resume", name)
+
+    def scale(self, replicas: str) -> None:
+        code, _ = self._fleet.swell("component", "scale", "api", "--replicas", replicas)
+        self._fleet.replicas = int(replicas) if code == 0 else None
+
+    def drain(self, number: str) -> None:
+        if self._fleet.swell("fleet", "drain", f"m{number}", "--yes")[0] == 0:
+            self._fleet.drained.add(int(number))
+
+    def lift(self, number: str) -> None:
+        self._fleet.drained.discard(int(number))
+        self._fleet.swell("fleet", "drain", f"m{number}", "--lift")
+
+    def restart(self, name: str, where: str) -> None:
+        code, _ = self._fleet.swell("component", "restart", name, "--machine", where, "--yes")
+        if code != 0 and len(self._fleet.round.steps) == 1:
+            self._fleet.report("note", "restart fails", f"{name} on {where}")
+
+    def add(self) -> None:
+        members = self._fleet.all()
+        self._admit(self._plug_in(), members)
+
+    def retire(self, number: str) -> None:
+        fleet = self._fleet
+        machine = fleet.machines[int(number)]
+        others = [one for one in fleet.all() if one is not machine]
+        with self._folders["fleet"]:
+            final_codes = (0, BAD_INPUT, REFUSED)
+            while fleet.swell("fleet", "retire", machine.name, via=random.choice(others))[0] not in final_codes:
+                time.sleep(5)
+            time.sleep(5)
+            with machine.turn:
+                del fleet.machines[machine.number]
+                machine.cut_power()
+
+    def _plug_in(self) -> Machine:
+        fleet = self._fleet
+        machine = fleet.kind(next(fleet.machine_numbers), fleet.program)
+        machine.boot()
+        machine.join(self._token, [word for one in fleet.all() for word in ("--peer", one.address)])
+        machine.start_agent()
+        fleet.round.faults[machine.number].add("new")
+        fleet.machines[machine.number] = machine
+        return machine
+
+    def _admit(self, machine: Machine, members: list[Machine]) -> None:
+        for _ in range(60):
+            with self._folders["fleet"]:
+                if f'"{machine.name}"' in self._fleet.swell("fleet", "show", "--json")[1]:
+                    return
+                self._fleet.swell("fleet", "admit", "--all", via=random.choice(members))
+            time.sleep(3)
+        self._fleet.report("violation", "not admitted", machine.name)
+
+    def _note(self) -> str:
+        """The checks read from a release's note what it should serve."""
+        return f"is {self._setting} {self._secret}"
+
+    def _write_settings(self, is_good: bool, has_new_secret: bool) -> None:
+        serial = next(self._serial)
+        self._setting = serial if is_good else -serial
+        Path("web/site/app.toml").write_text(f"n = {self._setting}\n")
+        if has_new_secret:
+            self._secret = f"token{serial}"
+            self._fleet.swell("secret", "set", "token", "--tree", "web/site", text=self._secret)
+
+    def _ship(self, what: str, is_good: bool, words: list[str]) -> None:
+        fleet = self._fleet
+        code, output = fleet.swell(*words, "--json")
+        if code == REFUSED and words[0] == "deploy" and "--force" not in words:
+            code, output = fleet.swell(*words, "--json", "--force")
+        answer = json.loads(output) if output.startswith("{") else {}
+        result = answer if "rollout" in answer else answer.get("result") or {}
+        if result:
+            fleet.round.claims.append(Claim(what, result["rollout"], code))
+        reasons = [result.get(key) for key in ("outcome", "why", "stopped_why", "exceptions")]
+        details = f"{what} exits with {code}: {reasons}"
+        if code == 0:
+            if not is_good:
+                # Only an old version can show that a refusal is new.
+                is_excused = what.endswith("refuses") and not fleet.round.has_baseline
+                fleet.report("note" if is_excused else "violation", "bad release passes", details)
+            return
+        was_refused = not result and code in (BAD_INPUT, REFUSED)
+        if is_good and not was_refused:
+            fleet.report("violation" if fleet.round.is_calm() else "note", "good release fails", details)

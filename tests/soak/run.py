@@ -1,0 +1,138 @@
+#!/usr/bin/env -S python3 -B
+"""Runs five real agents through random operations and faults, and checks them from outside.
+
+    tests/soak/run.py target/debug/swell --seed 7 --minutes 30
+    tests/soak/run.py target/debug/swell --systemd
+    tests/soak/run.py target/debug/swell --play '0:deploy:web:good 2:power:3:10; 0:rollback:web'
+
+The steps of a round, SECOND:VERB:ARGUMENTS, overlap. Then all faults have healed, and the fleet must settle. A seed
+fixes the steps, but not how they interleave. Everything runs in namespaces that end with this program.
+Needs root, iproute2 and nftables. Exits with 1 on a violation, and with 2 if the test itself fails.
+"""
+import argparse
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from random import Random
+
+import faults
+import rounds
+from checks import Checks, be_client, watch_agent
+from fleet import FAULTS, PORTS, Fleet, Round, Step, say
+from machines import REPOSITORY, BareMachine, SystemdMachine, get, shell
+from operations import Operations
+
+
+class Soak:
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.dice = Random(options.seed)
+        self.fleet = Fleet(options.swell, SystemdMachine if options.systemd else BareMachine)
+        self.operations = Operations(self.fleet, has_whole_waves=self.dice.random() < 0.7)
+        self.checks = Checks(self.fleet, options.patience)
+        self.watched: set[int] = set()
+
+    def play(self, text: str) -> bool:
+        """Returns whether the fleet has settled."""
+        fleet = self.fleet
+        is_served = all(get((one.address, PORTS["web"]), "/", 5)[0] == 200 for one in fleet.all())
+        fleet.round = Round(fleet.round.number + 1, [Step.parse(step) for step in text.split()], is_served)
+        say(f"ROUND {fleet.round.number}: {text}")
+        self.watch_new_machines()
+        fleet.together(partial(self.take, step) for step in fleet.round.steps)
+        self.watch_new_machines()
+        has_settled = self.checks.until_settled()
+        self.checks.audit()
+        return has_settled
+
+    def take(self, step: Step) -> None:
+        time.sleep(step.second)
+        self.fleet.counts["fault" if step.verb in FAULTS else "operation"][step.verb] += 1
+        if step.verb in FAULTS:
+            say(f"  {step.verb} {step.arguments[0]} for {step.arguments[1]} s")
+            faults.inject(self.fleet, step.verb, *step.arguments)
+        else:
+            getattr(self.operations, step.verb)(*step.arguments)
+
+    def watch_new_machines(self) -> None:
+        for machine in self.fleet.all():
+            if machine.number not in self.watched:
+                self.watched.add(machine.number)
+                for watch in (be_client, watch_agent):
+                    threading.Thread(target=watch, args=(self.fleet, machine), daemon=True).start()
+
+    def random_rounds(self, minutes: float) -> Iterator[str]:
+        end = time.time() + minutes * 60
+        while time.time() < end:
+            yield rounds.draw(self.dice, self.fleet)
+        yield rounds.EVERYTHING
+
+    def run(self, options: argparse.Namespace) -> None:
+        self.operations.found("5")
+        if not self.play(rounds.EVERYTHING):
+            return
+        for text in options.play.split(";") if options.play else self.random_rounds(options.minutes):
+            if not self.play(text) and not self.play(rounds.EVERYTHING):
+                say("New releases did not mend it.")
+                return
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("swell", type=os.path.abspath, help="the program")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--minutes", type=float, default=10, help="no random round begins after this time")
+    parser.add_argument("--play", help="these rounds, separated by semicolons, instead of random ones")
+    parser.add_argument("--patience", type=int, default=200, help="seconds in which the fleet must settle")
+    parser.add_argument("--systemd", action="store_true", help="machines are Debian containers with systemd")
+    parser.add_argument("--folder", help="a new folder for logs and evidence")
+    return parser.parse_args()
+
+
+def enter_namespaces(needs_debian: bool) -> None:
+    """Starts this program again inside them, unless that has happened."""
+    if os.environ.get("SOAK_HAS_NAMESPACES"):
+        return
+    if needs_debian:
+        # They have no way to the mirror.
+        shell(f"source {REPOSITORY}/tests/systemd/machine.sh; machine_download bookworm")
+    # The shell is their first process, and reaps orphans.
+    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
+    command = [*unshare, "sh", "-c", '"$@"; exit $?', "sh", sys.executable, "-B", *sys.argv]
+    os.execvpe("unshare", command, os.environ | {"SOAK_HAS_NAMESPACES": "1"})
+
+
+def main() -> int:
+    options = parse_options()
+    enter_namespaces(options.systemd)
+    folder = Path(options.folder or tempfile.mkdtemp(prefix="soak.")).absolute()
+    folder.mkdir(exist_ok=True)
+    os.chdir(folder)
+    shell("""mount -t tmpfs run /run
+        ip link set lo up
+        ip link add br0 address 02:00:00:00:00:fe type bridge
+        ip address add 10.88.0.254/24 dev br0
+        ip link set br0 up""")
+    soak = Soak(options)
+    fleet = soak.fleet
+    try:
+        soak.run(options)
+    except (AssertionError, subprocess.SubprocessError) as error:
+        fleet.report("error", "of the test itself", repr(error))
+    for machine in fleet.all():
+        machine.cut_power()
+    for group, counts in sorted(fleet.counts.items()):
+        print(f"{group}: {counts.total()} {dict(counts.most_common())}")
+    print(f"seed {options.seed}, {fleet.round.number} rounds; logs and evidence are in {folder}")
+    if fleet.counts["violation"]:
+        return 1
+    return 2 if fleet.counts["error"] else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
