@@ -255,8 +255,8 @@ impl Processes {
         let (Some(service), Some(current)) = (&wanted, self.supervisor.current()) else { return Ok(wanted) };
         let mut relabelled = service.clone();
         relabelled.program.version.clone_from(&current.program.version);
-        // Earlier agents set a limit by default. Healing starts a service again that has reached it.
-        relabelled.program.restarts_max = service.program.restarts_max.or(current.program.restarts_max);
+        // An earlier agent's runner keeps to the limit. Healing starts a service again that has reached it.
+        relabelled.program.restarts_for_ever &= current.program.restarts_for_ever;
         Ok(if relabelled == *current { Some(relabelled) } else { wanted })
     }
 

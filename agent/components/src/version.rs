@@ -10,9 +10,7 @@ use std::time::Duration;
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-use groundswell_release::definition::{
-    Definition, Heal, Hook, OpenedBy, Port, Ready, SwitchMode, variable_name,
-};
+use groundswell_release::definition::{Definition, Hook, OpenedBy, Port, Ready, SwitchMode, variable_name};
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::image::{Role, Setup};
 use groundswell_running::service::runner::{Program, RunnerKind};
@@ -269,10 +267,12 @@ impl Version {
                 "it uses the secret {name}, which none of the settings in its `config` has for this machine"
             )));
         }
+        let heal = definition.heal.as_ref().filter(|heal| !heal.then.is_empty());
         Ok(Program {
             notify_within: if let Ready::Notify { within } = definition.ready { Some(within) } else { None },
             watchdog: definition.watchdog,
-            restarts_max: definition.heal.as_ref().and_then(Heal::restarts_max),
+            restarts_max: heal.map(|heal| heal.restarts),
+            restarts_for_ever: heal.is_some_and(|heal| heal.restarts_max().is_none()),
             nonblocking: definition.switch_mode() == SwitchMode::Overlap,
             // It is compared with the one that runs. `Processes::start` starts none of a forbidden version.
             forbidden: None,

@@ -48,6 +48,9 @@ pub struct Program {
     pub grace: Duration,
     /// Restarts in a row before the runner gives up; `None` for no limit.
     pub restarts_max: Option<u32>,
+    /// The limit is only recorded, since an agent before 0.4 restarts a service whose record lacks it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restarts_for_ever: bool,
     /// Processes that share a socket need it non-blocking; a plain accept loop needs it blocking.
     pub nonblocking: bool,
     /// It alone gets SIGTERM, and passes that on to its server when the requests are answered.
@@ -62,6 +65,10 @@ pub struct Program {
 }
 
 impl Program {
+    pub(super) fn restart_limit(&self) -> Option<u32> {
+        self.restarts_max.filter(|_| !self.restarts_for_ever)
+    }
+
     pub(super) fn check_permitted(&self) -> Result<(), ServiceError> {
         if self.container.is_some() {
             return Err(ServiceError::Settings {

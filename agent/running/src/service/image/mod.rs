@@ -56,6 +56,7 @@ pub fn wrap(engine: &Engine, id: &str, program: Program) -> Program {
         secrets: program.secrets,
         watchdog: program.watchdog,
         restarts_max: program.restarts_max,
+        restarts_for_ever: program.restarts_for_ever,
         ..wrapped
     }
 }
@@ -75,6 +76,7 @@ pub fn on_machine(program: Program) -> Program {
             grace: program.grace.saturating_mul(3).saturating_add(STOP_ALLOWANCE),
             watchdog: program.watchdog,
             restarts_max: program.restarts_max,
+            restarts_for_ever: program.restarts_for_ever,
             ..outer(&engine, CONTAINER_FLAG, &image, &program)
         },
     }

@@ -44,7 +44,7 @@ impl InstanceTask {
         let mut exit = self.watch(first).await?;
         loop {
             let pause = backoff.next_pause(exit.uptime);
-            let gives_up = self.program.restarts_max.is_some_and(|most| backoff.exits_in_a_row > most);
+            let gives_up = self.program.restart_limit().is_some_and(|most| backoff.exits_in_a_row > most);
             self.status.send_modify(|status| {
                 *status = InstanceStatus {
                     state: if gives_up { InstanceState::GaveUp } else { InstanceState::Waiting },

@@ -91,7 +91,7 @@ impl Task {
 
     fn gave_up(&self) -> bool {
         if self.is_existing() {
-            return self.program.restarts_max.is_some_and(|most| self.exits_in_a_row > most);
+            return self.program.restart_limit().is_some_and(|most| self.exits_in_a_row > most);
         }
         restarts::gave_up(&self.followed.unit)
     }

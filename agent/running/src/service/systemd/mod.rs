@@ -134,7 +134,7 @@ impl SystemdRunner {
             text.set("Sockets", &socket.id);
         }
         text.set("NonBlocking", program.nonblocking);
-        restarts::configure(&self.units, unit, &mut text, program.restarts_max).await?;
+        restarts::configure(&self.units, unit, &mut text, program.restart_limit()).await?;
         units::write_unit(unit, &text)?;
         self.units.update_slice().await?;
         self.units.start(unit).await
