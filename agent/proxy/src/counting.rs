@@ -186,7 +186,8 @@ impl<C: Counter> Drop for Tap<C> {
             let wait = self.head.map_or_else(|| self.wait(), |(_, wait)| wait);
             let for_program = self.sending.wait_for_program();
             let has_given_up = status.is_none() || for_program >= BODY_GIVEN_UP_AFTER;
-            let (given_up_after, location) = (has_given_up.then_some(for_program), self.location.take());
+            let given_up_after = has_given_up.then_some(for_program);
+            let location = self.location.take();
             self.counter.count(&Outcome { status, is_error, wait, given_up_after, location });
         }
     }

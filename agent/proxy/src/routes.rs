@@ -30,7 +30,8 @@ pub(crate) struct Asked {
 impl Asked {
     /// `are_files`: each path stands for itself, since it names a file.
     pub(crate) fn of<B>(request: &Request<B>, are_files: bool) -> Self {
-        let (mut hasher, mut is_pattern) = (DefaultHasher::new(), false);
+        let mut hasher = DefaultHasher::new();
+        let mut is_pattern = false;
         hasher.write(request.method().as_str().as_bytes());
         for part in parts(request.uri().path(), are_files) {
             hasher.write_u8(b'/');

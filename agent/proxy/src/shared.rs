@@ -75,7 +75,8 @@ impl State {
     /// What was counted since the last time.
     pub(crate) fn take_report(&mut self) -> Report {
         self.ledger.enter_waits(&mut self.report);
-        let (address, waits_for) = (self.report.address, self.report.waits_for.clone());
+        let address = self.report.address;
+        let waits_for = self.report.waits_for.clone();
         std::mem::replace(&mut self.report, Report { address, waits_for, ..Report::default() })
     }
 

@@ -60,7 +60,8 @@ impl Routed {
 
 impl Counter for Routed {
     fn count(&mut self, outcome: &Outcome) {
-        let (proxy, asked) = (&self.ticket.proxy, &self.asked);
+        let proxy = &self.ticket.proxy;
+        let asked = &self.asked;
         // Any client gets these from a sound server, with a method or a version that it does not know.
         let is_unknown = matches!(
             outcome.status,

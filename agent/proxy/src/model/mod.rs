@@ -188,7 +188,8 @@ impl Counter for Judged {
             && let Ok(place) = COPIES.try_acquire()
             && !proxy.ending.is_cancelled()
         {
-            let (proxy, answers) = (Arc::clone(proxy), answers.clone());
+            let proxy = Arc::clone(proxy);
+            let answers = answers.clone();
             tokio::spawn(async move {
                 let copies = compare_with_copy(&answers, to, request, own).await;
                 proxy.state().report.copies.merge(copies);

@@ -157,7 +157,8 @@ async fn serve(
         }
     }
     proxy.finish(settings.finish_within).await;
-    let (group, descendants) = (pid_of(&server), Descendants::watch());
+    let group = pid_of(&server);
+    let descendants = Descendants::watch();
     group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::TERM));
     let status = server.wait().await;
     // A shell or npm ends at once, and the runner kills whatever outlives this proxy.

@@ -69,7 +69,8 @@ impl Fault {
 /// Such as "33 % of its requests fail (30 of 90)".
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (share, Tally { bad, count, .. }) = (amount(self.tally.share(), Unit::Share), self.tally);
+        let share = amount(self.tally.share(), Unit::Share);
+        let Tally { bad, count, .. } = self.tally;
         match self.symptom {
             Symptom::Errors => write!(f, "{share} of its requests fail"),
             Symptom::Unanswered => write!(f, "{share} of its requests get no answer in time"),

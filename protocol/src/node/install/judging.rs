@@ -284,7 +284,8 @@ impl<O: Outbox> Installer<'_, O> {
         let Some(fault) = complaint.fault else {
             return Some(if complaint.has_old_failed_too { Blame::Elsewhere } else { Blame::Unclear });
         };
-        let (now, is_due) = (self.now, self.state().is_due(self.now));
+        let now = self.now;
+        let is_due = self.state().is_due(self.now);
         let can_try_again = self.rollout().manifest.changes == Changes::Nothing && self.has_trials_left();
         let judging = self.state_mut().judging.as_mut()?;
         let old = judging.evidence.as_ref()?;

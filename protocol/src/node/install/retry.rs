@@ -96,7 +96,8 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     fn is_retry_due(&mut self) -> bool {
-        let (now, state) = (self.now, self.state());
+        let now = self.now;
+        let state = self.state();
         let follows_old = self.is_judged_by_old()
             && state.failure == Failure::Doubt
             && self.has_trials_left()

@@ -82,12 +82,14 @@ pub(crate) async fn until_serving(site: &Site<'_>, definition: &Definition, why:
     if !is_plain(definition) {
         return;
     }
-    let ([_, previous], [_, of_previous]) = (site.supervisor().pids(), routes(site));
+    let [_, previous] = site.supervisor().pids();
+    let [_, of_previous] = routes(site);
     let old_version = addresses(&ask_all(previous.clone(), &Route::default()).await);
     let route = Route { old_version, is_proven: is_proven(site), ..Route::default() };
     loop {
         let [current, _] = site.supervisor().pids();
-        let (count, reports) = (current.len(), ask_all(current, &route).await);
+        let count = current.len();
+        let reports = ask_all(current, &route).await;
         if count > 0 && addresses(&reports).len() == count {
             ask_all(previous, &of_previous).await;
             return;
@@ -113,7 +115,8 @@ impl Proxy {
 
     /// Gives all proxies their routes. Returns the reports of the current version's.
     async fn exchange(&self, site: &Site<'_>, is_leaving: bool) -> Vec<Report> {
-        let ([current, previous], [mut route, of_previous]) = (site.supervisor().pids(), routes(site));
+        let [current, previous] = site.supervisor().pids();
+        let [mut route, of_previous] = routes(site);
         route.old_version = addresses(&ask_all(previous, &of_previous).await);
         route.repeats = self.repeats;
         route.closes |= is_leaving;
