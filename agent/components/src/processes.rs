@@ -377,7 +377,10 @@ impl Processes {
 
     /// Why the old version cannot stay through the trial.
     fn why_no_spare(&self) -> Option<&'static str> {
-        let definition = &self.running.as_ref().filter(|_| !self.has_planned_shares())?.definition;
+        if self.has_planned_shares() {
+            return None;
+        }
+        let definition = &self.running.as_ref()?.definition;
         if memory::is_short(definition) {
             return Some("the machine is short of memory");
         }

@@ -61,8 +61,11 @@ impl Sending {
     /// How long the program has kept the client waiting. A slow client makes no wait.
     pub(crate) fn wait_for_program(&self) -> Duration {
         let sent = self.sent();
+        if sent.awaits_client {
+            return Duration::ZERO;
+        }
         let since = if sent.has_head { sent.body_awaited_at } else { Some(sent.last_byte_at) };
-        since.filter(|_| !sent.awaits_client).map_or(Duration::ZERO, |at| at.elapsed())
+        since.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     fn sent(&self) -> MutexGuard<'_, Sent> {
@@ -160,8 +163,9 @@ impl<C: Counter> Tap<C> {
                 self.head = Some((response.status(), self.wait()));
                 self.has_failed = is_grpc_error(response.headers());
                 self.events = EventReader::for_answer(response.headers());
-                self.location =
-                    response.headers().get(LOCATION).filter(|_| response.status().is_redirection()).cloned();
+                if response.status().is_redirection() {
+                    self.location = response.headers().get(LOCATION).cloned();
+                }
                 self.sending.sent().has_head = true;
                 let may_rest = is_stream(response.headers());
                 response.map(|body| Body::new(Download { body, tap: self, may_rest, _busy: busy }))

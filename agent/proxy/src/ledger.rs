@@ -53,7 +53,9 @@ impl Ledger {
             if wait < UNANSWERED {
                 continue;
             }
-            if let Some(route) = open.route.filter(|_| !open.is_unanswered) {
+            if let Some(route) = open.route
+                && !open.is_unanswered
+            {
                 open.is_unanswered = true;
                 report.served.of_route(route).times.add_unanswered(1);
             }

@@ -285,8 +285,9 @@ impl Survey<'_> {
         let rollback = update
             .map(|change| Operation::new(Verb::Rollback).of(&change.component).within(&item.environment));
         // Healing stays on the fleet's version, so going back is the last thing that an operator can try.
-        let last_resort = rollback.clone().filter(|_| !is_suspect && item.kind == TroubleKind::Unhealthy);
-        let rollback = rollback.filter(|_| is_suspect);
+        let is_last_resort = !is_suspect && item.kind == TroubleKind::Unhealthy;
+        let last_resort = if is_last_resort { rollback.clone() } else { None };
+        let rollback = if is_suspect { rollback } else { None };
         item.remedies = match item.kind {
             TroubleKind::Stopped => vec![new(Verb::Start)],
             TroubleKind::Behind => vec![new(Verb::Start), new(Verb::Logs)],
