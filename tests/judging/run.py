@@ -4,8 +4,8 @@
     tests/judging/run.py target/debug/swell
     tests/judging/run.py target/debug/swell --story outage --site '3 busy$'
 
-Needs root and iproute2. Exits with 1 if a good version is not done, or if a bad one gets beyond the first machine of a
-busy site. A quiet site may have too few requests to know.
+Needs root, iproute2 and, for the container, podman. Exits with 1 if a good version is not done, or if a bad one gets
+beyond the first machine of a busy site. A quiet site may have too few requests to know.
 """
 
 import argparse

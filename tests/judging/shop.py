@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import signal
 import sys
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -65,4 +66,6 @@ class Shop(BaseHTTPRequestHandler):
 if MODE == "crashes":
     sys.exit("this version cannot start")
 ThreadingHTTPServer.request_queue_size = 128
-ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Shop).serve_forever()
+# As the first process of a container it would otherwise ignore this signal.
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+ThreadingHTTPServer((os.environ.get("HOST", "127.0.0.1"), int(os.environ["PORT"])), Shop).serve_forever()

@@ -24,7 +24,8 @@ class Site:
     gap_s: float
     # How long the old version serves before the update.
     history_s: int
-    overlaps: bool = True
+    # With a volume, so that its versions cannot overlap.
+    is_container: bool = False
 
 
 @dataclass
@@ -67,5 +68,5 @@ SITES = {
     "1 quiet": Site(machines=1, gap_s=4, history_s=120),
     "3 busy": Site(machines=3, gap_s=0.05, history_s=30),
     "3 quiet": Site(machines=3, gap_s=4, history_s=120),
-    "3 busy, in turn": Site(machines=3, gap_s=0.05, history_s=30, overlaps=False),
+    "container": Site(machines=1, gap_s=0.05, history_s=30, is_container=True),
 }

@@ -16,18 +16,22 @@ from dataclasses import asdict
 from pathlib import Path
 from random import Random
 
+import containers
 from stories import SITES, STORIES, Result, Site, Story
 
 CLIENT_PATIENCE_S = 10
 DEPLOY_PATIENCE_S = 900
 OF_VISITORS = ["GET /shop"] * 8 + ["GET /cart", "POST /order"]
+# The database is down while this file exists.
+OUTAGE = Path("database/outage")
 AGENT = ["--agent", "m1/data/agent.sock"]
 
 
 class Fleet:
-    def __init__(self, swell: str, machines: int) -> None:
+    def __init__(self, swell: str, site: Site) -> None:
         self.swell = swell
-        self.numbers = range(1, machines + 1)
+        self.numbers = range(1, site.machines + 1)
+        self.allowances = containers.allowances() if site.is_container else ""
         self.agents: list[subprocess.Popen[bytes]] = []
 
     def output(self, *words: str) -> str:
@@ -50,7 +54,7 @@ bootstrap = {json.dumps(bootstrap)}
 name = "web"
 runner = "agent"
 ports.http = "127.0.0.1:{8000 + number}"
-""")
+{self.allowances}""")
             with open(f"m{number}/log", "w") as log:
                 command = [self.swell, "agent", "--config", f"m{number}/agent.toml"]
                 self.agents.append(subprocess.Popen(command, stdout=log, stderr=log))
@@ -93,13 +97,15 @@ def write_project(version: str, mode: str, story: Story, site: Site) -> None:
     """The definition is the one that `swell init` writes, except for its user."""
     Path("web").mkdir(exist_ok=True)
     shutil.copy(Path(__file__).with_name("shop.py"), "web")
-    release = {"version": version, "mode": mode, "start_s": story.start_s, "outage": os.path.abspath("outage")}
+    release = {"version": version, "mode": mode, "start_s": story.start_s, "outage": str(OUTAGE.absolute())}
     Path("web/release.json").write_text(json.dumps(release))
-    Path("web/component.toml").write_text(f"""name = "web"
+    if site.is_container:
+        containers.write_project(Path("web"), OUTAGE.absolute().parent)
+        return
+    Path("web/component.toml").write_text("""name = "web"
 run = ["python3", "-S", "shop.py"]
 retry_on_old_version = true
-ports.http = {{ address = 8080, opened_by = "proxy" }}
-{"" if site.overlaps else "[state]"}
+ports.http = { address = 8080, opened_by = "proxy" }
 """)
 
 
@@ -147,9 +153,9 @@ async def cause_outage(fleet: Fleet, seconds: int) -> float:
     while "2" not in fleet.versions():
         await asyncio.sleep(0.1)
     await asyncio.sleep(3)
-    Path("outage").touch()
+    OUTAGE.touch()
     await asyncio.sleep(seconds)
-    Path("outage").unlink()
+    OUTAGE.unlink()
     return time.time()
 
 
@@ -187,7 +193,10 @@ def main() -> None:
     os.makedirs(folder)
     os.chdir(folder)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    fleet = Fleet(swell, SITES[site].machines)
+    OUTAGE.parent.mkdir()
+    if SITES[site].is_container:
+        containers.set_up_podman()
+    fleet = Fleet(swell, SITES[site])
     try:
         fleet.start()
         print(json.dumps(asdict(asyncio.run(play(fleet, STORIES[story], SITES[site])))))
