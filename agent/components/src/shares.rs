@@ -31,8 +31,10 @@ impl Shares {
 
     /// Keeps the old version without traffic, so that going back is a change of route. A rollback wants that one gone.
     pub(crate) fn keeping_spare(manifest: &Manifest) -> Option<Self> {
-        let keeps = manifest.plan.is_judged_by_old() && !manifest.rolls_back;
-        keeps.then(|| Self { step: Duration::ZERO, is_spare: true, ..Self::after_steps(&manifest.plan, 0) })
+        if !manifest.plan.is_judged_by_old() || manifest.rolls_back {
+            return None;
+        }
+        Some(Self { step: Duration::ZERO, is_spare: true, ..Self::after_steps(&manifest.plan, 0) })
     }
 
     /// For a trial that has this many `steps` first. Without shares in the plan, all traffic moves at once.

@@ -160,7 +160,9 @@ impl Node {
     }
 
     pub(super) fn handle_counted(&mut self, name: &ComponentName, tree: Digest, mut traffic: Traffic) {
-        if let Some(component) = self.components.get_mut(name).filter(|one| one.running_tree == Some(tree)) {
+        if let Some(component) =
+            self.components.get_mut(name).filter(|known| known.running_tree == Some(tree))
+        {
             traffic.routes.truncate(4 * ROUTES_MAX);
             component.measured.get_or_insert_default().counted = Some(traffic);
         }
@@ -174,7 +176,7 @@ impl Node {
         measurement: Measurement,
         out: &mut impl Outbox,
     ) {
-        let Some(component) = self.components.get_mut(name).filter(|one| one.running_tree == Some(tree))
+        let Some(component) = self.components.get_mut(name).filter(|known| known.running_tree == Some(tree))
         else {
             return;
         };

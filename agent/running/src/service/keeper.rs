@@ -178,7 +178,9 @@ async fn supervise(
                     if left > 0 {
                         signal_descendants(Signal::TERM);
                         // In a shutdown they have the rest of the grace, which the agent times.
-                        kill_at = kill_at.or((!is_terminating).then(|| Instant::now() + LEFTOVERS_GRACE));
+                        if !is_terminating {
+                            kill_at.get_or_insert(Instant::now() + LEFTOVERS_GRACE);
+                        }
                     }
                 }
                 if childless {

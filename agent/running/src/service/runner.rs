@@ -66,7 +66,7 @@ pub struct Program {
 
 impl Program {
     pub(super) fn restart_limit(&self) -> Option<u32> {
-        self.restarts_max.filter(|_| !self.restarts_for_ever)
+        if self.restarts_for_ever { None } else { self.restarts_max }
     }
 
     pub(super) fn check_permitted(&self) -> Result<(), ServiceError> {

@@ -60,7 +60,7 @@ fn by_default_a_service_outlasts_its_restarts_and_is_back_with_what_it_needs() {
     let pid = fleet.until_web_runs("2");
     write(fleet.data("state/web/2"), "");
     signal(pid, Signal::KILL);
-    fleet.until_web("restarts", |view| view.instances.iter().any(|one| one.restarts > 3));
+    fleet.until_web("restarts", |view| view.instances.iter().any(|instance| instance.restarts > 3));
     fleet.until_prints("status", "swell rollback web");
     std::fs::remove_file(fleet.data("state/web/2")).expect("removed");
     fleet.until_prints("status", "nothing needs attention\n");

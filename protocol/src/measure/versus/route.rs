@@ -75,7 +75,7 @@ impl RouteCourse {
         if has_lapsed || !lacks(MISSING_TO_SUSPECT) && !is_fresh_error {
             return None;
         }
-        let proven_at = decline.unlikely_at.filter(|_| lacks(MISSING_TO_PROVE));
+        let proven_at = if lacks(MISSING_TO_PROVE) { decline.unlikely_at } else { None };
         Some(Fault {
             symptom: Symptom::Lost(route),
             tally: decline.tally,
