@@ -221,6 +221,14 @@ impl Node {
         self.signing_source.load_signatures(signatures);
     }
 
+    /// Like [`Self::handle`], with the effects as values.
+    // It is not generic, so the core is compiled once and not in each crate that calls it.
+    pub fn effects_of(&mut self, now: Time, input: Input<'_>) -> Effects {
+        let mut effects = Effects::default();
+        self.handle(now, input, &mut effects);
+        effects
+    }
+
     /// Processes one input. No input makes it panic, block or fail.
     pub fn handle(&mut self, now: Time, input: Input<'_>, out: &mut impl Outbox) {
         if matches!(input, Input::TakesAll) {

@@ -76,8 +76,7 @@ pub fn replay(
         };
         let recorded_signatures = recorded.as_ref().map_or(&[][..], |effects| &effects.signatures);
         node.load_signatures(recorded_signatures);
-        let mut effects = Effects::default();
-        node.handle(now, input.clone(), &mut effects);
+        let effects = node.effects_of(now, input.clone());
         replayed.inputs += 1;
         replayed.last = now;
         observe(now, &input, &effects);

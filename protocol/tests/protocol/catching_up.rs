@@ -98,8 +98,8 @@ fn settings_that_fail_take_the_code_of_their_bundle_back_first() {
     report.health = groundswell_protocol::facts::health::Health::Unhealthy;
     let effects =
         fleet.input(0, Input::Probed { component: named("base"), tree: Digest::of(b"base-1"), report });
-    let reverted = effects.unwrap().0.into_iter().filter_map(|effect| match effect {
-        super::fleet::effects::Effect::Revert(component, _) => Some(component),
+    let reverted = effects.unwrap().list.into_iter().filter_map(|effect| match effect {
+        super::fleet::effects::Effect::Revert { component, .. } => Some(component),
         _ => None,
     });
     assert_eq!(reverted.collect::<Vec<_>>(), [web(), named("base")]);

@@ -206,7 +206,7 @@ fn a_ballot_flood_is_rate_limited_on_disk_and_in_gossip() {
         let ballot = fixtures
             .sign_as_node(6, Statement::Ballot(Ballot { rollout, juror, say: BallotValue::Term(term) }));
         let out = fleet.input(0, Input::Received { from: juror, via: Via::Gossip, frame: &gossip(&ballot) });
-        passed += usize::from(out.unwrap().verdict() == Some(InputVerdict::Accepted));
+        passed += usize::from(out.unwrap().verdict == Some(InputVerdict::Accepted));
         fleet.advance(Span::milliseconds(10));
     }
     assert!(

@@ -17,7 +17,7 @@ use groundswell_protocol::wire::frame::{Entry, Frame};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use crate::fleet::effects::{CollectedEffects, Effect};
+use crate::fleet::effects::{Effect, Effects, frames_of};
 use crate::fleet::fixtures::{Fixtures, key, web};
 use crate::fleet::{Fleet, gossip};
 use crate::pool::pool;
@@ -69,16 +69,14 @@ impl Listener {
         Self { node: Node::new(config, Vec::new(), Entropy(Digest::of(name.as_bytes()).0)), id, now: Time(1) }
     }
 
-    fn handle(&mut self, input: Input<'_>) -> CollectedEffects {
-        let mut out = CollectedEffects::default();
+    fn handle(&mut self, input: Input<'_>) -> Effects {
         self.now = self.now + Span::milliseconds(700);
-        self.node.handle(self.now, input, &mut out);
-        out
+        self.node.effects_of(self.now, input)
     }
 
     fn receive(&mut self, from: NodeId, fact: &Fact) -> InputVerdict {
         let frame = gossip(fact);
-        self.handle(Input::Received { from, via: Via::Gossip, frame: &frame }).verdict().unwrap()
+        self.handle(Input::Received { from, via: Via::Gossip, frame: &frame }).verdict.unwrap()
     }
 
     fn summary_entries(&mut self) -> Vec<Entry> {
@@ -86,7 +84,7 @@ impl Listener {
             Frame::Digest { digest: Digest([1; 32]), beacon: None, yours: None, equal: false }.encode();
         let from = NodeId { 0: [9; 32] };
         let out = self.handle(Input::Received { from, via: Via::Direct, frame: &frame });
-        let pages = out.frames().filter_map(|frame| match Frame::decode(frame) {
+        let pages = frames_of(&out).filter_map(|frame| match Frame::decode(frame) {
             Ok(Frame::Summary { entries, .. }) => Some(entries),
             _ => None,
         });
@@ -100,9 +98,9 @@ fn sync(a: &mut Listener, b: &mut Listener) -> Option<u32> {
     let mut to_b: Vec<Vec<u8>> = Vec::new();
     let mut out = a.handle(Input::LinkUp(b.id));
     for _ in 0..100 {
-        for effect in std::mem::take(&mut out.0) {
+        for effect in std::mem::take(&mut out.list) {
             match effect {
-                Effect::Send(to, frame) if to == b.id => to_b.push(frame),
+                Effect::Send { to, frame } if to == b.id => to_b.push(frame),
                 Effect::Report(Event::Synced { learned: n, .. }) => learned = Some(n),
                 _ => {}
             }
@@ -113,15 +111,15 @@ fn sync(a: &mut Listener, b: &mut Listener) -> Option<u32> {
         let mut back = Vec::new();
         for frame in to_b.drain(..) {
             let from = a.id;
-            for effect in b.handle(Input::Received { from, via: Via::Direct, frame: &frame }).0 {
+            for effect in b.handle(Input::Received { from, via: Via::Direct, frame: &frame }).list {
                 match effect {
-                    Effect::Send(to, frame) if to == from => back.push(frame),
+                    Effect::Send { to, frame } if to == from => back.push(frame),
                     _ => {}
                 }
             }
         }
         for frame in back {
-            out.0.extend(a.handle(Input::Received { from: b.id, via: Via::Direct, frame: &frame }).0);
+            out.list.extend(a.handle(Input::Received { from: b.id, via: Via::Direct, frame: &frame }).list);
         }
     }
     learned
@@ -247,7 +245,7 @@ fn a_multi_page_sync_transfers_facts_in_both_directions() {
     for side in &mut sides {
         // The census is too large for gossip.
         for fact in [&fixtures.policy_fact, &fixtures.census, &manifest] {
-            let verdict = side.handle(Input::Submitted(fact.signed.clone())).verdict();
+            let verdict = side.handle(Input::Submitted(fact.signed.clone())).verdict;
             assert_eq!(verdict, Some(InputVerdict::Accepted));
         }
     }

@@ -6,6 +6,7 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Event, Input};
 use groundswell_protocol::time::Span;
 
+use crate::fleet::effects::frames_of;
 use crate::fleet::machine::DiskMode;
 use crate::fleet::{FIRST, Fleet};
 
@@ -225,7 +226,7 @@ fn a_new_link_begins_a_sync() {
     for input in [Input::LinkDown(id), Input::LinkUp(id), Input::LinkUp(id)] {
         let begins = matches!(input, Input::LinkUp(_));
         let out = fleet.input(0, input).unwrap();
-        assert_eq!(out.frames().count(), usize::from(begins));
+        assert_eq!(frames_of(&out).count(), usize::from(begins));
     }
 }
 

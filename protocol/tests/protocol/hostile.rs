@@ -18,6 +18,7 @@ use groundswell_protocol::wire::codec;
 use groundswell_protocol::wire::frame::{BadFrame, Entry, Frame};
 use proptest::prelude::*;
 
+use crate::fleet::effects::Effect;
 use crate::fleet::fixtures::{Fixtures, key};
 use crate::fleet::{Fleet, gossip};
 use crate::vectors::{frames, statements};
@@ -34,8 +35,8 @@ fn fleet_with_rollout() -> (Fleet, RolloutId) {
 fn verdict(fleet: &mut Fleet, frame: &[u8]) -> InputVerdict {
     let from = fleet.machines[1].id;
     let effects = fleet.input(0, Input::Received { from, via: Via::Gossip, frame }).unwrap();
-    let verdict = effects.verdict().expect("every frame gets a verdict");
-    let refused = effects.events().any(|e| matches!(e, Event::Refused { .. }));
+    let verdict = effects.verdict.expect("every frame gets a verdict");
+    let refused = effects.list.iter().any(|effect| matches!(effect, Effect::Report(Event::Refused { .. })));
     assert_eq!(refused, matches!(verdict, InputVerdict::Refused(_)), "a refusal is an event");
     verdict
 }

@@ -10,6 +10,7 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::wire::frame::Frame;
 
 use crate::fleet::Fleet;
+use crate::fleet::effects::frames_of;
 
 /// Jurors behind NAT: enough that the rest of a drawn jury of 64 falls short of the quorum of 43.
 const NAT_JURORS: usize = 26;
@@ -81,7 +82,8 @@ fn missed_requests_are_for_jurors_only_and_back_off_for_dead_nodes() {
         let frame = Frame::Missed { rollout, seats: u64::MAX, ranks: vec![0, 1, 70_000] }.encode();
         let input = Input::Received { from: fleet.machines[from].id, via: Via::Direct, frame: &frame };
         let effects = fleet.input(asked, input).expect("it runs");
-        let frames: Vec<_> = effects.frames().map(|bytes| Frame::decode(bytes).expect("a frame")).collect();
+        let frames: Vec<_> =
+            frames_of(&effects).map(|bytes| Frame::decode(bytes).expect("a frame")).collect();
         frames
             .into_iter()
             .flat_map(|frame| match frame {

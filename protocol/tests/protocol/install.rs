@@ -104,8 +104,8 @@ fn deltas_chain_through_the_previous_release_unless_it_was_stopped() {
     let recipe = |fleet: &mut Fleet, manifest: Manifest| {
         let (_, fact) = fleet.sign(manifest);
         let effects = fleet.input(0, Input::Submitted(fact)).unwrap();
-        effects.0.into_iter().find_map(|effect| match effect {
-            Effect::Fetch(work) => Some(work.recipe),
+        effects.list.into_iter().find_map(|effect| match effect {
+            Effect::Fetch { work, .. } => Some(work.recipe),
             _ => None,
         })
     };

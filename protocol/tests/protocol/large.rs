@@ -9,6 +9,7 @@ use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::Frame;
 
+use crate::fleet::effects::frames_of;
 use crate::fleet::{Fleet, gossip};
 
 const SECOND: Span = Span::seconds(1);
@@ -70,7 +71,7 @@ fn a_freshness_request_returns_only_the_jurors_beacon() {
         let frame = Frame::Want { keys: vec![Key::Beacon(of).short()] }.encode();
         let input = Input::Received { from, via: Via::Direct, frame: &frame };
         let effects = fleet.input(juror, input).expect("it runs");
-        effects.frames().map(|bytes| Frame::decode(bytes).expect("a frame")).collect::<Vec<_>>()
+        frames_of(&effects).map(|bytes| Frame::decode(bytes).expect("a frame")).collect::<Vec<_>>()
     };
     let answers = ask(&mut fleet, me);
     let [Frame::Facts { facts, confirm: false, last: false }] = &answers[..] else { panic!("{answers:?}") };
@@ -91,7 +92,7 @@ fn beacon_count(fleet: &mut Fleet, node: usize) -> u32 {
     let frame = Frame::Want { keys: vec![Key::Beacon(me).short()] }.encode();
     let input = Input::Received { from, via: Via::Direct, frame: &frame };
     let effects = fleet.input(node, input).expect("it runs");
-    let frames: Vec<_> = effects.frames().map(|bytes| Frame::decode(bytes).expect("a frame")).collect();
+    let frames: Vec<_> = frames_of(&effects).map(|bytes| Frame::decode(bytes).expect("a frame")).collect();
     let [Frame::Facts { facts, .. }] = &frames[..] else { panic!("{frames:?}") };
     let fact = Fact::read(fleet.fixtures.fleet, facts[0].clone()).expect("a fact");
     let Statement::Beacon(beacon) = fact.statement else { panic!("{fact:?}") };

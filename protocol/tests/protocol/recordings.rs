@@ -40,9 +40,8 @@ impl RecordedNode {
     }
 
     fn handle(&mut self, input: Input<'_>) {
-        let mut effects = Effects::default();
         append(&mut self.bytes, &Block::Input { now: self.now, input: input.clone() });
-        self.node.handle(self.now, input, &mut effects);
+        let effects = self.node.effects_of(self.now, input);
         append(&mut self.bytes, &Block::Effects(effects.clone()));
         self.now = self.now + Span::milliseconds(1);
         for effect in effects.list {

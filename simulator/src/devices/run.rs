@@ -7,7 +7,7 @@ use groundswell_protocol::device::message::Line;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
 use groundswell_protocol::node::{Entropy, Event, Input, Node, Record, Via};
-use groundswell_protocol::recording::{Effect, Effects};
+use groundswell_protocol::recording::Effect;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::version::AgentVersion;
 
@@ -224,12 +224,13 @@ impl<'a> Run<'a> {
     }
 
     fn feed(&mut self, index: usize, input: Input<'_>) {
-        let (now, machine, mut effects) = (self.now, &mut self.machines[index], Effects::default());
+        let now = self.now;
+        let machine = &mut self.machines[index];
         let Some(node) = &mut machine.node else { return };
         if matches!(input, Input::Stored { .. }) {
             machine.has_fetched = true;
         }
-        node.handle(Time(now), input, &mut effects);
+        let effects = node.effects_of(Time(now), input);
         if let Some(due) = node
             .next_deadline()
             .map(|at| at.0.max(now + 1))

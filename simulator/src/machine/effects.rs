@@ -80,6 +80,7 @@ impl Outbox for EffectBuffer {
     }
 
     fn verdict(&mut self, verdict: InputVerdict) {
+        assert!(self.verdict.is_none(), "BUG: the core gave two verdicts on one input");
         self.verdict = Some((verdict, self.all.len()));
     }
 

@@ -7,7 +7,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::node::{Config, Entropy, Input, Node, Via};
 use groundswell_protocol::recording::format::{append, opening};
-use groundswell_protocol::recording::{Block, Closing, Effects, Head};
+use groundswell_protocol::recording::{Block, Closing, Head};
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::policy::FleetId;
 
@@ -158,9 +158,8 @@ fn recording(omit_effects: bool) -> Vec<u8> {
     for second in 1..=2 {
         let now = Time(second * 1_000);
         let input = Input::Received { from: PublicKey([9; 32]), via: Via::Direct, frame: b"rubbish" };
-        let mut effects = Effects::default();
         append(&mut bytes, &Block::Input { now, input: input.clone() });
-        node.handle(now, input, &mut effects);
+        let mut effects = node.effects_of(now, input);
         if omit_effects && second == 2 {
             effects.list.clear();
         }

@@ -300,12 +300,11 @@ impl Agent {
     /// Passes an input to the core. The caller must perform the effects at once.
     fn handle(&mut self, input: Input<'_>) -> Effects {
         let now = self.clock.now();
-        let mut effects = Effects::default();
         self.fetcher.clean_up.observe(&input);
         if let Some(recorder) = &mut self.recorder {
             recorder.record_input(now, &input);
         }
-        self.node.handle(now, input, &mut effects);
+        let effects = self.node.effects_of(now, input);
         if let Some(recorder) = &mut self.recorder {
             recorder.record_effects(&effects);
         }

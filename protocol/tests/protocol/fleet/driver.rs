@@ -3,11 +3,11 @@
 use super::*;
 
 impl Fleet {
-    pub(super) fn perform(&mut self, node: usize, effects: &CollectedEffects) {
+    pub(super) fn perform(&mut self, node: usize, effects: &Effects) {
         let fleet = self.fixtures.fleet;
-        for effect in &effects.0 {
+        for effect in &effects.list {
             match effect.clone() {
-                Effect::Send(to, frame) => {
+                Effect::Send { to, frame } => {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
                     // Cloned machines share a key, so both receive the frame.
                     for other in (0..self.machines.len()).filter(|other| *other != node) {
@@ -25,11 +25,11 @@ impl Fleet {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
                     self.gossip(node, AgentVersion::FIRST, &frame);
                 }
-                Effect::BroadcastTo(agents, frame) => {
+                Effect::BroadcastTo { agents, frame } => {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
                     self.gossip(node, agents, &frame);
                 }
-                Effect::Persist(id, record) => {
+                Effect::Persist { id, record } => {
                     let disk = &mut self.machines[node].disk;
                     assert_eq!(Record::decode(&record.encode()), Ok(record.clone()));
                     disk.queue.push_back(DiskOp::Write(id, record));
@@ -40,13 +40,16 @@ impl Fleet {
                     }
                     self.schedule(node, 1, MachineEvent::Flush(id));
                 }
-                Effect::Forget(key) => self.machines[node].disk.queue.push_back(DiskOp::Forget(key)),
-                Effect::Fetch(work) => {
+                Effect::Forget(key) => {
+                    assert!(key.len() <= 128, "keys of records are short");
+                    self.machines[node].disk.queue.push_back(DiskOp::Forget(key));
+                }
+                Effect::Fetch { work, .. } => {
                     let takes = self.fetch_ms.get(&node).copied().unwrap_or(5);
                     self.schedule(node, takes, MachineEvent::Stored(work.rollout));
                 }
                 Effect::Stage(work) => self.schedule(node, 5, MachineEvent::Staged(work.rollout)),
-                Effect::Activate(component, tree) => {
+                Effect::Activate { component, tree } => {
                     let machine = &self.machines[node];
                     let active = installed(machine, &component).active.map(|slot| slot.order);
                     self.checker.check_activation(fleet, machine, &component, tree, active);
@@ -56,13 +59,16 @@ impl Fleet {
                         MachineEvent::Activated { component, tree: Some(tree) },
                     );
                 }
-                Effect::Revert(component, tree) => {
+                Effect::EndReplica(component) => {
+                    self.schedule(node, 10, MachineEvent::Activated { component, tree: None });
+                }
+                Effect::Revert { component, tree } => {
                     self.schedule(node, 10, MachineEvent::Activated { component, tree });
                 }
-                Effect::Probe(component, tree) => {
+                Effect::Probe { component, tree, .. } => {
                     self.schedule(node, 20, MachineEvent::Probed { component, tree });
                 }
-                Effect::RunCheck(rollout) => self.checks.push((node, rollout)),
+                Effect::RunCheck { rollout, .. } => self.checks.push((node, rollout)),
                 Effect::Report(event) => {
                     match event {
                         Event::Stopped { rollout, .. } => {
@@ -75,7 +81,12 @@ impl Fleet {
                     }
                     self.events.push((self.now, node, event));
                 }
-                Effect::Verdict(_) | Effect::Cancel | Effect::Confirm => {}
+                Effect::Confirm { tree, keep, .. } => assert!(keep.contains(&tree), "the anchor is kept"),
+                Effect::Cancel(_)
+                | Effect::Admit(_)
+                | Effect::Learn { .. }
+                | Effect::Migrate { .. }
+                | Effect::RunUntil { .. } => {}
             }
         }
     }

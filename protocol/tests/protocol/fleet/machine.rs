@@ -14,7 +14,6 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::version::AgentVersion;
 
-use super::effects::CollectedEffects;
 use super::reader::CachingReader;
 
 /// How the disk responds to writes.
@@ -133,10 +132,10 @@ impl Machine {
         let entropy = Entropy(Digest::of(&salt).0);
         let mut node = Node::reading(config, records, entropy, self.reader.clone());
         if let Some(platform) = self.platform {
-            node.handle(Time(0), Input::Platform(platform.to_owned()), &mut CollectedEffects::default());
+            node.effects_of(Time(0), Input::Platform(platform.to_owned()));
         }
         if let Some(line) = self.line {
-            node.handle(Time(0), Input::Device(line), &mut CollectedEffects::default());
+            node.effects_of(Time(0), Input::Device(line));
         }
         self.node = Some(node.as_version(self.version));
     }

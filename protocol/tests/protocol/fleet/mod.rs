@@ -32,7 +32,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::{Entry, Frame};
 
 use self::checker::{Checker, Published};
-use self::effects::{CollectedEffects, Effect};
+use self::effects::{Effect, Effects, frames_of};
 use self::fixtures::{Fixtures, plan, web};
 use self::machine::{DiskMode, DiskOp, Machine};
 use self::reader::CachingReader;
@@ -318,7 +318,7 @@ impl Fleet {
 
     pub(crate) fn submit(&mut self, at: usize, fact: SignedFact) -> InputVerdict {
         let effects = self.input(at, Input::Submitted(fact));
-        effects.expect("the node runs").verdict().expect("a verdict on what was submitted")
+        effects.expect("the node runs").verdict.expect("a verdict on what was submitted")
     }
 
     /// Signs a command and submits it to node `at`.
@@ -372,11 +372,10 @@ impl Fleet {
         let from = self.machines[(node + 1) % self.machines.len()].id;
         let frame =
             Frame::Digest { digest: Digest([1; 32]), beacon: None, yours: None, equal: false }.encode();
-        let mut out = CollectedEffects::default();
         let input = Input::Received { from, via: Via::Direct, frame: &frame };
-        self.machines[node].node.as_mut().unwrap().handle(self.now, input, &mut out);
+        let out = self.machines[node].node.as_mut().unwrap().effects_of(self.now, input);
         let mut entries = Vec::new();
-        for frame in out.frames() {
+        for frame in frames_of(&out) {
             if let Ok(Frame::Summary { entries: page, .. }) = Frame::decode(frame) {
                 entries.extend(page);
             }
@@ -498,11 +497,10 @@ impl Fleet {
     }
 
     /// Passes an input to a node and performs its effects. `None` if the node is down.
-    pub(crate) fn input(&mut self, node: usize, input: Input<'_>) -> Option<CollectedEffects> {
+    pub(crate) fn input(&mut self, node: usize, input: Input<'_>) -> Option<Effects> {
         let now = self.now;
         let core = self.machines[node].node.as_mut()?;
-        let mut out = CollectedEffects::default();
-        core.handle(now, input, &mut out);
+        let out = core.effects_of(now, input);
         let deadline = core.next_deadline();
         assert!(deadline.is_none_or(|at| at > now), "node {node} asks for {deadline:?} at {now:?}");
         self.perform(node, &out);
