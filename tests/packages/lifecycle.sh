@@ -66,6 +66,15 @@ touch enough
 wait $client || fail "a request failed"
 echo "$((2 * $(wc -l <rounds))) requests, 0 failed"
 
+step "systemd replaces an agent that is frozen, and its services go on"
+before=$(services) frozen=$(pgrep --newest --full '^[^ ]*swell agent ')
+kill -STOP "$frozen"
+# The watchdog waits for three minutes.
+timeout 240 tail --pid "$frozen" --follow /dev/null || fail "the frozen agent is still there"
+eventually runs_installed_program
+says "Watchdog timeout" journalctl --unit groundswell
+[ "$(services)" = "$before" ]
+
 step "an upgrade leaves a stopped agent stopped"
 systemctl stop groundswell
 says "not running" "${install[@]}" "./2.$format"

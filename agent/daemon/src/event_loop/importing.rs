@@ -186,3 +186,24 @@ async fn import_file(file: &Path, socket: &Path) -> Result<String, String> {
     let text = lines.collect::<Vec<_>>().join("; ");
     if output.status.success() { Ok(text) } else { Err(text) }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+
+    use super::*;
+
+    #[test]
+    fn all_files_of_a_full_stick_are_found_and_the_newest_first() {
+        let stick = tempfile::tempdir().unwrap();
+        let path_of = |number: u64| stick.path().join(format!("web-{number}.{EXTENSION}"));
+        for number in 0..100 {
+            let changed = SystemTime::UNIX_EPOCH + Duration::from_secs(number);
+            File::create(path_of(number)).unwrap().set_modified(changed).unwrap();
+        }
+        let (found, is_cut_short) = find(vec![stick.path().to_owned()]);
+        assert!(!is_cut_short);
+        let paths: Vec<PathBuf> = found.into_iter().map(|(path, ..)| path).collect();
+        assert_eq!(paths, (0..100).rev().map(path_of).collect::<Vec<_>>());
+    }
+}

@@ -28,3 +28,21 @@ fn a_release_reaches_the_machine_that_is_left_through_its_restarts() {
     fleet.start("b");
     fleet.until_confirmed("web", "1.0");
 }
+
+#[test]
+fn a_rollback_that_lacks_a_machine_names_the_way_on() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    fleet.release("web", "1.0", SLEEPS, "");
+    fleet.release("web", "2.0", SLEEPS, "");
+    fleet.stop("b", Signal::TERM);
+    fleet.until_prints("status @a", "1 of 2");
+    let text = fleet.says("rollback web --yes @a", 0, &["no word from b"]);
+    let mut advice = text.split("swell ").last().expect("a command").split_whitespace();
+    assert_eq!([advice.next(), advice.next()], [Some("rollout"), Some("promote")], "{text}");
+    let rollout = advice.next().expect("its rollout");
+    fleet.ok(&format!("rollout promote {rollout} --to all --yes @a"));
+    fleet.until_status("a", "1.0 runs again", |status| {
+        let mut active = status.node.components.iter().filter_map(|web| web.installed.active.as_ref());
+        active.any(|slot| slot.version == "1.0")
+    });
+}

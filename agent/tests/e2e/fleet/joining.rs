@@ -18,6 +18,7 @@ fn a_token_for_one_admits_one_through_any_member() {
     fleet.says("fleet admit c @c", 6, &["not a member"]);
     assert_eq!(fleet.json("fleet admit c @b")["admitted"][0]["zone"], "rack-7");
     fleet.says("fleet admit d @b", 6, &["used up"]);
+    fleet.says("fleet admit --all @b", 1, &["used up"]);
     assert_eq!(fleet.json("join --config c/agent.toml --wait --component web")["changed"], false);
 
     let rights = |fleet: &Fleet| fleet.json("join --config c/agent.toml --no-start")["rights"].to_string();
