@@ -8,6 +8,7 @@ use groundswell_http::Body;
 use groundswell_running::service::{ports_below, print_error};
 use hyper::header::{HOST, HeaderName, HeaderValue, USER_AGENT};
 use hyper::{Request, StatusCode};
+use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connections::Target;
@@ -19,6 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Looking for the ports that it has opened reads all of /proc.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(1);
 const HINT_AFTER: Duration = Duration::from_secs(10);
+/// Longer than a program takes to reload itself.
+pub(crate) const CLOSED_MAX: Duration = Duration::from_secs(60);
+const CLOSED_LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// What shows that the program serves a port.
 #[derive(Clone, Copy)]
@@ -59,6 +63,23 @@ pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable
         }
         sleep(PERIOD).await;
     }
+}
+
+/// Returns once nothing has listened there for long, as when a server has died under a wrapper that lives on.
+pub(crate) async fn until_closed(address: SocketAddr) {
+    let mut closed_for = Duration::ZERO;
+    while closed_for < CLOSED_MAX {
+        sleep(CLOSED_LOOK_EVERY).await;
+        closed_for =
+            if try_to_bind(address).is_ok() { closed_for + CLOSED_LOOK_EVERY } else { Duration::ZERO };
+    }
+}
+
+/// This fails while a program listens, and unlike a connection it leaves no line in that program's log.
+fn try_to_bind(address: SocketAddr) -> io::Result<()> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)
 }
 
 /// Nobody has chosen `GET /` as a probe. So it decides only about a version on trial, and only if the old one passes it.
@@ -164,6 +185,16 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_port_counts_as_closed_only_once_its_listener_is_gone() {
+        // No other test takes a port at this address meanwhile.
+        let listener = TcpListener::bind("127.0.70.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        assert!(timeout(10 * CLOSED_MAX, until_closed(address)).await.is_err());
+        drop(listener);
+        assert!(timeout(2 * CLOSED_MAX, until_closed(address)).await.is_ok());
+    }
 
     #[tokio::test]
     async fn a_server_of_grpc_is_ready_although_it_answers_no_get() {

@@ -26,7 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::connections::{Target, accept};
 use crate::control::{self, Report};
 use crate::folder::FOLDER_COMMAND;
-use crate::readiness::{self, Sign};
+use crate::readiness::{self, CLOSED_MAX, Sign};
 use crate::shared::Proxy;
 
 /// The hidden subcommands of `swell` that must call [`run`]. Units that earlier agents wrote for models name the second.
@@ -122,7 +122,7 @@ async fn serve(
     let mut server = start_server(command, &settings, &addresses)?;
     let serves_files = command.get(1).is_some_and(|word| word == FOLDER_COMMAND);
     let proxy = begin(&settings, control, serves_files);
-    let opening = async {
+    let serving = async {
         let mut targets = Vec::new();
         for (index, address) in addresses.into_iter().enumerate() {
             let target = settings.target(index, address);
@@ -133,20 +133,21 @@ async fn serve(
                 false => target,
             });
         }
-        open(&proxy, direct, sockets, targets)
-    };
-    let serving = async {
-        opening.await?;
-        std::future::pending::<io::Result<()>>().await
+        let first = open(&proxy, direct, sockets, targets)?;
+        readiness::until_closed(first.address).await;
+        Ok::<_, io::Error>(())
     };
     let mut serving = std::pin::pin!(serving);
-    loop {
+    let has_closed_port = loop {
         tokio::select! {
-            outcome = &mut serving => outcome?,
+            outcome = &mut serving => {
+                outcome?;
+                break true;
+            }
             Some(reload) = reloads.recv() => {
                 pid_of(&server).into_iter().for_each(|pid| _ = kill_process(pid, reload));
             }
-            _ = terminate.recv() => break,
+            _ = terminate.recv() => break false,
             status = server.wait() => {
                 // An exit code is passed on, and the server's own last line says more.
                 let killed = status.iter().filter(|status| status.code().is_none());
@@ -155,7 +156,7 @@ async fn serve(
                 return status;
             }
         }
-    }
+    };
     proxy.finish(settings.finish_within).await;
     let group = pid_of(&server);
     let descendants = Descendants::watch();
@@ -164,6 +165,11 @@ async fn serve(
     // A shell or npm ends at once, and the runner kills whatever outlives this proxy.
     descendants.end(group).await;
     proxy.finish(LAST_ANSWERS_TIME).await;
+    if has_closed_port {
+        return Err(io::Error::other(format!(
+            "the program was ended, since it has not listened for {CLOSED_MAX:?}"
+        )));
+    }
     status
 }
 
@@ -176,13 +182,13 @@ fn begin(settings: &Settings, control: tokio::net::UnixListener, serves_files: b
     proxy
 }
 
-/// Lets clients in. `direct` is for another version's proxy.
+/// Lets clients in, and returns the first target. `direct` is for another version's proxy.
 fn open(
     proxy: &Arc<Proxy>,
     direct: TcpListener,
     sockets: Vec<std::net::TcpListener>,
     targets: Vec<Target>,
-) -> io::Result<()> {
+) -> io::Result<Target> {
     let first = *targets.first().ok_or_else(|| io::Error::other("a proxy needs a port"))?;
     let address = direct.local_addr()?;
     accept(proxy, direct, Target { is_from_proxy: true, ..first });
@@ -192,7 +198,7 @@ fn open(
     }
     let Report { address: ready, waits_for, .. } = &mut proxy.state().report;
     (*ready, *waits_for) = (Some(address), None);
-    Ok(())
+    Ok(first)
 }
 
 fn pid_of(server: &Child) -> Option<Pid> {
