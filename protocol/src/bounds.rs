@@ -212,9 +212,10 @@ pub const REPORT_EVERY: Span = Span::seconds(30);
 pub const BALLOTS_CROSS_FOR: Span = Span::seconds(10);
 /// Between two looks at a trial that its requests keep open, or at an old version that has yet to recover.
 pub const JUDGE_AGAIN: Span = Span::seconds(5);
-/// How long a fault is borne while other machines have it too.
+/// How long a fault is borne while other machines have it too, or the old version does.
 pub const WITNESSED_MAX: Span = Span::seconds(120);
-/// How long a fault that may be an outage is borne in a release that may change data.
+/// How long a fault that may be an outage is borne in a release that may change data, or if it has come with the switch
+/// and hits both versions.
 pub const PATIENCE_WITH_DATA: Span = Span::seconds(30);
 /// How long after its time a trial without a verdict may keep that of another component waiting.
 pub const OTHER_TRIAL_WAIT_MAX: Span = Span::seconds(180);

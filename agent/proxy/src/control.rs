@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use groundswell_protocol::bounds::ROUTES_MAX;
-use groundswell_protocol::measure::traffic::{Outcomes, Repeats, RouteId, Traffic};
+use groundswell_protocol::measure::traffic::{Outcomes, RouteId, Traffic};
 use groundswell_protocol::measure::{Histogram, Value};
 use groundswell_release::definition::Ab;
 use serde::de::DeserializeOwned;
@@ -79,7 +79,6 @@ pub struct Served {
     buckets: Vec<u64>,
     /// Empty from a model's proxy, and from one before 0.4.0.
     routes: BTreeMap<RouteId, Outcomes>,
-    pub(crate) repeats: Repeats,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -127,8 +126,7 @@ impl Served {
 
     /// Leaves only the totals.
     pub fn take_traffic(&mut self) -> Traffic {
-        let routes = std::mem::take(&mut self.routes).into_iter().collect();
-        Traffic { routes, repeats: std::mem::take(&mut self.repeats) }
+        Traffic { routes: std::mem::take(&mut self.routes).into_iter().collect() }
     }
 
     /// Including requests that hang, or that were given up.
@@ -166,7 +164,6 @@ impl Served {
         self.microseconds = self.microseconds.saturating_add(other.microseconds);
         self.buckets.resize(LATENCY_BUCKETS as usize, 0);
         self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, more)| *own = own.saturating_add(*more));
-        self.repeats.merge(other.repeats);
         for (route, outcomes) in &other.routes {
             self.of_route(*route).merge(outcomes);
         }

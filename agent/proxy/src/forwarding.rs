@@ -94,6 +94,7 @@ impl Client {
         idle: Duration,
     ) -> Response<Body> {
         let asked = Asked::of(&request, self.proxy.serves_files);
+        let route = asked.route;
         let tap = Tap::new(Routed::new(&self.proxy, asked, &sending), sending.clone());
         let (request, copy) =
             if self.may_repeat { repeating::with_copy(&self.proxy, request) } else { (request, None) };
@@ -103,7 +104,7 @@ impl Client {
             return own;
         }
         // Dropping its own answer counts the error.
-        match Box::pin(repeating::ask_old_version(&self.proxy, copy)).await {
+        match Box::pin(repeating::ask_old_version(&self.proxy, copy, route)).await {
             Some(second) => Tap::new((), sending).watch(Ok(second), busy),
             None => own,
         }

@@ -7,7 +7,7 @@ use groundswell_protocol::measure::traffic::{RouteId, UNANSWERED_AFTER};
 
 use crate::control::Report;
 use crate::counting::Sending;
-use crate::routes::Redirects;
+use crate::routes::{Leads, Redirects};
 
 const UNANSWERED: Duration = Duration::from_millis(UNANSWERED_AFTER.0);
 
@@ -18,6 +18,7 @@ pub(crate) struct Ledger {
     /// Of a request that was answered.
     pub(crate) longest_wait: Duration,
     pub(crate) redirects: Redirects,
+    pub(crate) leads: Leads,
 }
 
 struct Open {
@@ -46,8 +47,11 @@ impl Ledger {
         self.open.get(&number).is_some_and(|open| open.is_unanswered)
     }
 
-    /// A request that hangs would otherwise never be counted.
+    /// A request that hangs, or a redirect that nobody follows, would otherwise never be counted.
     pub(crate) fn enter_waits(&mut self, report: &mut Report) {
+        while let Some(asked) = self.leads.take_overdue() {
+            report.served.of_route(asked.route).successes += 1;
+        }
         for open in self.open.values_mut() {
             let wait = open.sending.wait_for_program();
             if wait < UNANSWERED {

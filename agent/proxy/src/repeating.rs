@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use groundswell_http::Body;
+use groundswell_protocol::measure::traffic::RouteId;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{RETRY_AFTER, UPGRADE};
 use hyper::http::request::Parts;
@@ -39,9 +40,13 @@ pub(crate) fn is_failure(answer: &Response<Body>) -> bool {
 }
 
 /// The old version's answer, if the client is to get that.
-pub(crate) async fn ask_old_version(proxy: &Proxy, head: Parts) -> Option<Response<Incoming>> {
+pub(crate) async fn ask_old_version(
+    proxy: &Proxy,
+    head: Parts,
+    route: RouteId,
+) -> Option<Response<Incoming>> {
     let place = UNDER_WAY.try_acquire();
-    let old = Upstream::new(take_turn(proxy, place.is_ok())?, None);
+    let old = Upstream::new(take_turn(proxy, route, place.is_ok())?, None);
     let answer = match timeout(ANSWER_TIME, old.send_once(Request::from_parts(head, Body::empty()))).await {
         Ok(Ok(answer)) => Some(answer),
         // Its proxy is gone, which says nothing about the request.
@@ -51,17 +56,18 @@ pub(crate) async fn ask_old_version(proxy: &Proxy, head: Parts) -> Option<Respon
     let has_failed = answer.as_ref().is_none_or(|answer| answer.status().is_server_error());
     let state = &mut *proxy.state();
     state.budget.note(has_failed);
-    state.report.served.repeats.asked += 1;
-    state.report.served.repeats.failed += u32::from(has_failed);
+    let repeats = &mut state.report.served.of_route(route).repeats;
+    repeats.asked += 1;
+    repeats.failed += u32::from(has_failed);
     answer.filter(|answer| answer.status().is_success() || answer.status() == StatusCode::NOT_MODIFIED)
 }
 
-fn take_turn(proxy: &Proxy, has_place: bool) -> Option<SocketAddr> {
+fn take_turn(proxy: &Proxy, route: RouteId, has_place: bool) -> Option<SocketAddr> {
     let mut state = proxy.state();
     let address = state.next_of_old_version()?;
     if has_place && state.budget.take() {
         return Some(address);
     }
-    state.report.served.repeats.skipped += 1;
+    state.report.served.of_route(route).repeats.skipped += 1;
     None
 }

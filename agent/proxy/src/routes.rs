@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher};
+use std::time::Duration;
 
 use groundswell_protocol::measure::traffic::RouteId;
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, Uri};
+use tokio::time::Instant;
 
 /// Deeper parts of a path count as one.
 const PARTS_MAX: usize = 6;
@@ -15,6 +17,7 @@ const ASSET_ENDINGS: [&str; 7] = [".js", ".mjs", ".css", ".map", ".wasm", ".woff
 const NAME_MAX: usize = 100;
 const REDIRECTS_KEPT: usize = 64;
 const HOPS_MAX: usize = 8;
+const FOLLOWED_WITHIN: Duration = Duration::from_secs(2);
 
 /// What is kept of a request until it is counted.
 #[derive(Clone)]
@@ -63,6 +66,10 @@ impl Asked {
         }
     }
 
+    pub(crate) fn is_read(&self) -> bool {
+        [Method::GET, Method::HEAD].contains(&self.method)
+    }
+
     /// The path that a redirect leads to, if a client would ask this service for it in the same way.
     fn redirected_to(&self, location: &HeaderValue) -> Option<u64> {
         let target = Uri::try_from(location.as_bytes()).ok()?;
@@ -73,8 +80,7 @@ impl Asked {
             None => !target.path().starts_with("//"),
         };
         let turns_to_tls = self.is_plain && target.scheme_str() == Some("https");
-        let is_read = [Method::GET, Method::HEAD].contains(&self.method);
-        (is_here && is_read && !turns_to_tls).then(|| hash_of(target.path()))
+        if is_here && self.is_read() && !turns_to_tls { Some(hash_of(target.path())) } else { None }
     }
 }
 
@@ -117,6 +123,43 @@ impl Redirects {
         self.0.push_back((own, target));
         let next = |path: &u64| self.0.iter().find(|(from, _)| from == path).map(|(_, to)| *to);
         std::iter::successors(Some(target), next).take(HOPS_MAX).any(|path| path == own)
+    }
+}
+
+/// Redirects that clients are about to follow. Each is counted once it is known whether it leads to a page.
+#[derive(Default)]
+pub(crate) struct Leads(VecDeque<Lead>);
+
+struct Lead {
+    asked: Asked,
+    target: u64,
+    given_at: Instant,
+}
+
+impl Leads {
+    /// Returns whether it waits for this redirect to be followed.
+    pub(crate) fn keep(&mut self, asked: &Asked, location: Option<&HeaderValue>) -> bool {
+        let Some(target) = location.and_then(|location| asked.redirected_to(location)) else { return false };
+        if self.0.len() >= REDIRECTS_KEPT {
+            return false;
+        }
+        self.0.push_back(Lead { asked: asked.clone(), target, given_at: Instant::now() });
+        true
+    }
+
+    /// The request that was redirected to this one.
+    pub(crate) fn take_origin_of(&mut self, asked: &Asked) -> Option<Asked> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let own = hash_of(asked.uri.path());
+        let index = self.0.iter().position(|lead| lead.target == own)?;
+        Some(self.0.remove(index)?.asked)
+    }
+
+    /// One that was not followed here. Its client may have gone on to another machine.
+    pub(crate) fn take_overdue(&mut self) -> Option<Asked> {
+        Some(self.0.pop_front_if(|lead| lead.given_at.elapsed() >= FOLLOWED_WITHIN)?.asked)
     }
 }
 

@@ -224,7 +224,10 @@ async fn only_a_failed_read_is_given_to_the_old_version_and_only_its_success_is_
         assert!(until(&mut client, "\r\n\r\n").await.contains(status), "{request}{of_new}");
         drop(client);
         assert_eq!(new.counts().await, (1, u64::from(of_new != missing)), "{request}{of_new}");
-        assert_eq!(new.proxy.state().report.served.repeats.asked, u32::from(of_old.is_some()));
+        assert_eq!(
+            new.proxy.state().report.served.take_traffic().total().repeats.asked,
+            u32::from(of_old.is_some())
+        );
     }
 }
 
@@ -241,6 +244,25 @@ async fn a_request_that_hangs_counts_while_it_waits_and_is_no_success_when_its_c
     assert_eq!(pair.counts().await, (0, 0));
     let outcomes = *pair.proxy.state().take_report().served.of_route(route);
     assert_eq!((outcomes.successes, outcomes.abandoned), (0, 1));
+}
+
+#[tokio::test]
+async fn a_redirect_counts_as_the_page_that_it_leads_to() {
+    let route = crate::routes::Asked::of(&Request::get("/").body(()).unwrap(), false).route;
+    for (status, expected) in [(Some("200 OK"), (1, 0)), (Some("404 Not Found"), (0, 1)), (None, (1, 0))] {
+        let pair = Pair::new().await;
+        let mut steps = vec![("/", "301 Moved Permanently\r\nlocation: /moved")];
+        steps.extend(status.map(|status| ("/moved", status)));
+        for (path, answer) in steps {
+            let mut client = pair.send(&format!("GET {path} HTTP/1.1\r\nhost: shop\r\n\r\n")).await;
+            let answer = format!("HTTP/1.1 {answer}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+            say(&mut pair.arrival().await.0, &answer).await;
+            until(&mut client, "\r\n\r\n").await;
+        }
+        skip(Duration::from_secs(3)).await;
+        let outcomes = pair.proxy.state().take_report().served.outcomes(route);
+        assert_eq!((outcomes.successes, outcomes.refused), expected, "{status:?}");
+    }
 }
 
 #[tokio::test]

@@ -74,7 +74,19 @@ impl Counter for Routed {
         let is_timed = state.ledger.is_counted_as_unanswered(self.ticket.number);
         let is_loop =
             outcome.status.is_some() && state.ledger.redirects.closes_loop(asked, outcome.location.as_ref());
+        if let Some(origin) = state.ledger.leads.take_origin_of(asked) {
+            let is_dead_end = matches!(outcome.status, Some(StatusCode::NOT_FOUND | StatusCode::GONE));
+            let route = state.report.served.of_route(origin.route);
+            if is_dead_end {
+                route.refused += 1;
+                state.report.name_failing(origin.route, || origin.name(proxy.serves_files));
+            } else {
+                route.successes += 1;
+            }
+        }
+        let is_not_repeated = is_error && asked.is_read() && !state.repeats();
         let route = state.report.served.of_route(asked.route);
+        route.repeats.skipped += u32::from(is_not_repeated);
         match (outcome.status, outcome.given_up_after) {
             _ if is_error => route.errors += 1,
             (Some(status), _) if is_loop || asked.is_refused_by(status) => route.refused += 1,
@@ -84,7 +96,8 @@ impl Counter for Routed {
                 route.times.add_unanswered((wait >= GIVEN_UP_AFTER && !is_timed).into());
             }
             (_, None) => {
-                route.successes += 1;
+                let is_counted_later = state.ledger.leads.keep(asked, outcome.location.as_ref());
+                route.successes += u32::from(!is_counted_later);
                 let microseconds = Value::try_from(outcome.wait.as_micros()).unwrap_or(Value::MAX);
                 return route.times.add(microseconds, (!is_timed).into());
             }

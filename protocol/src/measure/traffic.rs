@@ -21,6 +21,8 @@ pub struct RouteId(u32);
 impl RouteId {
     /// All requests that are not told apart.
     pub const OTHER: Self = Self(1);
+    /// All routes together that are asked too seldom to be judged one by one, such as the pages of a catalogue.
+    pub const RARE: Self = Self(3);
 
     /// A pattern stands for many paths, of which some may never have existed.
     pub fn new(hash: u32, is_pattern: bool) -> Self {
@@ -85,12 +87,13 @@ impl Times {
 pub struct Outcomes {
     pub successes: u32,
     pub errors: u32,
-    /// Answered with a status such as 401 or 404, or with a redirect that never ends.
+    /// Answered with a status such as 401 or 404, or with a redirect that leads nowhere.
     pub refused: u32,
     /// Given up by their clients.
     pub abandoned: u32,
     /// A request is entered once: when it succeeds, or as soon as it counts as unanswered.
     pub times: Times,
+    pub repeats: Repeats,
 }
 
 impl Outcomes {
@@ -117,27 +120,28 @@ impl Outcomes {
         self.errors = with(self.errors, other.errors);
         self.refused = with(self.refused, other.refused);
         self.abandoned = with(self.abandoned, other.abandoned);
+        self.repeats.combine(other.repeats, with);
         for (own, more) in self.times.0.iter_mut().zip(other.times.0) {
             *own = with(*own, more);
         }
     }
 }
 
-/// Errors of a version on trial, whose requests could be given to the old version.
+/// Errors whose requests could be given to the old version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 pub struct Repeats {
     pub asked: u32,
     /// Of those, the ones that the old version has failed too.
     pub failed: u32,
-    /// Not asked, since the budget was used up.
+    /// Not asked, since the budget was used up or the trial is over.
     pub skipped: u32,
 }
 
 impl Repeats {
-    pub fn merge(&mut self, other: Self) {
-        self.asked = self.asked.saturating_add(other.asked);
-        self.failed = self.failed.saturating_add(other.failed);
-        self.skipped = self.skipped.saturating_add(other.skipped);
+    pub(super) fn combine(&mut self, other: Self, with: fn(u32, u32) -> u32) {
+        self.asked = with(self.asked, other.asked);
+        self.failed = with(self.failed, other.failed);
+        self.skipped = with(self.skipped, other.skipped);
     }
 }
 
@@ -145,7 +149,6 @@ impl Repeats {
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Traffic {
     pub routes: Vec<(RouteId, Outcomes)>,
-    pub repeats: Repeats,
 }
 
 impl Traffic {
@@ -164,7 +167,7 @@ impl Traffic {
                 _ => {}
             }
         }
-        Self { routes: vec![(RouteId::OTHER, all)], repeats: Repeats::default() }
+        Self { routes: vec![(RouteId::OTHER, all)] }
     }
 
     pub fn total(&self) -> Outcomes {

@@ -207,8 +207,8 @@ impl Load {
         let asked = if is_on_trial { outcomes.errors } else { 0 };
         let of_old = (self.spec.errors.fraction() * self.errors + interval.more_errors).min(1.0);
         let failed = u32::try_from(self.rng.binomial(asked.into(), of_old)).unwrap_or(asked);
-        let routes = vec![(RouteId::new(2, false), outcomes)];
-        Some(Traffic { routes, repeats: Repeats { asked, failed, skipped: 0 } })
+        outcomes.repeats = Repeats { asked, failed, skipped: 0 };
+        Some(Traffic { routes: vec![(RouteId::new(2, false), outcomes)] })
     }
 
     pub fn measurement_of(&self, activity: &Activity, wanted: &Wanted, interval: &Interval) -> Measurement {

@@ -1,6 +1,6 @@
 //! All that one version's requests have shown, against the history of the version before.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::episode::Course;
@@ -9,6 +9,7 @@ use super::history::History;
 use super::repeats::LatestRepeats;
 use super::route::RouteCourse;
 use super::tally::Tally;
+use crate::bounds::ROUTES_MAX;
 use crate::measure::statistics::Log;
 use crate::measure::traffic::{Outcomes, RouteId, Traffic};
 use crate::time::{Span, Time};
@@ -54,7 +55,12 @@ pub struct Evidence {
     courses: [Course; 3],
     /// Only routes that used to succeed.
     routes: BTreeMap<RouteId, RouteCourse>,
+    /// Those that the version before has not seen, and that this one has served.
+    new_routes: BTreeSet<RouteId>,
     repeats: LatestRepeats,
+    /// Of the routes that should succeed. That both versions fail a bot's path excuses nothing else.
+    repeats_of_visitors: LatestRepeats,
+    errors_of_visitors: Tally,
     total: Outcomes,
 }
 
@@ -84,29 +90,76 @@ impl Evidence {
             began_at: now,
             courses: Default::default(),
             routes: BTreeMap::new(),
+            new_routes: BTreeSet::new(),
             repeats: LatestRepeats::default(),
+            repeats_of_visitors: LatestRepeats::default(),
+            errors_of_visitors: Tally::default(),
             total: Outcomes::default(),
         }
     }
 
     pub fn add(&mut self, traffic: &Traffic, past: &History, now: Time) {
+        self.add_to_courses(traffic, past, now);
+        self.add_to_routes(traffic, past, now);
+        self.add_of_visitors(traffic, past, now);
+        let round = traffic.total();
+        self.repeats.add(round.repeats, round.errors, now);
+        self.total.merge(&round);
+    }
+
+    fn add_to_courses(&mut self, traffic: &Traffic, past: &History, now: Time) {
+        for (route, outcomes) in &traffic.routes {
+            let is_new = *route != RouteId::OTHER && !past.knows(*route);
+            if is_new && outcomes.successes > 0 && self.new_routes.len() < ROUTES_MAX {
+                self.new_routes.insert(*route);
+            }
+        }
         for (course, symptom) in self.courses.iter_mut().zip(OF_ALL_REQUESTS) {
             let mut round = Tally::default();
-            for (route, outcomes) in traffic.routes.iter().filter(|_| self.watched.includes(symptom)) {
-                round.add(past.weigh(symptom, *route, outcomes));
+            for (route, outcomes) in &traffic.routes {
+                let may_be_long_poll = symptom == Symptom::Unanswered && self.new_routes.contains(route);
+                if self.watched.includes(symptom) && !may_be_long_poll {
+                    round.add(past.weigh(symptom, *route, outcomes));
+                }
             }
             course.add(round, now);
         }
-        for (route, outcomes) in &traffic.routes {
-            if *route != RouteId::OTHER && past.used_to_succeed(*route) {
+    }
+
+    fn add_to_routes(&mut self, traffic: &Traffic, past: &History, now: Time) {
+        // Their errors already show among those of all requests.
+        let mut rare = Outcomes::default();
+        for (_, outcomes) in traffic.routes.iter().filter(|(route, _)| past.is_rare(*route)) {
+            rare.successes = rare.successes.saturating_add(outcomes.successes);
+            rare.refused = rare.refused.saturating_add(outcomes.refused);
+        }
+        for (route, outcomes) in traffic.routes.iter().chain([&(RouteId::RARE, rare)]) {
+            if *route != RouteId::OTHER && *outcomes != Outcomes::default() && past.used_to_succeed(*route) {
                 let outcomes = self.watched.filter(outcomes);
                 let round = past.weigh(Symptom::Lost(*route), *route, &outcomes);
                 self.routes.entry(*route).or_default().add(round, &outcomes, now);
             }
         }
-        let round = traffic.total();
-        self.repeats.add(traffic.repeats, round.errors, now);
-        self.total.merge(&round);
+    }
+
+    fn add_of_visitors(&mut self, traffic: &Traffic, past: &History, now: Time) {
+        let expects_unknown = past.expects_unknown_routes();
+        let mut round = Outcomes::default();
+        for (route, outcomes) in &traffic.routes {
+            let is_of_visitors =
+                if past.knows(*route) { past.used_to_succeed(*route) } else { expects_unknown };
+            if is_of_visitors || *route == RouteId::OTHER {
+                round.merge(outcomes);
+                self.errors_of_visitors.add(past.weigh(Symptom::Errors, *route, outcomes));
+            }
+        }
+        self.repeats_of_visitors.add(round.repeats, round.errors, now);
+    }
+
+    /// Whether the routes that used to succeed are as well as ever, so that the errors may be a bot's doing.
+    pub fn spares_visitors(&self, fault: &Fault) -> bool {
+        let errors = &self.errors_of_visitors;
+        fault.symptom == Symptom::Errors && errors.count > 0 && !errors.exceeds()
     }
 
     pub fn successes(&self) -> u64 {
@@ -122,7 +175,8 @@ impl Evidence {
         let mut faults: Vec<Fault> = of_all.chain(of_routes).flatten().collect();
         // If every route still succeeds, errors that both versions make are the doing of those who ask.
         let has_lost_route = faults.iter().any(|fault| matches!(fault.symptom, Symptom::Lost(_)));
-        if !self.routes.is_empty() && !has_lost_route && self.repeats.are_alike() {
+        let has_routes = self.routes.keys().any(|route| *route != RouteId::RARE);
+        if has_routes && !has_lost_route && self.repeats.are_alike() {
             faults.retain(|fault| fault.symptom != Symptom::Errors);
         }
         faults
@@ -130,7 +184,7 @@ impl Evidence {
 
     pub fn verdict(&self, past: &History, now: Time) -> Verdict {
         let judge = |fault: Fault| {
-            if fault.is_of_errors && self.repeats.explains(&fault.tally) {
+            if fault.is_of_errors && self.repeats_of_visitors.explains(&fault.tally) {
                 Verdict::Shared(fault)
             } else if fault.proven_for >= Some(fault.patience()) {
                 Verdict::Worse(fault)
@@ -156,14 +210,16 @@ impl Evidence {
     pub fn is_free_of(&self, fault: &Fault, past: &History, now: Time) -> Option<bool> {
         let own = self.tally_of(fault.symptom);
         if own.is_like(&fault.tally) {
-            return (own.bad >= 2 && own.is_suspect()).then_some(false);
+            let has_it_too = own.bad >= 2 && own.is_suspect();
+            return if has_it_too { Some(false) } else { None };
         }
         // Overload makes one version fail and the other slow.
         if self.faults(past, now).iter().any(|own| own.proven_for >= Some(CONTROL_TIME)) {
             return Some(false);
         }
         let least = if fault.symptom.is_of_latency() { CONTROL_TIME_OF_LATENCY } else { CONTROL_TIME };
-        (now >= self.began_at + least && own.is_better_than(&fault.tally, CLEARED_BITS)).then_some(true)
+        let is_cleared = now >= self.began_at + least && own.is_better_than(&fault.tally, CLEARED_BITS);
+        if is_cleared { Some(true) } else { None }
     }
 
     /// The same by however few requests there are.

@@ -52,6 +52,11 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// Whether it hits nearly all requests, or nearly all of its route.
+    pub fn is_of_nearly_all(&self) -> bool {
+        self.tally.share() >= ONE * 3 / 4
+    }
+
     pub(super) fn patience(&self) -> Span {
         let share = self.tally.share();
         match self.symptom {
@@ -75,9 +80,10 @@ impl fmt::Display for Fault {
             Symptom::Errors => write!(f, "{share} of its requests fail"),
             Symptom::Unanswered => write!(f, "{share} of its requests get no answer in time"),
             Symptom::Slow => write!(f, "{share} of its requests take over four times as long as before"),
+            Symptom::Lost(RouteId::RARE) => f.write_str("paths that used to succeed are now refused"),
             Symptom::Lost(_) if self.is_of_errors => f.write_str("a path that used to succeed now fails"),
             Symptom::Lost(_) => {
-                f.write_str("a path that used to succeed is now refused, redirected for ever or given up")
+                f.write_str("a path that used to succeed is now refused, redirected in vain or given up")
             }
         }?;
         write!(f, " ({bad} of {count})")

@@ -23,15 +23,27 @@ const SLOW_CLASSES: usize = 3;
 const SLOW_CLASS_MIN: usize = 6;
 /// Requests before a route has a median.
 const TIMED_MIN: u64 = 2;
+/// A route with fewer successes is seldom asked twice within a trial.
+const RARE_BELOW: u32 = 32;
+/// So many errors in a row are an outage, and so many successes after them end it.
+const OUTAGE_REQUESTS: u32 = 4;
 
 #[derive(Clone, Debug, Default)]
 pub struct History {
     routes: BTreeMap<RouteId, Outcomes>,
+    /// Of those routes that have lately had nothing but errors.
+    outages: BTreeMap<RouteId, Outage>,
     total: Outcomes,
     /// What the counts cover.
     time: Span,
     idle: Span,
     latest: Outcomes,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Outage {
+    errors: u32,
+    successes_since: u32,
 }
 
 impl History {
@@ -71,11 +83,37 @@ impl History {
     /// In a full table only a success takes a place, so that a scan for paths displaces nothing.
     fn add_to_route(&mut self, route: RouteId, outcomes: &Outcomes) {
         if self.routes.len() >= ROUTES_MAX && !self.routes.contains_key(&route) {
+            if outcomes.successes == 0 {
+                return;
+            }
             let rarest = self.routes.iter().min_by_key(|(_, known)| (known.successes, known.requests()));
-            let Some((&rarest, _)) = rarest.filter(|_| outcomes.successes > 0) else { return };
+            let Some((&rarest, _)) = rarest else { return };
             self.routes.remove(&rarest);
+            self.outages.remove(&rarest);
         }
         self.routes.entry(route).or_default().merge(outcomes);
+        self.follow_outage(route, outcomes);
+    }
+
+    /// An outage that is over says nothing of the version, and must not allow the next one as many errors.
+    fn follow_outage(&mut self, route: RouteId, outcomes: &Outcomes) {
+        let mut outage = self.outages.remove(&route).unwrap_or_default();
+        if outcomes.errors > 0 && outage.successes_since > 0 {
+            outage = Outage::default();
+        }
+        if outcomes.successes == 0 {
+            outage.errors = outage.errors.saturating_add(outcomes.errors);
+        } else if outcomes.errors == 0 {
+            outage.successes_since = outage.successes_since.saturating_add(outcomes.successes);
+        }
+        if outage.errors > 0 && outage.successes_since < OUTAGE_REQUESTS {
+            self.outages.insert(route, outage);
+        } else if outage.errors >= OUTAGE_REQUESTS
+            && let Some(past) = self.routes.get_mut(&route)
+        {
+            past.errors = past.errors.saturating_sub(outage.errors);
+            self.total.errors = self.total.errors.saturating_sub(outage.errors);
+        }
     }
 
     fn halve(&mut self) {
@@ -83,6 +121,10 @@ impl History {
         self.total.halve();
         self.routes.values_mut().for_each(Outcomes::halve);
         self.routes.retain(|_, outcomes| *outcomes != Outcomes::default());
+        self.outages.retain(|route, outage| {
+            outage.errors /= 2;
+            self.routes.contains_key(route)
+        });
     }
 
     /// Whether half of its latest requests have failed.
@@ -90,13 +132,40 @@ impl History {
         self.latest.errors > 0 && self.latest.errors >= self.latest.successes
     }
 
+    fn of_route(&self, route: RouteId) -> Outcomes {
+        if route != RouteId::RARE {
+            return self.routes.get(&route).copied().unwrap_or_default();
+        }
+        // The total includes the routes that have lost their place in the table.
+        let Outcomes { mut successes, mut refused, .. } = self.total;
+        for (_, past) in self.routes.iter().filter(|(route, _)| !self.is_rare(**route)) {
+            successes = successes.saturating_sub(past.successes);
+            refused = refused.saturating_sub(past.refused);
+        }
+        Outcomes { successes, refused, ..Outcomes::default() }
+    }
+
+    pub(super) fn knows(&self, route: RouteId) -> bool {
+        self.routes.contains_key(&route)
+    }
+
+    pub(super) fn is_rare(&self, route: RouteId) -> bool {
+        route != RouteId::OTHER && self.routes.get(&route).is_none_or(|past| past.successes < RARE_BELOW)
+    }
+
+    /// Whether visitors often ask for a path that it has not seen, so that such a path need not be a bot's.
+    pub(super) fn expects_unknown_routes(&self) -> bool {
+        self.of_route(RouteId::RARE).successes >= self.total.successes / 10
+    }
+
     pub(super) fn used_to_succeed(&self, route: RouteId) -> bool {
-        self.routes.get(&route).is_some_and(|past| 2 * u64::from(past.successes) > past.requests())
+        let past = self.of_route(route);
+        2 * u64::from(past.successes) > past.requests()
     }
 
     /// How many successes the route would have had in this time, in millionths.
     pub(super) fn successes_in(&self, route: RouteId, time: Span) -> Value {
-        let successes = self.routes.get(&route).map_or(0, |past| past.successes);
+        let successes = self.of_route(route).successes;
         saturate(
             i128::from(successes) * i128::from(ONE) * i128::from(time.0) / i128::from(self.time.0.max(1)),
         )
@@ -104,7 +173,7 @@ impl History {
 
     /// The requests of another version, with what this one allows of them.
     pub(super) fn weigh(&self, symptom: Symptom, route: RouteId, outcomes: &Outcomes) -> Tally {
-        let past = self.routes.get(&route).copied().unwrap_or_default();
+        let past = self.of_route(route);
         let slow_from = (past.times.median_class() + SLOW_CLASSES).max(SLOW_CLASS_MIN);
         let count = |of: &Outcomes| match symptom {
             Symptom::Errors => (u64::from(of.errors), of.attempts()),

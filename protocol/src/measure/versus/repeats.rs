@@ -29,7 +29,7 @@ impl LatestRepeats {
             self.errors /= 2;
             self.halved_at = now;
         }
-        self.repeats.merge(round);
+        self.repeats.combine(round, u32::saturating_add);
         self.errors = self.errors.saturating_add(errors.into());
     }
 

@@ -25,12 +25,26 @@ fn refused(count: u32) -> Outcomes {
 }
 
 fn of_shop(outcomes: Outcomes) -> Traffic {
-    Traffic { routes: vec![(shop(), outcomes)], repeats: Repeats::default() }
+    Traffic { routes: vec![(shop(), outcomes)] }
 }
 
 /// The old version is asked for every error, and fails `failed` of them.
 fn repeated(outcomes: Outcomes, failed: u32) -> Traffic {
-    Traffic { repeats: Repeats { asked: outcomes.errors, failed, skipped: 0 }, ..of_shop(outcomes) }
+    of_shop(Outcomes { repeats: Repeats { asked: outcomes.errors, failed, skipped: 0 }, ..outcomes })
+}
+
+/// A sound shop, and further routes by their numbers.
+fn beside_shop(others: &[(u32, Outcomes)]) -> Traffic {
+    let mut traffic = of_shop(served(5, 0));
+    traffic
+        .routes
+        .extend(others.iter().map(|(number, outcomes)| (RouteId::new(number * 2, false), *outcomes)));
+    traffic
+}
+
+/// A request that both versions fail.
+fn of_bot() -> Outcomes {
+    Outcomes { repeats: Repeats { asked: 1, failed: 1, skipped: 0 }, ..served(0, 1) }
 }
 
 struct Site {
@@ -185,4 +199,55 @@ fn under_overload_the_old_version_is_not_free_of_the_fault_once_it_has_the_load(
         site.run(5, |_| of_shop(outcomes));
         assert_eq!(site.evidence.is_free_of(&fault, &site.past, site.now), Some(is_free));
     }
+}
+
+#[test]
+fn many_paths_that_are_each_seldom_asked_are_lost_together() {
+    let page = |second: u32, outcomes| beside_shop(&[(100 + second, outcomes)]);
+    let catalogue = || Site::after(|second| page(second, served(1, 0)));
+    let lost = catalogue().convicts(20, |second| page(1000 + second, refused(1)));
+    assert_eq!(lost, Some(Symptom::Lost(RouteId::RARE)));
+    let scanned = |second| beside_shop(&[(1000 + second, served(1, 0)), (5000 + second, refused(20))]);
+    assert_eq!(catalogue().convicts(120, scanned), None);
+}
+
+#[test]
+fn a_bots_path_that_both_versions_fail_excuses_no_other() {
+    let with_orders = |orders| beside_shop(&[(2, orders), (3, of_bot())]);
+    let mut site = Site::after(|_| with_orders(served(1, 0)));
+    assert!(site.convicts(20, |_| with_orders(served(0, 1))).is_some());
+}
+
+#[test]
+fn a_bot_that_comes_with_the_switch_holds_nothing_up_also_after_the_trial() {
+    let mut site = Site::after(|_| beside_shop(&[]));
+    assert_eq!(site.run(30, |_| beside_shop(&[(3, of_bot())])), Verdict::Sound);
+    let unasked = Outcomes { repeats: Repeats { skipped: 1, ..Repeats::default() }, ..served(0, 1) };
+    assert_eq!(site.run(300, |_| beside_shop(&[(3, unasked)])), Verdict::Sound);
+}
+
+#[test]
+fn errors_spare_visitors_only_if_their_routes_are_well() {
+    for (traffic, are_spared) in [(beside_shop(&[(3, served(0, 2))]), true), (of_shop(served(5, 2)), false)] {
+        let mut site = Site::after(|_| beside_shop(&[]));
+        let Verdict::Worse(fault) = site.run(20, |_| traffic.clone()) else { panic!("{traffic:?} passes") };
+        assert_eq!(site.evidence.spares_visitors(&fault), are_spared);
+    }
+}
+
+#[test]
+fn an_outage_that_is_over_allows_the_next_version_nothing() {
+    let with_orders = |orders| beside_shop(&[(2, orders)]);
+    let mut site = Site::after(|second| with_orders(if second < 100 { served(0, 1) } else { served(1, 0) }));
+    assert!(site.convicts(20, |_| with_orders(served(0, 1))).is_some());
+}
+
+#[test]
+fn a_new_path_may_take_long_once_it_has_answered() {
+    let mut waiting = Outcomes::default();
+    waiting.times.add_unanswered(1);
+    let polls = |second| beside_shop(&[(3, Outcomes { successes: u32::from(second >= 25), ..waiting })]);
+    assert_eq!(Site::after(|_| beside_shop(&[])).run(120, polls), Verdict::Sound);
+    let hanging = Site::after(|_| beside_shop(&[])).convicts(120, |_| beside_shop(&[(3, waiting)]));
+    assert_eq!(hanging, Some(Symptom::Unanswered));
 }

@@ -72,8 +72,7 @@ impl Install {
             Stage::Reprobing | Stage::Failed => !is_of_release,
             _ => false,
         };
-        if let Some(Judging { past, evidence: Some(evidence), .. }) =
-            self.judging.as_deref_mut().filter(|_| is_heard)
+        if is_heard && let Some(Judging { past, evidence: Some(evidence), .. }) = self.judging.as_deref_mut()
         {
             evidence.add(traffic, past, now);
         }
@@ -176,8 +175,10 @@ impl<O: Outbox> Installer<'_, O> {
         let changes = self.rollout().manifest.changes;
         let (fault, is_shared) = match verdict {
             Verdict::Worse(fault) => (fault, false),
-            // Its hook may be what fails both, and going back may undo that.
-            Verdict::Shared(fault) if changes == Changes::ByHooks => (fault, true),
+            // A hook of the release, or a lock that it holds, may be what fails both. Only going back can tell.
+            Verdict::Shared(fault) if changes == Changes::ByHooks || fault.is_of_nearly_all() => {
+                (fault, true)
+            }
             _ => return None,
         };
         let judging = self.judging()?;
@@ -192,6 +193,13 @@ impl<O: Outbox> Installer<'_, O> {
         if changes != Changes::Nothing && (has_alibi || is_shared) && proven_for < PATIENCE_WITH_DATA {
             return None;
         }
+        let may_be_outage = is_shared && changes != Changes::ByHooks;
+        let patience = if has_alibi { WITNESSED_MAX } else { PATIENCE_WITH_DATA };
+        if may_be_outage && proven_for < patience {
+            return None;
+        }
+        let may_be_bot = judging.evidence.as_ref().is_some_and(|evidence| evidence.spares_visitors(&fault));
+        let has_alibi = has_alibi || may_be_outage || may_be_bot;
         self.complain(Complaint { fault: Some(fault), has_alibi, has_old_failed_too: false });
         Some(fault)
     }
@@ -215,7 +223,7 @@ impl<O: Outbox> Installer<'_, O> {
             // What it has said before the fault began is of another time.
             let is_new =
                 witnesses.periods.insert(rank, readings.period).is_some_and(|old| old != readings.period);
-            if let Some(reading) = readings.rules.get(index).filter(|_| is_new) {
+            if is_new && let Some(reading) = readings.rules.get(index) {
                 let count = u64::from(reading.count).min(WITNESS_REQUESTS_MAX);
                 let bad = (reading.value.clamp(0, ONE).unsigned_abs() * count).div_ceil(ONE.unsigned_abs());
                 witnesses.errors.add(Tally::new(bad, count, 0, 0));
@@ -227,7 +235,10 @@ impl<O: Outbox> Installer<'_, O> {
     /// Keeps a trial from passing while its requests leave doubt. Returns whether it does.
     pub(super) fn holds_trial_open(&mut self) -> bool {
         let verdict = self.verdict();
-        let Some(ends) = self.state().trial_ends.filter(|_| verdict != Verdict::Sound) else { return false };
+        if verdict == Verdict::Sound {
+            return false;
+        }
+        let Some(ends) = self.state().trial_ends else { return false };
         if self.now < ends {
             return true;
         }
@@ -289,8 +300,11 @@ impl<O: Outbox> Installer<'_, O> {
         let can_try_again = self.rollout().manifest.changes == Changes::Nothing && self.has_trials_left();
         let judging = self.state_mut().judging.as_mut()?;
         let old = judging.evidence.as_ref()?;
-        let is_free =
-            old.is_free_of(&fault, &judging.past, now).or(is_due.then(|| old.seems_free_of(&fault)))?;
+        let is_free = match old.is_free_of(&fault, &judging.past, now) {
+            Some(is_free) => is_free,
+            None if is_due => old.seems_free_of(&fault),
+            None => return None,
+        };
         if !is_free {
             judging.complaint = Some(Complaint { has_old_failed_too: true, ..complaint });
             return Some(Blame::Elsewhere);

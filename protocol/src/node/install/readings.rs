@@ -74,11 +74,16 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     fn fail_for(&mut self, fault: &Fault) {
-        let index = self.rules().iter().position(|rule| rule.metric == Metric::ErrorRatio);
-        let index = index.filter(|_| fault.symptom == Symptom::Errors);
+        let index = match fault.symptom {
+            Symptom::Errors => self.rules().iter().position(|rule| rule.metric == Metric::ErrorRatio),
+            _ => None,
+        };
         self.keep_numbers_of_failure(index.map(|index| (index, fault.tally.share())));
-        let is_refused = matches!(fault.symptom, Symptom::Lost(_)) && !fault.is_of_errors;
-        let remedy = if is_refused { "; if that is meant, release it with --allow-refusals" } else { "" };
+        let remedy = match fault.symptom {
+            Symptom::Lost(_) if fault.is_of_errors => "; `swell component history` names it",
+            Symptom::Lost(_) => "; see `swell component history`, and use --allow-refusals if that is meant",
+            _ => "",
+        };
         self.fail(None, &format!("{fault}{remedy}"));
     }
 
