@@ -20,6 +20,10 @@ const RETRY: &str = "
 # Take this out if a GET may work only once, as a link that confirms a purchase does.
 retry_on_old_version = true
 ";
+const IN_TURN: &str = "
+# The old version runs on through a trial. If it keeps a file's data in memory, it may overwrite what the new one wrote.
+# switch = \"in_turn\"
+";
 const BIND: &str = "127.0.0.1:${PORT}";
 
 /// What a project needs, as far as its files tell.
@@ -445,6 +449,9 @@ impl Recognised {
         };
         if !self.has_no_port {
             text += RETRY;
+        }
+        if !self.has_no_port && self.serve.is_none() {
+            text += IN_TURN;
         }
         if !self.build.is_empty() {
             text += "\n[build]\n";
