@@ -20,7 +20,7 @@ pub(super) struct Entry {
     pub(super) is_restarting: bool,
     /// Since when it has reported this state.
     pub(super) state_since: Time,
-    /// Since when it has said that it holds a seat which this grantor keeps for another.
+    /// Since when it has held or claimed a seat which this grantor keeps for another.
     disputes_since: Option<Time>,
 }
 
@@ -148,8 +148,13 @@ impl Book {
         let state_since =
             before.filter(|one| one.report.state == report.state).map_or(now, |one| one.state_since);
         let rival = report.seat.and_then(|seat| seats.taken.get(&seat).copied());
-        let rival = rival.filter(|rival| *rival != from && report.is_held && !report.is_exclusive);
-        let disputes_since = rival.map(|_| before.and_then(|one| one.disputes_since).unwrap_or(now));
+        // A mere claim is no match for a seat that is held.
+        let is_match = |rival: &NodeId| {
+            report.is_held || seats.entries.get(rival).is_some_and(|entry| !entry.report.is_held)
+        };
+        let rival = rival.filter(|rival| *rival != from && !report.is_exclusive && is_match(rival));
+        let disputes_since =
+            if rival.is_some() { before.and_then(|entry| entry.disputes_since).or(Some(now)) } else { None };
         let entry = Entry {
             report,
             lease,
