@@ -9,7 +9,7 @@ use crate::bounds::{
     LANE_WAIT_MAX,
 };
 use crate::facts::health::HealthNumbers;
-use crate::facts::{Key, SkipReason, Statement, VoteState};
+use crate::facts::{Beacon, Key, SkipReason, Statement, VoteState};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
@@ -20,7 +20,6 @@ use crate::node::rollout::Rollout;
 use crate::node::syncing::send_facts;
 use crate::sorted::SortedMultimap;
 use crate::time::Time;
-use crate::version::AgentVersion;
 use crate::wire::frame::Entry;
 
 impl<O: Outbox> Installer<'_, O> {
@@ -116,8 +115,8 @@ impl<O: Outbox> Installer<'_, O> {
         self.enter(Stage::Freshening, Some(self.now), "its rank is open");
     }
 
-    /// Waits until enough jurors' beacons have risen since the rank opened, none naming a stop or a document that this
-    /// node lacks. A replayed beacon does not rise, so no clock or nonce is needed.
+    /// Waits until enough jurors' beacons have risen since the rank opened, none naming a stop, a rank or a document that
+    /// this node lacks. A replayed beacon does not rise, so no clock or nonce is needed.
     pub(super) fn freshen(&mut self) {
         if !self.may_activate() || !self.node.has_lease_for(self.rollout(), self.now) {
             mark!(NewsComesTooLate);
@@ -134,7 +133,7 @@ impl<O: Outbox> Installer<'_, O> {
         let (mut fresh, mut missing) = (0, Vec::new());
         for (juror, base) in rollout.install.baseline.iter() {
             match base {
-                Some(base) if self.node.has_fresh_beacon(juror, *base, rollout.needs) => fresh += 1,
+                Some(base) if self.node.has_fresh_beacon(juror, *base, rollout) => fresh += 1,
                 _ => missing.push(*juror),
             }
         }
@@ -290,6 +289,14 @@ impl Rollout {
         fresh_jurors >= self.roster.quorum.confirmers()
     }
 
+    /// Such a rank may have been opened to replace this member. A drawn jury sees to that itself.
+    fn lacks_ranks_of(&self, beacon: &Beacon) -> bool {
+        if self.has_drawn_jury() {
+            return false;
+        }
+        beacon.active.iter().any(|active| active.rollout == self.id && active.open > self.derived.open)
+    }
+
     /// A late joiner casts no vote, so it needs no acknowledgement.
     fn is_acknowledged(&self, excused: u32) -> bool {
         swappable!(is_acknowledged());
@@ -353,14 +360,13 @@ impl Node {
         Some(held.max(self.freshness.rank(juror))).filter(|rank| *rank > 0)
     }
 
-    /// Whether a juror's beacon rose above `base` and shows nothing that this node lacks. The beacon must cover
-    /// rollouts that need agent version `needs`.
-    fn has_fresh_beacon(&self, juror: &NodeId, base: u64, needs: AgentVersion) -> bool {
+    /// Whether a juror's beacon that covers the rollout rose above `base`, and shows nothing that this node lacks.
+    fn has_fresh_beacon(&self, juror: &NodeId, base: u64, rollout: &Rollout) -> bool {
         // Fast path: every rise is also recorded in `freshness`.
         if self.freshness.rank(juror) <= base {
             return false;
         }
-        let newest = self.newest_beacon(juror, |agents| agents >= needs);
+        let newest = self.newest_beacon(juror, |agents| agents >= rollout.needs);
         match newest.map(|fact| (&fact.statement, fact.rank)) {
             Some((Statement::Beacon(beacon), rank)) => {
                 let heads = self.heads(beacon.needs_agent);
@@ -369,6 +375,7 @@ impl Node {
                     && beacon.heads.policy <= heads.policy
                     && beacon.heads.census <= heads.census
                     && !self.shows_new_stop(beacon)
+                    && !rollout.lacks_ranks_of(beacon)
             }
             _ => false,
         }
