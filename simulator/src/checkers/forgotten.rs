@@ -8,17 +8,20 @@ use super::Checkers;
 use super::release::ReleaseModel;
 use crate::time::Moment;
 
+/// Frames that are this young may be lost together with their machine.
+const UNDER_WAY_MILLISECONDS: u64 = 250;
+
 impl Checkers {
     /// Call when a machine's disk loses what was durable.
-    pub fn on_disk_lost(&mut self, machine: u32) {
-        self.lost_disks.insert(machine);
+    pub fn on_disk_lost(&mut self, now: Moment, machine: u32) {
+        self.lost_disks.insert(machine, now);
     }
 
     /// Whether a vote after a lost disk differs from an earlier one that may have reached too few peers.
     pub(super) fn is_forgotten_reading(&self, machine: u32, fact: &Fact) -> bool {
         let Statement::Vote(vote) = &fact.statement else { return false };
         let Some(highest) =
-            self.shadow.rank(machine, &fact.key).filter(|_| self.lost_disks.contains(&machine))
+            self.shadow.rank(machine, &fact.key).filter(|_| self.lost_disks.contains_key(&machine))
         else {
             return false;
         };
@@ -40,7 +43,9 @@ impl Checkers {
         if !self.gossip || self.links_faulty_until > *last {
             return true;
         }
-        self.have_enough_restarted(machine, *last)
+        let lost_at = self.lost_disks.get(&machine).filter(|at| *at >= last);
+        let was_under_way = lost_at.is_some_and(|at| at.milliseconds_since(*last) < UNDER_WAY_MILLISECONDS);
+        was_under_way || self.have_enough_restarted(machine, *last)
     }
 
     /// As many as a machine asks during its recovery.

@@ -128,7 +128,7 @@ pub struct Checkers {
     /// When each machine last sent a new beacon.
     beacons: BTreeMap<(u32, AgentVersion), Moment>,
     /// Machines that have lost durable records.
-    lost_disks: BTreeSet<u32>,
+    lost_disks: BTreeMap<u32, Moment>,
     /// Facts that `forgotten` excuses; they may be sent again.
     excused: BTreeSet<Digest>,
     links_faulty_until: Moment,
@@ -183,7 +183,7 @@ impl Checkers {
             started: BTreeMap::new(),
             heard: BTreeMap::new(),
             beacons: BTreeMap::new(),
-            lost_disks: BTreeSet::new(),
+            lost_disks: BTreeMap::new(),
             excused: BTreeSet::new(),
             links_faulty_until: Moment::default(),
             gossip: true,
@@ -327,7 +327,7 @@ impl Checkers {
     }
 
     /// Notes that links may have dropped or delayed frames until now.
-    pub fn on_link_fault_end(&mut self, now: Moment) {
+    pub fn on_faulty_links(&mut self, now: Moment) {
         self.links_faulty_until = now;
     }
 

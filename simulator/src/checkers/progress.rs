@@ -177,7 +177,7 @@ impl Checkers {
                 machine.is_some_and(|machine| {
                     honest(&machine)
                         // Its vote may have gone with the disk.
-                        && !self.lost_disks.contains(&machine)
+                        && !self.lost_disks.contains_key(&machine)
                         && view.is_on(machine)
                         && able.iter().all(|juror| view.reaches(*juror, machine))
                 })

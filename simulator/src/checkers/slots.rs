@@ -133,7 +133,7 @@ impl Checkers {
         };
         // So is a failure, if its machine is off, has lost its disk, or has been cut off since.
         let cannot_tell = |node: &NodeId| {
-            let mut machines = self.off.keys().chain(&self.lost_disks);
+            let mut machines = self.off.keys().chain(self.lost_disks.keys());
             machines.any(|other| nodes.get(*other as usize) == Some(node))
                 || self.heard.get(&machine).is_none_or(|heard| !heard.contains(node))
         };

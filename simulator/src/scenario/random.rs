@@ -174,7 +174,8 @@ fn health(mut draw: Generator, scenario: &Scenario) -> HealthModel {
     let (trial, bake) = (u64::from(plan.trial_s) * 1000, u64::from(plan.bake_s) * 1000);
     match draw.below(20) {
         0 | 1 => HealthModel::FailsAfter(draw.between(0, trial - 1_000)),
-        2 if bake >= 2_000 => HealthModel::FailsAfter(draw.between(trial + 500, trial + bake - 500)),
+        // Two probes must fail, and the vote must arrive, before the bake is over.
+        2 if bake >= 2_000 => HealthModel::FailsAfter(draw.between(trial + 500, trial + bake - 1_500)),
         3 | 4 => HealthModel::CrashesHost(draw.between(500, trial - 500)),
         5 => HealthModel::FailsOn(to_u32(draw.between(10, 400))),
         6 => HealthModel::FailsAtBoot,

@@ -91,7 +91,8 @@ impl World {
             return Some(Impossible::NotApproved { version, ring });
         }
         if !behind.is_empty() {
-            return self.gate_of_all(release, behind);
+            let yielding = self.count_yielding(release, &behind);
+            return self.gate_of_all(release, behind[yielding..].to_vec());
         }
         // Jurors hear its beacons and wait for it for a day, but its requests reach nobody.
         let mut members =
@@ -106,7 +107,7 @@ impl World {
         let open_members =
             roster.members[..open as usize].iter().filter_map(|node| self.fleet.index_of(*node));
         let mut liars = open_members.filter(|node| self.is_heard(*node) && should_begin(node));
-        if let Some(gate) = liars.find_map(|node| self.gate_of(release, node)).filter(|_| is_over) {
+        if is_over && let Some(gate) = liars.find_map(|node| self.gate_of(release, node)) {
             return Some(gate);
         }
         // Single machines are left behind, unless no other of their ring runs the release.
@@ -123,6 +124,16 @@ impl World {
         let mut waiting = machines(next).filter(should_begin).peekable();
         (waiting.peek().is_some() && waiting.all(|node| self.stays_closed(release, node)))
             .then_some(Impossible::WindowClosed { version })
+    }
+
+    /// How many of the first of these wait because later ones, which go first but have no place, fill a wave.
+    fn count_yielding(&self, release: &Release, by_rank: &[u32]) -> usize {
+        let quorum = &release.roster.quorum;
+        let wave = quorum.jurors.saturating_sub(quorum.quorum).max(1) as usize;
+        let has_no_place = |index: &usize| {
+            matches!(self.gate_of(release, by_rank[*index]), Some(Impossible::NoPlace { .. }))
+        };
+        (0..by_rank.len()).rev().filter(has_no_place).nth(wave - 1).unwrap_or(0)
     }
 
     /// The first machine's reason, if each has one.

@@ -372,6 +372,7 @@ impl World {
 
     fn count_transfer(&mut self, from: u32, to: u32, rollout: RolloutId, bytes: u64) {
         self.counters.payload_bytes += bytes;
+        self.last_transfer = self.now;
         let from_publisher = self.narrator.publisher(rollout) == Some(from);
         if from_publisher {
             self.counters.publisher_bytes += bytes;

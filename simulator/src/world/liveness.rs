@@ -67,6 +67,9 @@ impl World {
 
     /// Runs the liveness checks, and the size checks on a rotating sample of machines.
     pub(super) fn run_periodic_checks(&mut self) {
+        if self.links.is_split() || self.faults.affect_links() {
+            self.checkers.on_faulty_links(self.now);
+        }
         let awake = |machine: &Machine| machine.is_on() && !self.faults.is_frozen(machine.index);
         let on: Vec<bool> = self.machines.iter().map(awake).collect();
         let islands = self.links.islands(&on);

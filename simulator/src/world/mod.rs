@@ -137,6 +137,7 @@ pub struct World {
     failed: BTreeSet<(u32, RolloutId)>,
     settled_at: Option<Moment>,
     last_activity: Moment,
+    last_transfer: Moment,
     /// When a machine, a disk or a link last changed.
     calm_since: Moment,
     /// The isolated machines that must finish on their own; `None` means all.
@@ -303,6 +304,7 @@ impl World {
             failed: BTreeSet::new(),
             settled_at: None,
             last_activity: Moment::default(),
+            last_transfer: Moment::default(),
             calm_since: Moment::default(),
             healthy_subset: None,
             impossible: None,

@@ -159,7 +159,8 @@ impl World {
         if is_new && taken > MACHINE_MEMORY {
             violations.push((Property::S16, format!("with {component} it uses {taken} of {MACHINE_MEMORY}")));
         }
-        if is_new && placed.complete_since.is_some_and(|since| self.is_at_rest_since(since)) {
+        let relieves = placed.running(now).any(|(other, _)| self.is_drained(other));
+        if is_new && !relieves && placed.complete_since.is_some_and(|since| self.is_at_rest_since(since)) {
             violations.push((Property::L8, format!("starts {component} although nothing has changed")));
         }
         self.replicas.figures.started += u32::from(is_new);
@@ -202,6 +203,11 @@ impl World {
             group.ready(),
             group.obstacles
         ))
+    }
+
+    fn is_drained(&self, node: u32) -> bool {
+        let drain = Demand::Drain { node: self.fleet.nodes[node as usize] };
+        self.replicas.demands().any(|demand| *demand == drain)
     }
 
     fn is_at_rest_since(&self, since: Moment) -> bool {
@@ -274,20 +280,17 @@ impl World {
             is_up(*node) && self.fleet.is_enrolled(*node) && reached.count() > grantors.len() / 2
         };
         let machines: Vec<u32> = (0..self.scenario.nodes).filter(counts).collect();
-        let is_drained = |node: u32| {
-            self.replicas.demands().any(|one| *one == Demand::Drain { node: self.fleet.nodes[node as usize] })
-        };
         self.placed_releases().find_map(|(release, placed)| {
             let (name, wanted) = (&release.spec.component, self.wanted(release, placed));
             let (holders, others): (Vec<u32>, Vec<u32>) =
                 machines.iter().partition(|node| placed.runs(**node, now));
             let fits = |node: &&u32| {
-                !is_drained(**node)
+                !self.is_drained(**node)
                     && self.replicas.taken(**node, now) + u64::from(placed.spec.takes) <= MACHINE_MEMORY
                     && !self.failed.contains(&(**node, release.rollout))
                     && !self.machines[**node as usize].state_corrupted
             };
-            let staying = holders.iter().filter(|node| !is_drained(**node)).count();
+            let staying = holders.iter().filter(|node| !self.is_drained(**node)).count();
             let is_outdated = |node: &&u32| {
                 placed.processes.get(*node).is_some_and(|process| process.tree != release.tree)
                     && !self.failed.contains(&(**node, release.rollout))

@@ -74,7 +74,7 @@ impl World {
             Act::Heal => {
                 self.links.heal();
                 self.recorder.ended(self.now, PARTITION, None);
-                self.checkers.on_link_fault_end(self.now);
+                self.checkers.on_faulty_links(self.now);
                 self.narrator.log(self.now, "the network heals");
                 self.links_changed();
             }
@@ -103,7 +103,7 @@ impl World {
                 for node in self.select_machines(step, who) {
                     self.crash(node, Some(2_000));
                     self.machines[node as usize].restore_snapshot(self.fleet.id);
-                    self.checkers.on_disk_lost(node);
+                    self.checkers.on_disk_lost(self.now, node);
                     let what = format!("machine {node} will come back on an old image");
                     self.narrator.log(self.now, &what);
                     self.recorder.marked(self.now, "disk", Some(node), &what);
@@ -177,7 +177,9 @@ impl World {
             _ => {}
         }
         if let Some(settled_at) = self.settled_at {
-            let watched = self.now.milliseconds_since(settled_at);
+            // A spare on a slow line may still fetch its copy.
+            let since = if self.must_be_idle() { settled_at.max(self.last_transfer) } else { settled_at };
+            let watched = self.now.milliseconds_since(since);
             if watched < QUIET_MILLISECONDS - STILL_MILLISECONDS {
                 self.bytes_when_idle = None;
             } else if self.bytes_when_idle.is_none() {
@@ -272,10 +274,14 @@ impl World {
         }
     }
 
+    /// L5 does not apply with liars, which cause activity, or without gossip, where syncs take minutes to converge.
+    fn must_be_idle(&self) -> bool {
+        self.liars.is_empty() && self.scenario.gossip
+    }
+
     fn check_idle(&mut self) {
-        let moved = self.last_activity();
-        // L5 does not apply with liars, which cause activity, or without gossip, where syncs take minutes to converge.
-        let must_be_idle = self.liars.is_empty() && self.scenario.gossip;
+        let moved = self.last_activity().max(self.last_transfer);
+        let must_be_idle = self.must_be_idle();
         if self.now.milliseconds_since(moved) < STILL_MILLISECONDS && must_be_idle {
             let what = format!("a rollout was still active at {moved}");
             self.checkers.record_violation(self.now, Property::L5, None, what);
@@ -299,9 +305,11 @@ impl World {
         }
         let release = self.outstanding().next().unwrap_or_else(|| self.goal());
         let (unsettled, rollout) = (self.unsettled(release), release.rollout);
+        // The first ones are often alike.
         let why: Vec<String> = unsettled
             .iter()
-            .take(4)
+            .take(2)
+            .chain(unsettled.iter().skip(2).rev().take(2))
             .map(|node| {
                 let machine = &self.machines[*node as usize];
                 let Some(status) = machine.status(self.now) else { return format!("{node} is off") };

@@ -60,6 +60,10 @@ impl Faults {
     pub(super) fn are_over(&self) -> bool {
         self.ongoing.is_empty()
     }
+
+    pub(super) fn affect_links(&self) -> bool {
+        self.ongoing.values().any(|ongoing| ongoing.fault.affects_links())
+    }
 }
 
 impl World {
@@ -144,7 +148,7 @@ impl World {
             }
             Fault::BadDisk { how, .. } => {
                 if *how == DiskFault::Forgets {
-                    who.iter().for_each(|node| self.checkers.on_disk_lost(*node));
+                    who.iter().for_each(|node| self.checkers.on_disk_lost(self.now, *node));
                 }
                 who.iter().for_each(|node| self.machines[*node as usize].inject_disk_fault(*how));
             }
@@ -177,7 +181,7 @@ impl World {
         let Some(ActiveFault { fault, who, .. }) = self.faults.ongoing.remove(&step) else { return };
         self.calm_since = self.now;
         if fault.affects_links() {
-            self.checkers.on_link_fault_end(self.now);
+            self.checkers.on_faulty_links(self.now);
         }
         self.links.end(step as u64);
         self.recorder.ended_by(step, self.now);
@@ -269,7 +273,7 @@ impl World {
 
     fn wipe(&mut self, node: u32, away: u64) {
         self.crash(node, Some(away));
-        self.checkers.on_disk_lost(node);
+        self.checkers.on_disk_lost(self.now, node);
         let (records, trees) = self.initial_state();
         self.machines[node as usize].wipe(self.fleet.id, records, &trees);
     }

@@ -195,6 +195,10 @@ impl Links {
         self.sides.fill(0);
     }
 
+    pub fn is_split(&self) -> bool {
+        self.sides.iter().any(|side| *side != 0)
+    }
+
     /// Drops frames from one set of machines to another, until [`Links::end`].
     pub fn cut(&mut self, fault: FaultId, from: MachineSet, to: MachineSet) {
         self.cuts.push((fault, Route { from, to }));
