@@ -71,8 +71,8 @@ ports.http = "127.0.0.1:{8000 + number}"
             process = await asyncio.create_subprocess_exec("timeout", *words, stdout=log, stderr=log)
             return await process.wait()
 
-    def versions(self) -> list[str]:
-        return [active_version(number) for number in self.numbers]
+    def active_slots(self) -> list[str]:
+        return [os.readlink(f"m{number}/data/components/web/active") for number in self.numbers]
 
     def live_s(self, number: int, since: float) -> float | None:
         """From the machine's first switch until it last went back. `None` if it has not tried the version."""
@@ -84,13 +84,6 @@ ports.http = "127.0.0.1:{8000 + number}"
     def ending(self) -> str | None:
         records = json.loads(self.output("rollout", "list", "--json", *AGENT))["rollouts"]
         return next((one["ending"] for one in records if one["version"] == "2"), None)
-
-
-def active_version(number: int) -> str:
-    try:
-        return str(json.loads(Path(f"m{number}/data/components/web/active/release.json").read_text())["version"])
-    except OSError:
-        return ""
 
 
 def write_project(version: str, mode: str, story: Story, site: Site) -> None:
@@ -150,7 +143,8 @@ async def exchange(port: int, request: str) -> bytes:
 
 async def cause_outage(fleet: Fleet, seconds: int) -> float:
     """It begins 3 s after the first machine has switched. Returns when it has ended."""
-    while "2" not in fleet.versions():
+    before = fleet.active_slots()
+    while fleet.active_slots() == before:
         await asyncio.sleep(0.1)
     await asyncio.sleep(3)
     OUTAGE.touch()

@@ -196,8 +196,10 @@ class Operations:
         details = f"{what} exits with {code}: {reasons}"
         if code == 0:
             if not is_good:
-                # Only an old version can show that a refusal is new.
-                is_excused = what.endswith("refuses") and not fleet.round.has_baseline
+                # Only an old version can show that a refusal is new, and only a reader that a setting is bad.
+                is_removed = any(step.verb == "remove" and step.arguments == ["web"] for step in fleet.round.steps)
+                needs_web = what.endswith("refuses") or what.startswith("site")
+                is_excused = needs_web and (is_removed or not fleet.round.has_baseline)
                 fleet.report("note" if is_excused else "violation", "bad release passes", details)
             return
         was_refused = not result and code in (BAD_INPUT, REFUSED)
