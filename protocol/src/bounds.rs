@@ -241,6 +241,8 @@ pub const ANNOUNCE_EVERY: Span = Span::seconds(1);
 /// Jurors that have retired the release never acknowledge it. After this the node asks for fresh news again, and stops
 /// blocking other trials.
 pub const ANNOUNCE_TIMEOUT: Span = Span::seconds(30);
+/// After this long without acknowledgements, jurors may have replaced the member.
+pub const ANNOUNCE_STALE: Span = Span::seconds(5);
 /// Jurors whose news a node awaits before it activates are asked this often.
 pub const FRESHEN_EVERY: Span = Span::milliseconds(500);
 /// A node pauses after this long without news from a drawn jury, which does not answer while the wave is full.

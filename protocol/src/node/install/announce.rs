@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use super::retry::Retrying;
 use super::{Installer, Node};
 use crate::bounds::{
-    ANNOUNCE_EVERY, ANNOUNCE_TIMEOUT, FEW_ROLLOUTS_MAX, FRESHEN_EVERY, FRESHEN_PAUSE, FRESHEN_TIMEOUT,
-    LANE_WAIT_MAX,
+    ANNOUNCE_EVERY, ANNOUNCE_STALE, ANNOUNCE_TIMEOUT, FEW_ROLLOUTS_MAX, FRESHEN_EVERY, FRESHEN_PAUSE,
+    FRESHEN_TIMEOUT, LANE_WAIT_MAX,
 };
 use crate::facts::health::HealthNumbers;
 use crate::facts::{Beacon, Key, SkipReason, Statement, VoteState};
@@ -211,7 +211,8 @@ impl<O: Outbox> Installer<'_, O> {
         let (me, rollout) = (self.node.me, self.node.rollouts.at(self.position));
         if rollout.is_acknowledged(self.node.excused_jurors(rollout)) {
             // Another node may have announced a trial at the same moment.
-            return if rollout.wave_admits_me() { self.switch() } else { self.abandon_trial() };
+            let may_switch = rollout.wave_admits_me() && !self.may_have_been_replaced();
+            return if may_switch { self.switch() } else { self.abandon_trial() };
         }
         if rollout.install.is_waiting(self.now) {
             return;
@@ -224,6 +225,13 @@ impl<O: Outbox> Installer<'_, O> {
             }
         }
         self.state_mut().deadline = Some(self.next_announcement());
+    }
+
+    /// A liar could vote before its rank is open, so such a vote only makes old news count as too old.
+    fn may_have_been_replaced(&self) -> bool {
+        let rollout = self.rollout();
+        let is_stale = self.state().announced_at.is_some_and(|since| self.now >= since + ANNOUNCE_STALE);
+        is_stale && !rollout.has_drawn_jury() && rollout.view.has_begun_from(rollout.derived.open)
     }
 
     /// With many rollouts the pause doubles, or repeats would keep slow jurors from ever answering in time.

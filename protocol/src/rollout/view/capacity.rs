@@ -39,6 +39,12 @@ impl View {
         others < allowed
     }
 
+    /// Whether a member from this rank on says that it has begun.
+    pub fn has_begun_from(&self, rank: u32) -> bool {
+        let mut votes = self.votes.iter().skip(rank as usize).flatten();
+        votes.any(|(_, state)| matches!(state, VoteState::Trying | VoteState::Healthy | VoteState::Failed(_)))
+    }
+
     /// Members that are retrying after a doubtful failure, which is still undecided.
     pub fn retrying(&self) -> u32 {
         let members = self.members.iter().zip(&self.votes).filter_map(|(seen, vote)| seen.zip(*vote));
