@@ -347,6 +347,8 @@ impl Node {
                 replica.review(context, now);
             }
             None if replica.phase == Phase::Ending => {}
+            // Its first release was stopped, so nobody renews its lease. It keeps its room until it has ended.
+            None if replica.situation.is_exclusive && !is_replaced => replica.phase = Phase::Ending,
             // The component has no replicas any more, and is treated like any other.
             None => {
                 replicas.remove(name);
