@@ -153,9 +153,12 @@ impl History {
         route != RouteId::OTHER && self.routes.get(&route).is_none_or(|past| past.successes < RARE_BELOW)
     }
 
-    /// Whether visitors often ask for a path that it has not seen, so that such a path need not be a bot's.
+    /// Whether visitors often ask for a path that it has not seen, so that such a path need not be a bot's. That is as
+    /// frequent as requests for paths that it has seen only once or twice.
     pub(super) fn expects_unknown_routes(&self) -> bool {
-        self.of_route(RouteId::RARE).successes >= self.total.successes / 10
+        let of_regular = self.routes.values().map(|past| past.successes).filter(|successes| *successes > 2);
+        let of_others = of_regular.fold(self.total.successes, u32::saturating_sub);
+        of_others >= self.total.successes / 10
     }
 
     pub(super) fn used_to_succeed(&self, route: RouteId) -> bool {

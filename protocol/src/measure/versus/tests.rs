@@ -236,6 +236,19 @@ fn errors_spare_visitors_only_if_their_routes_are_well() {
 }
 
 #[test]
+fn a_few_seldom_paths_do_not_make_a_bots_path_one_of_visitors() {
+    let seldom = |second| Traffic { routes: vec![(RouteId::new(4 + second % 6 * 2, false), served(1, 0))] };
+    let mut site = Site::after(seldom);
+    let with_bot = |second| {
+        let mut traffic = seldom(second);
+        traffic.routes.push((RouteId::new(100, false), served(0, 2)));
+        traffic
+    };
+    let Verdict::Worse(fault) = site.run(20, with_bot) else { panic!("the errors are not noticed") };
+    assert!(site.evidence.spares_visitors(&fault));
+}
+
+#[test]
 fn an_outage_that_is_over_allows_the_next_version_nothing() {
     let with_orders = |orders| beside_shop(&[(2, orders)]);
     let mut site = Site::after(|second| with_orders(if second < 100 { served(0, 1) } else { served(1, 0) }));
