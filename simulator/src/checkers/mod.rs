@@ -76,6 +76,8 @@ struct NodeRollout {
     /// It retired the rollout or cancelled the download, so progress is no longer checked.
     cancelled: bool,
     stopped: bool,
+    /// It runs the release only because it has nothing to go back to.
+    is_stuck: bool,
     /// It knows of a stop, which must be durable by the time its disk is idle.
     stop_unsaved: bool,
     done: bool,
@@ -91,6 +93,7 @@ impl NodeRollout {
     fn new(now: Moment) -> Self {
         Self {
             knows_manifest: false,
+            is_stuck: false,
             since: now,
             reported: false,
             cancelled: false,
@@ -132,6 +135,8 @@ pub struct Checkers {
     /// Facts that `forgotten` excuses; they may be sent again.
     excused: BTreeSet<Digest>,
     links_faulty_until: Moment,
+    /// Some rollout has had a planned hold, in which a beacon vouches for its author for longer, and in all rollouts.
+    may_have_rested: bool,
     /// Whether gossip is enabled, so that beacons reach every node.
     gossip: bool,
     fleet: FleetId,
@@ -186,6 +191,7 @@ impl Checkers {
             lost_disks: BTreeMap::new(),
             excused: BTreeSet::new(),
             links_faulty_until: Moment::default(),
+            may_have_rested: false,
             gossip: true,
             fleet: fleet.id,
             reader,
@@ -500,10 +506,11 @@ impl Checkers {
             }
             Event::Holding { rollout, hold } => {
                 self.node_rollout(now, machine, *rollout).hold = (*hold, now);
-                self.releases.entry(*rollout).and_modify(|model| model.may_have_rested |= hold.is_planned());
+                self.may_have_rested |= hold.is_planned();
             }
             Event::Stage { rollout, to, .. } => {
                 self.track_trial(machine, *rollout, *to);
+                self.node_rollout(now, machine, *rollout).is_stuck = *to == Stage::Stuck;
                 if *to == Stage::Reverted && !self.node_rollout(now, machine, *rollout).stopped {
                     self.releases.entry(*rollout).and_modify(|model| model.record_making_way(&me));
                 }

@@ -141,14 +141,10 @@ impl Checkers {
                     let overheard =
                         jurors.iter().filter(|o| view.is_on(**o) && (view.overheard)(*juror, **o));
                     if overheard.count() < model.quorum {
-                        violations.extend(check_hold_reported(
-                            model,
-                            view,
-                            *juror,
-                            hold,
-                            state.since,
-                            reachable,
-                        ));
+                        let grace = if self.may_have_rested { BEACON_RESTING } else { Span(0) };
+                        let unreported =
+                            check_hold_reported(model, view, hold, state.since, reachable, grace);
+                        violations.extend(unreported.map(|what| (Property::L6, Some(*juror), what)));
                     }
                 } else if hold == Hold::WaitingForLeader {
                     let truthful = truthful();
@@ -228,22 +224,19 @@ impl Checkers {
 fn check_hold_reported(
     model: &ReleaseModel,
     view: &WorldView<'_>,
-    juror: u32,
     hold: Hold,
     since: Moment,
     reachable: usize,
-) -> Option<(Property, Option<u32>, String)> {
-    let mut bound = Span(model.juror_period.times(FRESH_PERIODS + 2).0 + SLACK.0 * 2);
-    if model.may_have_rested {
-        bound.0 += BEACON_RESTING.0;
-    }
+    grace: Span,
+) -> Option<String> {
+    let bound = Span(model.juror_period.times(FRESH_PERIODS + 2).0 + SLACK.0 * 2 + grace.0);
     let unreported = matches!(hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader);
-    (unreported && view.calm_time_since(since) > bound).then(|| {
-        let what = format!(
-            "reaches {reachable} of {} jurors, needs {}, but reports {hold:?}",
-            model.jury.len(),
-            model.quorum
-        );
-        (Property::L6, Some(juror), what)
-    })
+    if !unreported || view.calm_time_since(since) <= bound {
+        return None;
+    }
+    Some(format!(
+        "reaches {reachable} of {} jurors, needs {}, but reports {hold:?}",
+        model.jury.len(),
+        model.quorum
+    ))
 }

@@ -87,8 +87,6 @@ pub(super) struct ReleaseModel {
     pub(super) stop_voters: BTreeSet<u32>,
     /// A juror gave up on it while a comparison held it.
     pub(super) stayed_unclear: bool,
-    /// It has had a planned hold, in which a beacon vouches for its author for longer.
-    pub(super) may_have_rested: bool,
     /// Since when there have been enough failures to require a stop.
     pub(super) evidence_since: Option<Moment>,
 }
@@ -141,7 +139,6 @@ impl ReleaseModel {
             recovered: BTreeSet::new(),
             stop_voters: BTreeSet::new(),
             stayed_unclear: false,
-            may_have_rested: false,
             evidence_since: None,
         }
     }

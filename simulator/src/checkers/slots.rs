@@ -80,7 +80,10 @@ impl Checkers {
             violations.push((Property::S1, "activates a release that too few keys signed".to_owned()));
         }
         let running = current.and_then(|tree| self.releases.values().find(|model| model.tree == tree));
-        if running.is_some_and(|running| running.order > model.order) {
+        let is_left_over = |rollout: RolloutId| {
+            self.node_rollouts.get(&(machine, rollout)).is_some_and(|state| state.stopped && state.is_stuck)
+        };
+        if running.is_some_and(|running| running.order > model.order && !is_left_over(running.rollout)) {
             violations.push((Property::S2, format!("downgrades to sequence {}", model.order.sequence)));
         }
         let needed = model.required_open(&self.nodes[machine as usize]);

@@ -56,15 +56,14 @@ impl World {
         }
     }
 
-    /// Whether only machines that are gone ever knew it. The goal's release has a finer check of its own.
+    /// Whether only machines that are gone, or send nothing, ever knew it.
     fn is_lost(&self, release: &Release) -> bool {
         let mut others = self.machines.iter().filter(|machine| self.is_heard(machine.index));
-        release.rollout != self.goal().rollout
-            && others.all(|machine| {
-                machine.is_on()
-                    && machine.progress(release.rollout).is_none()
-                    && !self.endings.contains_key(&(machine.index, release.rollout))
-            })
+        others.all(|machine| {
+            machine.is_on()
+                && machine.progress(release.rollout).is_none()
+                && !self.endings.contains_key(&(machine.index, release.rollout))
+        })
     }
 
     fn gate_before_ending(&self, release: &Release) -> Option<Impossible> {
@@ -113,8 +112,9 @@ impl World {
         // Single machines are left behind, unless no other of their ring runs the release.
         let is_pinned = |node: u32| self.lasting_pins(release).any(|pin| self.is_under(pin, node));
         let is_kept = |ranks: Range<u32>| {
-            machines(ranks.clone()).all(|node| lacks(&node) && !should_begin(&node))
-                && machines(ranks).any(is_pinned)
+            let mut with_liars =
+                ranks.clone().filter_map(|rank| self.fleet.index_of(roster.members[rank as usize]));
+            machines(ranks).all(|node| lacks(&node) && !should_begin(&node)) && with_liars.any(is_pinned)
         };
         let next = roster.ring_ranks(roster.ring_at(open));
         if is_kept(ring) || is_kept(next.clone()) {

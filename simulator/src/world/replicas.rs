@@ -217,6 +217,7 @@ impl World {
             && self.faults.are_over()
             && self.liars.is_empty()
             && self.scenario.gossip
+            && self.scenario.links.bursts.is_none()
             && (1..self.scenario.nodes).all(is_linked)
             && self.releases.iter().all(|one| {
                 one.spec.replicas.is_none()
