@@ -149,7 +149,9 @@ class Checks:
         records = [record for history in histories if history for record in history["rollouts"]]
         for claim in self.fleet.round.claims:
             endings = {one["ending"] for one in records if one["rollout"] == claim.rollout}
-            if claim.code == 0 and endings != {"done"} or claim.code == 1 and "done" in endings:
+            # A machine that was off may hear of the next release first.
+            is_done = endings - {"superseded"} == {"done"}
+            if claim.code == 0 and not is_done or claim.code == 1 and "done" in endings:
                 details = f"{claim.what} exited with {claim.code}, and the agents have {endings}"
                 self.fleet.report("violation", "exit code is untrue", details)
 
