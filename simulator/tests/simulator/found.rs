@@ -8,7 +8,7 @@ use groundswell_simulator::scenario::{Scenario, file};
 use groundswell_simulator::world::World;
 
 /// Larger fleets take many seconds in a debug build.
-const QUICK_NODES_MAX: u32 = 16;
+const QUICK_NODES_MAX: u32 = 10;
 
 fn read(name: &str) -> Scenario {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/found").join(format!("{name}.toml"));
@@ -41,13 +41,13 @@ fn check_scenarios(is_chosen: impl Fn(u32) -> bool) -> usize {
 
 #[test]
 fn regression_scenarios_of_small_fleets_violate_no_property() {
-    assert!(check_scenarios(|nodes| nodes <= QUICK_NODES_MAX) >= 28);
+    assert!(check_scenarios(|nodes| nodes <= QUICK_NODES_MAX) >= 27);
 }
 
 #[test]
 #[ignore = "long"]
 fn regression_scenarios_of_large_fleets_violate_no_property() {
-    assert!(check_scenarios(|nodes| nodes > QUICK_NODES_MAX) >= 2);
+    assert!(check_scenarios(|nodes| nodes > QUICK_NODES_MAX) >= 9);
 }
 
 #[test]
