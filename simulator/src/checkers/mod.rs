@@ -426,7 +426,7 @@ impl Checkers {
             }
             Statement::Vote(vote) => {
                 if let Some(model) = self.releases.get_mut(&vote.rollout) {
-                    model.record_vote(now, vote);
+                    model.record_vote(now, vote, self.skewed_clocks.contains(&machine));
                 }
             }
             Statement::Propose(proposal) => {

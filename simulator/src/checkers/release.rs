@@ -34,6 +34,8 @@ struct VoteHistory {
     /// Its rules gave a juror reason to replace it.
     doubted: bool,
     skipped: bool,
+    /// Its clock, which had leapt or ran fast, told it that its bake was over.
+    baked_early: bool,
 }
 
 pub(super) struct ReleaseModel {
@@ -173,10 +175,11 @@ impl ReleaseModel {
         self.jury.get(seat).copied()
     }
 
-    pub(super) fn record_vote(&mut self, now: Moment, vote: &Vote) {
+    pub(super) fn record_vote(&mut self, now: Moment, vote: &Vote, has_skewed_clock: bool) {
         let (node, state) = (vote.node, vote.state);
         let history = self.votes.entry(node).or_default();
         history.skipped |= matches!(vote.effective_state(), VoteState::Skip(_));
+        history.baked_early |= has_skewed_clock && vote.is_baked();
         let mut is_clear = true;
         let limits = self
             .rules
@@ -376,9 +379,8 @@ impl ReleaseModel {
             let to_begin = u64::from(self.plan.stage_s).min(UNHEARD_MAX.0 / 1000);
             let late = !begun && since.is_some_and(|since| passed(since, to_begin));
             let gone = |since: Option<Moment>| since.is_some_and(|since| passed(since, silent));
-            let good = history.cleared
-                && history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)))
-                || lies(node);
+            let has_baked = history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)));
+            let good = history.cleared && (has_baked || history.baked_early) || lies(node);
             let closed_at = self.zones.get(rank as usize).and_then(|zone| self.closed_at.get(zone));
             let deferred = match counting {
                 Counting::Replaced => {

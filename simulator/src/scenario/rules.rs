@@ -6,6 +6,7 @@ use groundswell_protocol::trust::plan::{Enough, JUDGE_BY_OLD};
 
 use super::families::FAULTS_END_MILLISECONDS;
 use super::load::{LoadSpec, Regression, Share};
+use super::releases::HealthModel;
 use super::{Act, Fault, Goal, Lie, Scenario, Selector, Step, When};
 use crate::generator::Generator;
 
@@ -35,10 +36,13 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
     };
     let (mut draw, plan) = (root.split("enough", 0), &mut scenario.plan);
     if draw.chance(300) {
-        plan.enough = Some(Enough {
-            requests: between(&mut draw, 20, 500),
-            after_s: between(&mut draw, 1, plan.trial_s),
-        });
+        let requests = between(&mut draw, 20, 500);
+        let after_s = between(&mut draw, 1, plan.trial_s);
+        plan.enough = Some(Enough { requests, after_s });
+        // A machine takes a release back for a crash of its host only within the trial, which may now be that short.
+        if let HealthModel::CrashesHost(after) = &mut scenario.releases[1].health {
+            *after = (*after).min(u64::from(after_s) * 1_000 - 500);
+        }
     }
     add_regression(scenario, root.split("regression", 0));
     add_degradation(scenario, root.split("degradation", 0));

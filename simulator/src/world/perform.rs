@@ -273,6 +273,7 @@ impl World {
         }
         self.checkers.on_event(self.now, node, event);
         if is_activity(event)
+            && !self.is_hearsay(node, event)
             && !self.is_after_ending(node, event)
             && !self.is_of_retry(node, event)
             && !self.is_of_spare(node, event)
@@ -310,6 +311,11 @@ impl World {
         self.skips.on_event(self.now, event);
         self.narrator.on_event(self.now, node, event, &self.fleet);
         self.queue_due_steps();
+    }
+
+    /// A vote is activity when it is cast. With a lossy link, it reaches the last machine only by a later sync.
+    fn is_hearsay(&self, node: u32, event: &Event) -> bool {
+        matches!(event, Event::Vote { node: voter, .. } if *voter != self.fleet.nodes[node as usize])
     }
 
     /// Whether the event concerns a rollout that has already ended on this node. Idle fleets sync slowly.
