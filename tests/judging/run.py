@@ -36,6 +36,9 @@ def play(swell: str, top: str, story: str, site: str) -> Result | None:
         Path(__file__).with_name("story.py"),
     ]
     done = subprocess.run([*command, swell, folder, story, site], capture_output=True, text=True, check=False)
+    # Each agent keeps a copy of its program, and those of the whole table would take tens of gigabytes.
+    for copy in Path(folder).glob("m*/data/swell-for-units"):
+        copy.unlink()
     result = Result(**json.loads(done.stdout)) if done.returncode == 0 else None
     print(f"{story}, {site}: {result or done.stderr[-1000:]}", file=sys.stderr, flush=True)
     return result
