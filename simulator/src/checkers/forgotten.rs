@@ -20,11 +20,10 @@ impl Checkers {
     /// Whether a vote after a lost disk differs from an earlier one that may have reached too few peers.
     pub(super) fn is_forgotten_reading(&self, machine: u32, fact: &Fact) -> bool {
         let Statement::Vote(vote) = &fact.statement else { return false };
-        let Some(highest) =
-            self.shadow.rank(machine, &fact.key).filter(|_| self.lost_disks.contains_key(&machine))
-        else {
+        if !self.lost_disks.contains_key(&machine) {
             return false;
-        };
+        }
+        let Some(highest) = self.shadow.rank(machine, &fact.key) else { return false };
         let opened_at = self.releases.get(&vote.rollout).and_then(ReleaseModel::first_opened_at);
         let is_unheard = opened_at
             .is_some_and(|at| self.links_faulty_until > at || self.have_enough_restarted(machine, at));
