@@ -19,6 +19,7 @@ use crate::bounds::{
     COMPARED_REQUESTS_MIN, MEASURE_EVERY_MAX, MEASURE_EVERY_MIN, REPORTS_MISSED_MAX, TRAIL_MAX,
 };
 use crate::facts::VoteState;
+use crate::rollout::gate::jurors_on_trial_max;
 use crate::rollout::roster::Roster;
 use crate::time::{Span, Time};
 
@@ -162,6 +163,12 @@ pub struct Panel {
 
 fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+/// How many machines try the release before any has passed. The gate may let fewer begin than the plan says.
+fn first_wave(roster: &Roster) -> u32 {
+    let planned = roster.targets.first().copied().unwrap_or(u32::MAX);
+    jurors_on_trial_max(roster).map_or(planned, |most| planned.min(most))
 }
 
 fn commonest(reasons: impl Iterator<Item = Missing>) -> Option<Missing> {
@@ -348,7 +355,7 @@ impl Panel {
         let heard = self.group(Role::Control, now).count();
         let is_first_release = heard == 0 && roster.sample().any(|rank| role(rank) == Some(Role::Empty));
         // Machines that are switched off must not hold a release whose earlier waves were compared.
-        let is_past_first_wave = roster.targets.first().is_some_and(|first| good > *first);
+        let is_past_first_wave = good > first_wave(roster);
         let has_listened = now >= self.began + self.period.times(REPORTS_MISSED_MAX);
         may_come < 2 || heard < 2 && has_listened && (is_first_release || is_past_first_wave)
     }
