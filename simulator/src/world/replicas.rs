@@ -1,6 +1,6 @@
 //! The world's side of replicas: which processes run where, an operator's directives, and S15, S16, L7 and L8.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
@@ -38,6 +38,8 @@ struct Placed {
     complete_since: Option<Moment>,
     /// Since when it has not, after it once did.
     short_since: Option<Moment>,
+    /// Machines that got their seat for a reason. Trials of other components may put the start off for long.
+    expected: BTreeSet<u32>,
 }
 
 impl Placed {
@@ -63,8 +65,14 @@ pub(super) struct Replicas {
 impl Replicas {
     pub(super) fn of(releases: &[Release]) -> Self {
         let placed = |release: &Release| {
-            let (spec, processes, kill_at) = (release.spec.replicas?, BTreeMap::new(), BTreeMap::new());
-            let placed = Placed { spec, processes, kill_at, complete_since: None, short_since: None };
+            let placed = Placed {
+                spec: release.spec.replicas?,
+                processes: BTreeMap::new(),
+                kill_at: BTreeMap::new(),
+                complete_since: None,
+                short_since: None,
+                expected: BTreeSet::new(),
+            };
             Some((release.spec.component.clone(), placed))
         };
         Self { components: releases.iter().filter_map(placed).collect(), ..Self::default() }
@@ -159,8 +167,7 @@ impl World {
         if is_new && taken > MACHINE_MEMORY {
             violations.push((Property::S16, format!("with {component} it uses {taken} of {MACHINE_MEMORY}")));
         }
-        let relieves = placed.running(now).any(|(other, _)| self.is_drained(other));
-        if is_new && !relieves && placed.complete_since.is_some_and(|since| self.is_at_rest_since(since)) {
+        if is_new && !placed.expected.contains(&node) && !self.has_reason_to_move(placed) {
             violations.push((Property::L8, format!("starts {component} although nothing has changed")));
         }
         self.replicas.figures.started += u32::from(is_new);
@@ -210,6 +217,25 @@ impl World {
         self.replicas.demands().any(|demand| *demand == drain)
     }
 
+    fn has_reason_to_move(&self, placed: &Placed) -> bool {
+        let needs_relief = placed.running(self.now).any(|(node, _)| self.is_drained(node));
+        needs_relief || placed.complete_since.is_none_or(|since| !self.is_at_rest_since(since))
+    }
+
+    fn update_expected(&mut self, name: &ComponentName) {
+        let Some(placed) = self.replicas.components.get(name) else { return };
+        let has_reason = self.has_reason_to_move(placed);
+        let expected = (0..self.scenario.nodes)
+            .filter(|node| has_reason || placed.expected.contains(node))
+            .filter(|node| {
+                self.machines[*node as usize].seat(name).is_some() && !placed.runs(*node, self.now)
+            })
+            .collect();
+        if let Some(placed) = self.replicas.components.get_mut(name) {
+            placed.expected = expected;
+        }
+    }
+
     fn is_at_rest_since(&self, since: Moment) -> bool {
         let since = since.max(self.calm_since).max(self.replicas.disturbed_at);
         let is_linked = |node| !self.machines[node as usize].is_on() || self.links.connected(0, node);
@@ -217,7 +243,6 @@ impl World {
             && self.faults.are_over()
             && self.liars.is_empty()
             && self.scenario.gossip
-            && self.scenario.links.bursts.is_none()
             && (1..self.scenario.nodes).all(is_linked)
             && self.releases.iter().all(|one| {
                 one.spec.replicas.is_none()
@@ -252,6 +277,7 @@ impl World {
             (release.spec.component.clone(), placed.running(now).count() >= self.wanted(release, placed))
         };
         for (name, is_complete) in self.placed_releases().map(is_complete).collect::<Vec<_>>() {
+            self.update_expected(&name);
             let Some(placed) = self.replicas.components.get_mut(&name) else { continue };
             if is_complete {
                 placed.complete_since.get_or_insert(now);
