@@ -124,9 +124,7 @@ impl Roster {
             jury,
             seats,
             everybody_judges,
-            goes_back_at_once: manifest.rolls_back
-                && !manifest.reboots()
-                && plan.bake_s == 0
+            goes_back_at_once: manifest.is_urgent_rollback()
                 && targets.len() == 1 + usize::from(0 < device_starts[0] && device_starts[0] < ring_ends[0]),
             has_whole_waves: plan.whole_waves,
             targets,

@@ -229,6 +229,11 @@ impl Manifest {
         self.kind == ComponentKind::Kernel && self.definition.is_some()
     }
 
+    /// If such a rollback has a single wave, its probes alone judge it.
+    pub fn is_urgent_rollback(&self) -> bool {
+        self.rolls_back && !self.reboots() && self.plan.bake_s == 0
+    }
+
     /// The members of its rollout. `census` is the one that it pins.
     pub fn members<'a>(&'a self, census: &'a Census) -> impl Iterator<Item = &'a Member> {
         let is_member = move |(index, one): &(usize, &Member)| {

@@ -62,7 +62,11 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         lines.push("no probe: a node is healthy as long as its process stays up".to_owned());
     }
     lines.extend(plan.probes.iter().map(describe_probe));
-    lines.extend(rules::describe(plan));
+    let rules = rules::describe(plan);
+    if !rules.is_empty() && manifest.is_urgent_rollback() && targets.len() == 1 {
+        lines.push("the probes alone decide this rollback, and these rules only report:".to_owned());
+    }
+    lines.extend(rules);
     lines
 }
 
