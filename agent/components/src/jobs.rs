@@ -125,6 +125,10 @@ pub enum Report {
         /// If a proxy has counted any.
         traffic: Option<Traffic>,
     },
+    /// This version was taken back, and has left the state folders as it found them.
+    WroteNothing {
+        tree: Digest,
+    },
     Usage(Usage),
     Checked {
         rollout: RolloutId,

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
-use groundswell_release::definition::Hook;
+use groundswell_release::definition::{Hook, SwitchMode};
 use groundswell_storage::snapshots::{Reason, SnapshotError};
 use rustix::fs::{StatVfs, statvfs};
 
@@ -15,6 +16,9 @@ use crate::installation::Installation;
 use crate::processes::Processes;
 use crate::record::Direction;
 use crate::version::Version;
+
+/// The machine's vote waits for the comparison of its state with a snapshot.
+const COMPARISON_MAX: Duration = Duration::from_secs(10);
 
 /// May stop the service, and never starts it.
 pub(crate) struct State<'a> {
@@ -98,6 +102,23 @@ impl<'a> State<'a> {
             check_room_to_restore(&folders, bytes.unwrap_or(0))?;
         }
         Ok(Some(id))
+    }
+
+    /// The version that was just taken back, if it is certain to have written nothing to the state folders.
+    pub(crate) async fn version_that_wrote_nothing(&self) -> Option<Digest> {
+        let record = self.installed.record();
+        let switch = record.switch?;
+        let overlaps = record.released(switch.from?)?.switch_mode() == SwitchMode::Overlap;
+        // A restore hides what was written, and a version that ends beside the old one may yet write.
+        if !switch.is_revert || switch.restore.is_some() || overlaps {
+            return None;
+        }
+        let id = record.version(switch.to)?.snapshot?;
+        let snapshots = self.installed.snapshots();
+        match blocking(move || snapshots.is_unchanged_since(id, COMPARISON_MAX)).await {
+            Ok(Ok(true)) => switch.from,
+            _ => None,
+        }
     }
 
     /// Makes a snapshot for an operator, and then restores `restore`, if given.

@@ -254,6 +254,11 @@ impl Task {
                 last_lines
                     .into_iter()
                     .for_each(|lines| self.outbox.show(|status| &mut status.last_lines, lines));
+                if outcome.is_ok()
+                    && let Some(tree) = component.state().version_that_wrote_nothing().await
+                {
+                    self.outbox.report(Report::WroteNothing { tree }).await;
+                }
                 self.report_activation(release.map(|release| release.tree), outcome).await;
             }
             Job::EndReplica => {

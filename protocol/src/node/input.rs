@@ -156,4 +156,6 @@ pub enum Input<'a> {
     Counted { component: ComponentName, tree: Digest, traffic: Traffic },
     /// An operator puts earlier data of this component back.
     Restored(ComponentName),
+    /// The version that a `revert` has ended left its data as it found it. It comes before that revert's `Activated`.
+    WroteNothing { component: ComponentName, tree: Digest },
 }

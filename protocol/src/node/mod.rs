@@ -334,6 +334,7 @@ impl Node {
             Input::Counted { component, tree, traffic } => self.handle_counted(&component, tree, traffic),
             Input::Retry(component) => self.retry_now(&component, now),
             Input::Restored(component) => self.handle_restored(&component),
+            Input::WroteNothing { component, tree } => self.handle_wrote_nothing(&component, tree),
             Input::Submitted(signed) => self.handle_submitted(now, &signed, out),
             Input::PeerRuns { peer, version } => self.handle_peer_version(now, peer, version, out),
             Input::Leaving => self.handle_leaving(now, out),

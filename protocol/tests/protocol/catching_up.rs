@@ -8,7 +8,7 @@ use groundswell_protocol::node::Input;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, Requirement};
+use groundswell_protocol::trust::manifest::{Changes, ComponentKind, Manifest, Requirement};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
@@ -180,4 +180,34 @@ fn a_machine_that_is_off_is_behind_only_on_releases_for_it() {
     complete(&mut fleet, release);
     fleet.advance(Span::seconds(5));
     assert_eq!(behind(&fleet, 3), [(0, BehindReason::Silent, String::new())]);
+}
+
+#[test]
+fn a_release_with_data_is_retried_unasked_only_if_it_wrote_nothing() {
+    let wrote_nothing = |tree: &[u8]| Input::WroteNothing { component: web(), tree: Digest::of(tree) };
+    let cases = [
+        (Changes::ByItself, wrote_nothing(b"web-2"), Input::Wake, true),
+        (Changes::ByItself, Input::Wake, Input::Wake, false),
+        (Changes::ByItself, wrote_nothing(b"web-1"), Input::Wake, false),
+        (Changes::ByItself, wrote_nothing(b"web-2"), Input::Restored(web()), false),
+        (Changes::ByHooks, wrote_nothing(b"web-2"), Input::Wake, false),
+    ];
+    for (number, (changes, on_the_way_back, afterwards, is_retried)) in cases.into_iter().enumerate() {
+        let mut fleet = fleet(4, 1);
+        let first = fleet.manifest_of("web", 1, quick());
+        let first = complete(&mut fleet, first);
+        await_stage(&mut fleet, first, Stage::Confirmed);
+        fleet.crash(0);
+        let release = Manifest { changes, ..fleet.manifest_of("web", 2, quick()) };
+        let rollout = complete(&mut fleet, release);
+        fleet.set_unhealthy(0, "web-2", true);
+        fleet.start(0);
+        await_stage(&mut fleet, rollout, Stage::Reverting);
+        fleet.input(0, on_the_way_back);
+        await_stage(&mut fleet, rollout, Stage::Failed);
+        fleet.input(0, afterwards);
+        fleet.advance(MINUTE.times(10));
+        // What it wrote in its second trial is not known, so there is no third.
+        assert_eq!(pauses(&fleet, rollout).len(), usize::from(is_retried), "case {number}");
+    }
 }

@@ -47,6 +47,7 @@ impl Agent {
                 self.feed(Input::Activated { component, tree, outcome });
                 self.update_capacity(false);
             }
+            Report::WroteNothing { tree } => self.feed(Input::WroteNothing { component, tree }),
             Report::Usage(usage) => self.feed(Input::Usage { component, usage }),
             Report::Probed { tree, report } => {
                 let machine = &self.components.shared.machine;

@@ -17,7 +17,7 @@ const XATTR_MAX: usize = 64 * 1024;
 /// Of one entry, so that its record fits into the index.
 const EXTENDED_BYTES_MAX: usize = 3 << 20;
 
-#[derive(SchemaRead, SchemaWrite)]
+#[derive(PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(super) struct Attributes {
     user: u32,
     group: u32,

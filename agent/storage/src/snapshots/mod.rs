@@ -14,6 +14,7 @@
 
 mod attributes;
 mod capture;
+mod compare;
 mod content;
 mod error;
 mod export;
@@ -30,7 +31,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use groundswell_release::disk::{parent, sync_directory};
 use groundswell_units::clock::unix_ms;
@@ -133,6 +134,15 @@ impl Snapshots {
             Record::Part(Part::Chunk { length, .. }) => Ok(sum.saturating_add(length)),
             _ => Ok(sum),
         })
+    }
+
+    /// Whether nothing was written to the snapshot's folders since it was made. If that is not certain within
+    /// `patience`, the answer is no.
+    pub fn is_unchanged_since(&self, id: u64, patience: Duration) -> Result<bool, SnapshotError> {
+        if self.get(id)?.left_out.is_some() {
+            return Ok(false);
+        }
+        compare::is_unchanged(self, id, Instant::now() + patience)
     }
 
     /// Reads all of a snapshot and compares it with its digests.

@@ -280,3 +280,32 @@ fn files_may_vanish_and_others_may_verify_meanwhile() {
         }
     });
 }
+
+#[test]
+fn every_write_since_a_snapshot_is_noticed_and_a_read_is_not() {
+    const PATIENCE: Duration = Duration::from_secs(600);
+    let writes: [fn(&Path) -> io::Result<()>; 6] = [
+        |state| fs::write(state.join("db/old/rows"), "same"),
+        |state| fs::write(state.join("db/old/more"), ""),
+        |state| fs::write(state.join("db/more"), ""),
+        |state| fs::write(state.join("uploads/first"), ""),
+        |state| fs::remove_file(state.join("db/old/rows")),
+        |state| fs::set_permissions(state.join("db/old/rows"), Permissions::from_mode(0o400)),
+    ];
+    for (number, write) in writes.into_iter().enumerate() {
+        let machine = Machine::new();
+        let rows = machine.write("db/old/rows", "rows");
+        // The write may otherwise fall into the same tick of the kernel's clock.
+        for path in rows.ancestors().take(3) {
+            File::open(path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+        let id = machine.create(&["db", "uploads"]).unwrap().id;
+        fs::read(&rows).unwrap();
+        fs::create_dir(machine.state.join("uploads")).unwrap();
+        assert!(machine.snapshots.is_unchanged_since(id, PATIENCE).unwrap());
+        assert!(!machine.snapshots.is_unchanged_since(id, Duration::ZERO).unwrap());
+
+        write(&machine.state).unwrap();
+        assert!(!machine.snapshots.is_unchanged_since(id, PATIENCE).unwrap(), "write {number}");
+    }
+}

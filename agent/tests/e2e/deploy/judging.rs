@@ -8,11 +8,13 @@ const JUDGED: &str =
     "waves = ['100%']\ntrial = '4 s'\nbake = '0 s'\nrevert_spread = '0 s'\nbeacon_ms = 500\njudge = 3\n";
 
 /// Returns once the first version has a history of serving the clients.
-fn serving() -> (Fleet, Clients) {
+fn serving(more_keys: &str) -> (Fleet, Clients) {
     let fleet = begin(1);
     let outage = fleet.path("outage");
-    let definition =
-        format!("{SERVER}retry_on_old_version = true\nenvironment.OUTAGE = '{}'", outage.display());
+    let definition = format!(
+        "{SERVER}retry_on_old_version = true\nenvironment.OUTAGE = '{}'\n{more_keys}",
+        outage.display()
+    );
     fleet.write_all(&[("judged.toml", JUDGED), ("web/component.toml", &definition), ("web/text", "1")]);
     fleet.exits("deploy web --yes --plan quick.toml", 0);
     let clients = fleet.clients();
@@ -22,7 +24,7 @@ fn serving() -> (Fleet, Clients) {
 
 #[test]
 fn a_version_that_fails_reads_is_stopped_and_no_client_notices() {
-    let (fleet, clients) = serving();
+    let (fleet, clients) = serving("");
     fleet.write("web/text", "bad");
     fleet.says(DEPLOY, 1, &["of its requests fail"]);
     assert_eq!(clients.take_failures(), Vec::<String>::new());
@@ -33,7 +35,7 @@ fn a_version_that_fails_reads_is_stopped_and_no_client_notices() {
 
 #[test]
 fn a_version_that_refuses_a_path_is_stopped_unless_that_is_meant() {
-    let (fleet, _clients) = serving();
+    let (fleet, _clients) = serving("");
     fleet.write("web/text", "refuses");
     fleet.says(DEPLOY, 1, &["--allow-refusals"]);
     fleet.exits(&format!("{DEPLOY} --allow-refusals --force"), 0);
@@ -42,7 +44,7 @@ fn a_version_that_refuses_a_path_is_stopped_unless_that_is_meant() {
 
 #[test]
 fn a_trial_waits_for_the_end_of_an_outage_and_passes_then() {
-    let (fleet, _clients) = serving();
+    let (fleet, _clients) = serving("");
     fleet.write("web/text", "2");
     fleet.write("outage", "");
     fleet.exits(&format!("{DEPLOY} --detach"), 0);
@@ -50,4 +52,30 @@ fn a_trial_waits_for_the_end_of_an_outage_and_passes_then() {
     std::fs::remove_file(fleet.path("outage")).unwrap();
     fleet.exits("rollout wait web", 0);
     assert!(!fleet.machine(0).log().contains("going back"));
+}
+
+/// Returns once the release has been taken back in an outage that came with its start, and the outage is over.
+fn after_an_outage_from_the_start(text: &str) -> (Fleet, Clients) {
+    let (fleet, clients) = serving("[state]");
+    fleet.write("web/text", text);
+    fleet.write("outage.at-the-next-start", "");
+    fleet.exits(&format!("{DEPLOY} --detach"), 0);
+    until("a doubtful failure", || fleet.machine(0).log().contains("the old version fails too"));
+    std::fs::remove_file(fleet.path("outage")).unwrap();
+    (fleet, clients)
+}
+
+#[test]
+fn a_release_that_left_its_data_alone_is_tried_again_after_an_outage() {
+    let (fleet, _clients) = after_an_outage_from_the_start("2");
+    fleet.exits("rollout wait web", 0);
+    assert_eq!(fleet.get(0, "/work").as_deref(), Ok("2"));
+}
+
+#[test]
+fn a_release_that_wrote_before_both_versions_failed_waits_for_the_operator() {
+    let (fleet, _clients) = after_an_outage_from_the_start("writes");
+    fleet.until_prints("rollout explain web", "it may have changed data");
+    fleet.exits("component start web", 0);
+    fleet.exits("rollout wait web", 0);
 }

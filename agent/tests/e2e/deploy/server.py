@@ -5,6 +5,12 @@ import pathlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 TEXT = pathlib.Path("text").read_text()
+OUTAGE = os.environ.get("OUTAGE", "")
+
+if os.path.exists(f"{OUTAGE}.at-the-next-start"):
+    os.rename(f"{OUTAGE}.at-the-next-start", OUTAGE)
+if TEXT == "writes":
+    pathlib.Path(os.environ["STATE_DIRECTORY"], "rows").touch()
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -28,7 +34,7 @@ class Handler(BaseHTTPRequestHandler):
         if TEXT == "bad" and Handler.count % 3 == 0:
             print("the basket is None", flush=True)
             return 500
-        if os.path.exists(os.environ.get("OUTAGE", "")):
+        if os.path.exists(OUTAGE):
             return 500
         return 404 if TEXT == "refuses" else 200
 

@@ -189,7 +189,7 @@ impl<O: Outbox> Installer<'_, O> {
         if is_witnessed && proven_for < WITNESSED_MAX {
             return None;
         }
-        // Such a release gets no second trial to clear it.
+        // Such a release may get no second trial to clear it.
         if changes != Changes::Nothing && (has_alibi || is_shared) && proven_for < PATIENCE_WITH_DATA {
             return None;
         }
@@ -297,7 +297,7 @@ impl<O: Outbox> Installer<'_, O> {
         };
         let now = self.now;
         let is_due = self.state().is_due(self.now);
-        let can_try_again = self.rollout().manifest.changes == Changes::Nothing && self.has_trials_left();
+        let can_try_again = !self.rollout().may_have_changed_data() && self.has_trials_left();
         let judging = self.state_mut().judging.as_mut()?;
         let old = judging.evidence.as_ref()?;
         let is_free = match old.is_free_of(&fault, &judging.past, now) {

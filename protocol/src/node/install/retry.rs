@@ -9,6 +9,7 @@ use crate::bounds::{
     ATTEMPTS_MAX, DOUBT_BACKOFF, JUDGE_AGAIN, LAST_TRIAL_BACKOFF, RETRY_PAUSE_DOWN_MAX, RETRY_PAUSE_MAX,
     RETRY_PAUSES_OF_RESTARTS,
 };
+use crate::digest::Digest;
 use crate::facts::health::{Health, NOTE_MAX};
 use crate::facts::{BeaconBehind, BehindReason, Failure, VoteState};
 use crate::marks::mark;
@@ -24,6 +25,8 @@ use crate::trust::names::{ComponentName, to_note};
 pub(super) struct Retrying {
     /// The machine has refused the switch before it touched anything.
     pub(super) has_not_run: bool,
+    /// The machine has found the data as it was before the switch.
+    wrote_nothing: bool,
     is_restored: bool,
     is_asked_for: bool,
     /// Since when the old version is as well as it was before.
@@ -31,8 +34,16 @@ pub(super) struct Retrying {
 }
 
 impl Rollout {
-    fn may_have_changed_data(&self) -> bool {
-        self.manifest.changes != Changes::Nothing && !self.install.retrying.has_not_run
+    pub(super) fn may_have_changed_data(&self) -> bool {
+        let Retrying { has_not_run, wrote_nothing, is_restored, .. } = self.install.retrying;
+        match self.manifest.changes {
+            Changes::Nothing => false,
+            _ if has_not_run => false,
+            // An operator who restores data has found something wrong with it.
+            Changes::ByItself => !wrote_nothing || is_restored,
+            // Hooks reach data that the machine cannot look at.
+            Changes::ByHooks => true,
+        }
     }
 
     /// Whether it has failed here, and would be tried again if it could not have changed data.
@@ -170,6 +181,17 @@ impl Node {
     pub(in crate::node) fn handle_restored(&mut self, name: &ComponentName) {
         for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.manifest.component == *name) {
             rollout.install.retrying.is_restored = true;
+            if rollout.awaits_operator() {
+                rollout.install.deadline = None;
+            }
+        }
+    }
+
+    pub(in crate::node) fn handle_wrote_nothing(&mut self, name: &ComponentName, tree: Digest) {
+        for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.manifest.component == *name) {
+            if rollout.manifest.tree == tree && rollout.install.stage == Stage::Reverting {
+                rollout.install.retrying.wrote_nothing = true;
+            }
         }
     }
 
