@@ -221,6 +221,12 @@ impl Checkers {
     pub fn power_may_stop(&self) -> bool {
         let faulty = self.nodes.len().saturating_sub(1) / 3;
         self.given_up.len() > usize::from(faulty > 0)
+            || self.given_up.iter().any(|machine| self.is_alone_in_ring(*machine))
+    }
+
+    fn is_alone_in_ring(&self, machine: u32) -> bool {
+        let ring = &self.labels[machine as usize].ring;
+        self.labels.iter().filter(|other| other.ring == *ring).count() == 1
     }
 
     /// Whether it stalled on a comparison that could decide nothing, as happens by chance to a good release.

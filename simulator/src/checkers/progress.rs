@@ -113,6 +113,13 @@ impl Checkers {
         matches!(self.timed_stages.get(&(machine, rollout)), Some((Stage::Trial, _)))
     }
 
+    /// A fetch has a deadline only for its next piece, since a slow line may need any time for all.
+    pub fn on_receiving(&mut self, now: Moment, machine: u32, rollout: RolloutId) {
+        if let Some((Stage::Fetching, since)) = self.timed_stages.get_mut(&(machine, rollout)) {
+            *since = now;
+        }
+    }
+
     pub fn check_progress(&mut self, view: &WorldView<'_>) {
         self.note_closed_windows(view.now);
         self.check_stage_deadlines(view);

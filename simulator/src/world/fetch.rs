@@ -409,6 +409,7 @@ impl World {
             && self.now.milliseconds_since(fetch.reported_at) >= RECEIVING_EVERY.0
         {
             fetch.reported_at = self.now;
+            self.checkers.on_receiving(self.now, node, rollout);
             self.deliver(node, Input::Receiving(rollout));
         }
         self.request_parts(node, boot, rollout);
