@@ -58,6 +58,13 @@ impl Seats {
         !self.taken.contains_key(&seat)
     }
 
+    /// Whether another machine has it from most grantors, whatever this one has granted.
+    fn is_held_by_other(&self, seat: u16, node: &NodeId) -> bool {
+        self.entries
+            .iter()
+            .any(|(other, entry)| other != node && entry.report.is_held && entry.report.seat == Some(seat))
+    }
+
     /// Those that want a seat and have none here, by id.
     fn seekers(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
         self.entries.iter().filter(|(_, entry)| entry.lease.is_none() && !entry.report.is_leaving)
@@ -73,7 +80,9 @@ impl Seats {
         let own = self.entries.get(node).and_then(|entry| entry.lease).map(|(seat, _)| seat);
         let before = self.seekers().take_while(|(other, _)| *other < node).count();
         let free = || (0..wanted).filter(|seat| self.is_free(*seat));
-        match own.filter(|seat| *seat < wanted).or_else(|| free().nth(before)) {
+        // A claim that only a minority has granted would otherwise be renewed for ever.
+        let own = own.filter(|seat| *seat < wanted && !self.is_held_by_other(*seat, node));
+        match own.or_else(|| free().nth(before)) {
             Some(seat) => SeatAnswer::Try(seat),
             None if free().next().is_some() => SeatAnswer::Wait,
             None => SeatAnswer::Full,
