@@ -135,6 +135,9 @@ impl Node {
             is_drained: self.is_drained(),
             ..Offer::default()
         };
+        for needs in self.components.keys().filter_map(|name| self.needs_of_leftover(name)) {
+            offer.capacity.taken.add(needs);
+        }
         let Some(active) = self.placing.active.as_deref() else { return Some(offer) };
         for (name, replica) in &active.replicas {
             offer.capacity.taken.add(&replica.reserved);
@@ -151,6 +154,16 @@ impl Node {
             }
         }
         Some(offer)
+    }
+
+    /// A first release that was stopped keeps running without a replica, and the driver does not count it either.
+    fn needs_of_leftover(&self, name: &ComponentName) -> Option<&Resources> {
+        if self.has_replica(name) {
+            return None;
+        }
+        let installed = &self.components.get(name)?.installed;
+        let slot = installed.active.as_ref().or(installed.trial.as_ref())?;
+        Some(&self.rollouts.get(slot.rollout)?.replicas()?.needs)
     }
 
     fn is_drained(&self) -> bool {
