@@ -30,9 +30,10 @@ struct Heard<'a> {
 impl Node {
     /// The newest done release that is for this machine, unless that or a later one has passed its trial here.
     pub(super) fn lacking_of(&self, name: &ComponentName) -> Option<&Rollout> {
-        let active = self.components.get(name)?.installed.active.as_ref();
+        self.components.get(name)?;
+        let reached = self.order_reached(name);
         let lacking = self.rollouts.of_component(name).filter(|rollout| {
-            active.is_none_or(|slot| slot.order < rollout.manifest.order)
+            reached.is_none_or(|order| order < rollout.manifest.order)
                 && rollout.is_done()
                 && self.is_for_me(rollout)
         });

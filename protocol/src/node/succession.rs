@@ -1,6 +1,7 @@
 //! Which release of a component supersedes which. A higher one does so only on the machines that it is for.
 
 use super::Node;
+use super::event::Stage;
 use super::record::Ending;
 use super::rollout::Rollout;
 use super::withdrawn::Ruling;
@@ -68,6 +69,17 @@ impl Node {
     ) -> impl Iterator<Item = &'a Select> + Clone {
         let done = self.done_releases_for(&manifest.component, self.has_later_rollouts().then_some(needs));
         done.filter(|(order, _)| order.supersedes(manifest.order)).map(|(_, audience)| audience)
+    }
+
+    /// What a release must exceed to be tried here. A stopped release that runs only for want of an older one keeps
+    /// no other away.
+    pub(super) fn order_reached(&self, name: &ComponentName) -> Option<ReleaseOrder> {
+        let active = self.components.get(name)?.installed.active.as_ref()?;
+        let rollout = self.rollouts.get(active.rollout);
+        if rollout.is_some_and(|rollout| rollout.is_stopped() && rollout.install.stage == Stage::Stuck) {
+            return None;
+        }
+        Some(active.order)
     }
 
     /// Whether a higher done release is for every machine that could ever be in its audience.

@@ -52,8 +52,10 @@ impl<O: Outbox> Installer<'_, O> {
     /// Nor for one that has no replica to try it on. Returns whether this is one.
     fn skip_without_place(&mut self) -> bool {
         let rollout = self.rollout();
-        let Some((why, is_at_fault)) = self.node.why_without_place(rollout).filter(|_| !rollout.ended())
-        else {
+        if rollout.ended() {
+            return false;
+        }
+        let Some((why, is_at_fault)) = self.node.why_without_place(rollout) else {
             return false;
         };
         why.clone_into(&mut self.state_mut().note);
@@ -75,7 +77,8 @@ impl<O: Outbox> Installer<'_, O> {
         self.retract_announcement();
         self.skip_without_earlier_part();
         let rollout = self.rollout();
-        if self.active_slot().is_some_and(|active| active.order.supersedes(rollout.manifest.order)) {
+        let reached = self.node.order_reached(&rollout.manifest.component);
+        if reached.is_some_and(|order| order.supersedes(rollout.manifest.order)) {
             return self.skip(SkipReason::Newer, "a later release runs here");
         }
         if self.stand_aside() || self.skip_without_place() {
@@ -339,13 +342,11 @@ impl Node {
 
     pub(super) fn is_ready_but_for_busy(&self, rollout: &Rollout, now: Time) -> bool {
         let manifest = &rollout.manifest;
-        let Some(component) = self.components.get(&manifest.component) else { return false };
-        self.is_open_for_me(rollout)
-            && component
-                .installed
-                .active
-                .as_ref()
-                .is_none_or(|slot| manifest.order.is_upgrade_from(slot.order))
+        self.components.get(&manifest.component).is_some()
+            && self.is_open_for_me(rollout)
+            && self
+                .order_reached(&manifest.component)
+                .is_none_or(|order| manifest.order.is_upgrade_from(order))
             && rollout.wave_admits_me()
             && self.may_switch(rollout, now)
             && self.unconfirmed_requirement(rollout, now).is_none()

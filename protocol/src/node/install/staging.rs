@@ -56,7 +56,8 @@ impl<O: Outbox> Installer<'_, O> {
             return self.enter(Stage::Healthy, None, "runs here already");
         }
         let manifest = &rollout.manifest;
-        if self.active_slot().is_some_and(|slot| !manifest.order.is_upgrade_from(slot.order)) {
+        let reached = self.node.order_reached(&manifest.component);
+        if reached.is_some_and(|order| !manifest.order.is_upgrade_from(order)) {
             mark!(SkipsOlder);
             return self.skip(SkipReason::Newer, "what runs here is not older");
         }
