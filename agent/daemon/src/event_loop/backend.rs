@@ -23,7 +23,7 @@ use groundswell_components::logs::LogSources;
 use groundswell_components::status::Statuses;
 use groundswell_config::{ComponentConfig, Config};
 use groundswell_history::audit::Entry;
-use groundswell_history::rollouts as history;
+use groundswell_history::rollouts::writer::HistoryReader;
 use groundswell_network::link::Link;
 use groundswell_network::transfer::{Transfer, UploadBudget};
 use groundswell_protocol::digest::Digest;
@@ -120,7 +120,8 @@ pub(super) struct AgentBackend {
     pub(super) teller: Teller,
     pub(super) is_drill: bool,
     pub(super) config_path: PathBuf,
-    pub(super) history_path: PathBuf,
+    pub(super) data: PathBuf,
+    pub(super) history: HistoryReader,
     /// Returned if the loop exits before it can answer.
     pub(super) fallback_status: Arc<AgentStatus>,
 }
@@ -195,7 +196,7 @@ impl Backend for AgentBackend {
     }
 
     fn storage(&self) -> Option<Storage> {
-        Some(Storage { data: self.history_path.parent()?.to_owned(), slots: self.slots.clone() })
+        Some(Storage { data: self.data.clone(), slots: self.slots.clone() })
     }
 
     async fn submit(&self, fact: SignedFact) -> InputVerdict {
@@ -301,8 +302,8 @@ impl Backend for AgentBackend {
     }
 
     async fn rollouts(&self) -> Vec<RolloutRecord> {
-        let path = self.history_path.clone();
-        let read = tokio::task::spawn_blocking(move || history::file::read(&path)).await;
+        let history = self.history.clone();
+        let read = tokio::task::spawn_blocking(move || history.read()).await;
         read.unwrap_or_else(|panic| Err(std::io::Error::other(panic))).unwrap_or_else(|error| {
             tracing::warn!("The history of rollouts cannot be read: {error}.");
             Vec::new()

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_history::rollouts::tracker::HistoryTracker;
-use groundswell_history::rollouts::writer::HistoryWriter;
+use groundswell_history::rollouts::writer::{HistoryReader, HistoryWriter};
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::{Event, SignedBy, Status};
@@ -44,7 +44,7 @@ pub(super) struct History {
 impl History {
     /// Also returns the records that it has, the newest first.
     pub(super) fn open(data: &Path) -> std::io::Result<(Self, Vec<RolloutRecord>)> {
-        let (writer, recorded) = HistoryWriter::start(history_path(data))?;
+        let (writer, recorded) = HistoryWriter::start(data.join(FILE))?;
         let (tracker, archive) = (HistoryTracker::new(recorded.clone()), Archive::start(data)?);
         let history = Self {
             tracker,
@@ -93,10 +93,10 @@ impl History {
         })
         .await;
     }
-}
 
-pub(super) fn history_path(data: &Path) -> std::path::PathBuf {
-    data.join(FILE)
+    pub(super) fn reader(&self) -> HistoryReader {
+        self.writer.reader()
+    }
 }
 
 /// Whether the event affects history or metrics. A snapshot costs as much as `swell status`, too much for every vote.

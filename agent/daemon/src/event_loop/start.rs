@@ -55,7 +55,7 @@ use super::membership::Membership;
 use super::recorder::Recorder;
 use super::reporting::Reporting;
 use super::retention::Arrivals;
-use super::snapshot::{History, history_path};
+use super::snapshot::History;
 use super::vitals::Vitals;
 use super::{Agent, Inboxes, ProcessInfo, migrating, replicas};
 use crate::control::EventLog;
@@ -371,7 +371,8 @@ fn backend(agent: &Agent, config: PathBuf, requests: mpsc::Sender<Request>) -> A
         timelines: agent.reporting.timelines.clone(),
         is_drill: agent.is_drill,
         config_path: config,
-        history_path: history_path(&agent.config.data),
+        data: agent.config.data.clone(),
+        history: agent.history.reader(),
         fallback_status: Arc::new(last),
     }
 }

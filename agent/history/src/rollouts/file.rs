@@ -87,7 +87,10 @@ pub fn read(path: &Path) -> io::Result<Vec<RolloutRecord>> {
 }
 
 fn latest_records(text: &str) -> Vec<RolloutRecord> {
-    let records = text.lines().rev().filter_map(|line| serde_json::from_str::<RolloutRecord>(line).ok());
+    first_of_each_rollout(text.lines().rev().filter_map(|line| serde_json::from_str(line).ok()))
+}
+
+pub(super) fn first_of_each_rollout(records: impl Iterator<Item = RolloutRecord>) -> Vec<RolloutRecord> {
     let mut seen = BTreeSet::new();
     records.filter(|record| seen.insert(record.rollout)).take(ROLLOUTS_MAX).collect()
 }

@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use groundswell_api::rollouts::RolloutRecord;
 
-use super::file::HistoryFile;
+use super::file::{self, HistoryFile};
 
 /// Batches that wait for the disk.
 const QUEUE_MAX: usize = 256;
@@ -19,6 +20,24 @@ const RETRY_EVERY: Duration = Duration::from_secs(10);
 pub struct HistoryWriter {
     queue: SyncSender<Vec<RolloutRecord>>,
     thread: JoinHandle<()>,
+    reader: HistoryReader,
+}
+
+/// Reads the history with the records that the disk has refused, so that a full disk hides no rollout's end.
+#[derive(Clone, Debug)]
+pub struct HistoryReader {
+    path: PathBuf,
+    /// The oldest first.
+    refused: Arc<Mutex<Vec<RolloutRecord>>>,
+}
+
+impl HistoryReader {
+    /// The last record of each rollout, newest first. It blocks.
+    pub fn read(&self) -> std::io::Result<Vec<RolloutRecord>> {
+        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let written = file::read(&self.path)?;
+        Ok(file::first_of_each_rollout(refused.into_iter().rev().chain(written)))
+    }
 }
 
 impl HistoryWriter {
@@ -29,14 +48,20 @@ impl HistoryWriter {
             Ok((file, recorded)) => (file, recorded),
             Err(error) => {
                 tracing::warn!(path = %path.display(), "The history of rollouts cannot be read: {error}.");
-                (HistoryFile::unread(path), Vec::new())
+                (HistoryFile::unread(path.clone()), Vec::new())
             }
         };
         let (queue, queued) = sync_channel(QUEUE_MAX);
+        let reader = HistoryReader { path, refused: Arc::default() };
+        let refused = Arc::clone(&reader.refused);
         let thread = std::thread::Builder::new()
             .name("history".to_owned())
-            .spawn(move || write_loop(file, &queued))?;
-        Ok((Self { queue, thread }, recorded))
+            .spawn(move || write_loop(file, &queued, &refused))?;
+        Ok((Self { queue, thread, reader }, recorded))
+    }
+
+    pub fn reader(&self) -> HistoryReader {
+        self.reader.clone()
     }
 
     /// Queues records without blocking; drops them if the queue is full.
@@ -55,7 +80,11 @@ impl HistoryWriter {
     }
 }
 
-fn write_loop(mut file: HistoryFile, queued: &Receiver<Vec<RolloutRecord>>) {
+fn write_loop(
+    mut file: HistoryFile,
+    queued: &Receiver<Vec<RolloutRecord>>,
+    refused: &Mutex<Vec<RolloutRecord>>,
+) {
     let mut waiting: Vec<RolloutRecord> = Vec::new();
     loop {
         let pause = if waiting.is_empty() { Duration::MAX } else { RETRY_EVERY };
@@ -72,9 +101,30 @@ fn write_loop(mut file: HistoryFile, queued: &Receiver<Vec<RolloutRecord>>) {
                 Ok(()) => waiting.clear(),
                 Err(error) => tracing::warn!("The history of rollouts cannot be written: {error}."),
             }
+            refused.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&waiting);
         }
         if ended {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::node::record::Ending;
+    use groundswell_release::sample::rollout;
+
+    use super::*;
+
+    #[test]
+    fn an_ending_is_read_although_it_cannot_be_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let (writer, _) = HistoryWriter::start(folder.path().join("missing/history")).unwrap();
+        let reader = writer.reader();
+        let begun = RolloutRecord { ending: None, ..RolloutRecord::of(&rollout("web", 1)) };
+        let done = RolloutRecord { ending: Some(Ending::Done), ..begun.clone() };
+        writer.write(vec![begun, done.clone()]);
+        writer.finish();
+        assert_eq!(reader.read().unwrap(), [done]);
     }
 }
