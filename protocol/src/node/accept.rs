@@ -111,7 +111,9 @@ impl Node {
                 if !self.is_member(&beacon.node) {
                     return Err(Refusal::NotAMember);
                 }
-                if !self.is_needed(beacon.needs_agent) {
+                // After a lost disk its own beacon tells it its last boot, and comes before any rollout does.
+                let is_recalled = beacon.node == self.me && self.is_recovering();
+                if !self.is_needed(beacon.needs_agent) && !is_recalled {
                     return Err(Refusal::MissingParent);
                 }
                 self.signed_by_author(fact)
