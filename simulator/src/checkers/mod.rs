@@ -38,7 +38,9 @@ use std::sync::Arc;
 
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{BallotValue, Fact, RolloutId, SignedFact, Statement, StopReason};
+use groundswell_protocol::facts::{
+    BallotValue, Fact, RolloutId, SignedFact, Statement, StopReason, VoteState,
+};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::reader::{DecodedFrame, Reader as _};
@@ -87,6 +89,8 @@ struct NodeRollout {
     contact: Option<JurorContact>,
     /// It has activated the release before. A restart during the trial needs no new contact with jurors.
     tried: bool,
+    /// The members whose trials it has heard of in this boot, where all electors are jurors.
+    known_trials: BTreeSet<NodeId>,
 }
 
 impl NodeRollout {
@@ -94,6 +98,7 @@ impl NodeRollout {
         Self {
             knows_manifest: false,
             is_stuck: false,
+            known_trials: BTreeSet::new(),
             since: now,
             reported: false,
             cancelled: false,
@@ -472,6 +477,14 @@ impl Checkers {
                     let what = format!("revives the retired rollout {rollout:?}");
                     self.record_violation(now, Property::S9, Some(machine), what);
                 }
+            }
+            Event::Vote {
+                rollout,
+                node,
+                state: VoteState::Trying | VoteState::Healthy | VoteState::Failed(_),
+                ..
+            } if self.releases.get(rollout).is_some_and(|model| model.everybody_judges) => {
+                self.node_rollout(now, machine, *rollout).known_trials.insert(*node);
             }
             Event::StopBallot { rollout, reason } => {
                 let is_unclear = *reason == StopReason::Expired && self.is_held(*rollout, Hold::Comparison);

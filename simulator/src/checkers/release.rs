@@ -78,7 +78,7 @@ pub(super) struct ReleaseModel {
     begun: BTreeSet<NodeId>,
     pub(super) by_rank: Vec<NodeId>,
     ranks: BTreeMap<NodeId, u32>,
-    everybody_judges: bool,
+    pub(super) everybody_judges: bool,
     opens: BTreeMap<NodeId, u32>,
     /// Each increase in open ranks, with its time.
     opened: Vec<(u32, Moment)>,

@@ -119,12 +119,29 @@ impl Checkers {
         violations
     }
 
+    /// The machines that are off, and of whose trial no running machine has heard since its own start.
+    fn gone_without_trace(&self, id: RolloutId) -> Vec<NodeId> {
+        if !self.releases.get(&id).is_some_and(|model| model.everybody_judges) {
+            return Vec::new();
+        }
+        let is_known = |node: &NodeId| {
+            self.node_rollouts.iter().any(|((machine, rollout), state)| {
+                *rollout == id && !self.off.contains_key(machine) && state.known_trials.contains(node)
+            })
+        };
+        self.off.keys().map(|machine| self.nodes[*machine as usize]).filter(|node| !is_known(node)).collect()
+    }
+
     /// S4: a machine that was replaced while it was away must not activate and overfill the wave.
     fn wave_overrun(&mut self, now: Moment, machine: u32, id: RolloutId) -> Option<(Property, String)> {
+        let unknown = self.gone_without_trace(id);
         let (nodes, liars, started) = (&self.nodes, &self.liars, &self.started);
         let lies = |node: &NodeId| !liars.is_empty() && super::is_liar(nodes, liars, node);
         // A node that vanished during its trial is forgotten once this machine and the jurors that it asks have restarted.
         let last_off = |node: &NodeId| {
+            if unknown.contains(node) {
+                return now;
+            }
             let running =
                 started.iter().filter(|(other, _)| **other != machine && !self.off.contains_key(other));
             let others = running.filter(|(other, _)| nodes.get(**other as usize) != Some(node));
