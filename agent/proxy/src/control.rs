@@ -58,6 +58,9 @@ pub struct Report {
     pub address: Option<SocketAddr>,
     /// Until then, why not. It holds none of the program's output.
     pub waits_for: Option<String>,
+    /// The program has clients because it listens, and has yet to give any answer. Servers like gunicorn may still
+    /// fail to load the application.
+    pub is_loading: bool,
     pub served: Served,
     pub answers: Distribution,
     pub copies: Copies,

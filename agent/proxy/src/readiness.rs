@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_http::Body;
@@ -23,6 +24,16 @@ const HINT_AFTER: Duration = Duration::from_secs(10);
 /// Longer than a program takes to reload itself.
 pub(crate) const CLOSED_MAX: Duration = Duration::from_secs(60);
 const CLOSED_LOOK_EVERY: Duration = Duration::from_secs(5);
+const LOADING_MAX: Duration = Duration::from_secs(15);
+const LOADING_LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// How far a program has come when it gets clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    Complete,
+    /// It is only known to listen.
+    Loading,
+}
 
 /// What shows that the program serves a port.
 #[derive(Clone, Copy)]
@@ -36,16 +47,28 @@ pub(crate) enum Sign<'a> {
 
 /// Returns the target with the address at which the program listens. `variable` names the port for it; a container has
 /// none, and is known to listen.
-pub(crate) async fn wait(proxy: &Proxy, target: Target, sign: Sign<'_>, variable: Option<&str>) -> Target {
+pub(crate) async fn wait(
+    proxy: &Arc<Proxy>,
+    target: Target,
+    sign: Sign<'_>,
+    variable: Option<&str>,
+) -> Target {
     if variable.is_none() && matches!(sign, Sign::Listens) {
         return target;
     }
     let (began, mut explain_at, mut has_hinted) = (Instant::now(), Instant::now(), false);
     loop {
         let listening = find_listener(target).await;
-        let fault = match &listening {
-            Some(upstream) => match ask_unless_excused(proxy, upstream, sign, began).await {
-                Ok(()) => return Target { address: upstream.address, ..target },
+        let fault = match listening {
+            Some(upstream) => match ask_unless_excused(proxy, &upstream, sign, began).await {
+                Ok(start) => {
+                    let address = upstream.address;
+                    if start == Start::Loading {
+                        proxy.state().report.is_loading = true;
+                        tokio::spawn(watch_loading(Arc::clone(proxy), upstream));
+                    }
+                    return Target { address, ..target };
+                }
                 Err(why) => Some(why),
             },
             None => None,
@@ -88,13 +111,13 @@ async fn ask_unless_excused(
     upstream: &Upstream,
     sign: Sign<'_>,
     began: Instant,
-) -> Result<(), String> {
+) -> Result<Start, String> {
     let asking = async {
         let asked = timeout(TIMEOUT, ask(upstream, sign)).await;
         asked.unwrap_or_else(|_| Err(format!("it listens, and has not answered within {TIMEOUT:?}")))
     };
     if !matches!(sign, Sign::Answers) {
-        return asking.await;
+        return asking.await.map(|()| Start::Complete);
     }
     let proven = async {
         // There is no trial without an agent.
@@ -104,12 +127,23 @@ async fn ask_unless_excused(
     };
     let answered = tokio::select! {
         answered = asking => answered,
-        () = proven => return Ok(()),
+        () = proven => return Ok(Start::Loading),
     };
     if answered.is_err() && fails_on_old_version(proxy).await {
-        return Ok(());
+        return Ok(Start::Loading);
     }
-    answered
+    answered.map(|()| Start::Complete)
+}
+
+/// Any status will do. A front page may also hang or break off while its database is away, so the wait has an end.
+async fn watch_loading(proxy: Arc<Proxy>, upstream: Upstream) {
+    let answers = async {
+        while status_of(&upstream, "/", &[]).await.is_err() && !upstream.greet().await.unwrap_or(false) {
+            sleep(LOADING_LOOK_EVERY).await;
+        }
+    };
+    let _ = timeout(LOADING_MAX, answers).await;
+    proxy.state().report.is_loading = false;
 }
 
 async fn fails_on_old_version(proxy: &Proxy) -> bool {

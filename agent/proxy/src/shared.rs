@@ -75,9 +75,9 @@ impl State {
     /// What was counted since the last time.
     pub(crate) fn take_report(&mut self) -> Report {
         self.ledger.enter_waits(&mut self.report);
-        let address = self.report.address;
+        let Report { address, is_loading, .. } = self.report;
         let waits_for = self.report.waits_for.clone();
-        std::mem::replace(&mut self.report, Report { address, waits_for, ..Report::default() })
+        std::mem::replace(&mut self.report, Report { address, waits_for, is_loading, ..Report::default() })
     }
 
     pub(crate) fn next_of_new_version(&mut self) -> Option<SocketAddr> {

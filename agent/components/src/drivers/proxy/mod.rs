@@ -26,7 +26,7 @@ use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::jobs::Release;
 use crate::permission::Permitted;
-use crate::record::Direction;
+use crate::record::{Direction, SwitchStep};
 use crate::version::Version;
 
 /// Between two requests to the proxies during a trial. Otherwise the component's regular look will do.
@@ -85,12 +85,19 @@ pub(crate) async fn until_serving(site: &Site<'_>, definition: &Definition, why:
     let [_, previous] = site.supervisor().pids();
     let [_, of_previous] = routes(site);
     let old_version = addresses(&ask_all(previous.clone(), &Route::default()).await);
-    let route = Route { old_version, is_proven: is_proven(site), ..Route::default() };
+    // Processes that serve are given up only for ones that serve as well.
+    let is_switching = site.installed().record().switch.is_some_and(|switch| switch.next != SwitchStep::Done);
+    let is_restart_beside_old = !is_switching && !old_version.is_empty();
+    let route =
+        Route { old_version, is_proven: is_proven(site) && !is_restart_beside_old, ..Route::default() };
+    // A program that has clients must not be ended for being late.
+    let may_load_until = Instant::now() + definition.ready.within().mul_f64(0.8);
     loop {
         let [current, _] = site.supervisor().pids();
         let count = current.len();
         let reports = ask_all(current, &route).await;
-        if count > 0 && addresses(&reports).len() == count {
+        let is_loading = reports.iter().any(|report| report.is_loading) && Instant::now() < may_load_until;
+        if count > 0 && addresses(&reports).len() == count && !is_loading {
             ask_all(previous, &of_previous).await;
             return;
         }
