@@ -158,11 +158,17 @@ impl<'a> Component<'a> {
 
     fn step_back(&self, scope: &Select) -> Result<Step<'a>, Problem> {
         const NAME_IT: &str = "name the version; `swell rollout list --all` shows them";
+        const NAME_MACHINES: &str =
+            "name the machines with --ring, --class, --zone or --label, or name the version";
         let newest = self.rollouts().find(|one| one.select.overlaps(scope));
         if let Some(stopped) = newest.filter(|newest| newest.ending == Some(Ending::Stopped)) {
+            let why = format!("version {} was stopped, so machines leave it by themselves", stopped.version);
+            if stopped.select.covers(scope) {
+                return Err(unclear(why, NAME_IT));
+            }
             return Err(unclear(
-                format!("version {} was stopped, so machines leave it by themselves", stopped.version),
-                NAME_IT,
+                format!("{why}; it was only for {}", describe(&stopped.select)),
+                NAME_MACHINES,
             ));
         }
         let is_under_way = |one: &PastRelease| one.is_rollback() && !one.completed;
@@ -184,10 +190,7 @@ impl<'a> Component<'a> {
                     format!("{} for {}", one.manifest.version, describe(&one.manifest.select))
                 };
                 let all: Vec<String> = present.iter().map(name).collect();
-                Err(unclear(
-                    format!("{} has several releases: {}", self.name, all.join("; ")),
-                    "name the machines with --ring, --class, --zone or --label, or name the version",
-                ))
+                Err(unclear(format!("{} has several releases: {}", self.name, all.join("; ")), NAME_MACHINES))
             }
         }
     }
