@@ -129,11 +129,15 @@ pub(super) fn shut_down(rollout: &RolloutStatus) -> Option<String> {
 
 /// Explains why failures without a healthy old version do not stop the rollout.
 pub(super) fn doubt(rollout: &RolloutStatus) -> Option<String> {
-    rollout.votes.iter().any(|vote| vote.state == Some(VoteState::Failed(Failure::Doubt))).then(|| {
-format!(
-            "A failure is doubtful where there is no old version, as with a first release, or that fails too: \
-             the machine may be the cause. Such a node tries up to {ATTEMPTS_MAX} times and does not count as bad. \
-             If the release is at fault, run `swell rollout abort {}` and release a fix.",
-rollout.rollout.0.short())
-})
+    if !rollout.votes.iter().any(|vote| vote.state == Some(VoteState::Failed(Failure::Doubt))) {
+        return None;
+    }
+    Some(format!(
+        "A failure is doubtful where there is no old version, as with a first release, or that fails too: \
+         the machine may be the cause. Such a node tries up to {ATTEMPTS_MAX} times and does not count as bad. \
+         Where data may have changed, each try waits for `swell component start {} --machine NAME`. \
+         If the release is at fault, run `swell rollout abort {}` and release a fix.",
+        rollout.component,
+        rollout.rollout.0.short()
+    ))
 }

@@ -181,8 +181,10 @@ fn has_failed(vote: &VoteStatus) -> bool {
     matches!(vote.state, Some(VoteState::Failed(_)))
 }
 
+/// The cause stays unknown for as long as the old version does not start either.
 fn awaits_retry(vote: &VoteStatus) -> bool {
-    vote.state == Some(VoteState::Failed(Failure::Doubt)) && vote.attempt < ATTEMPTS_MAX
+    matches!(vote.state, Some(VoteState::Failed(Failure::Doubt | Failure::Unknown)))
+        && vote.attempt < ATTEMPTS_MAX
 }
 
 fn has_version_before(part: &RolloutStatus, status: &Status) -> bool {
@@ -378,7 +380,7 @@ impl Followed {
                 format!("{} {name} runs on no machine, and is stopped\n", screen.bad("failed "))
             }
             Outcome::Failed => format!(
-                "{} {name} runs on no machine, but may go live once the cause is gone; `swell rollout abort {id}` prevents that{}\n",
+                "{} {name} runs on no machine, but may still be tried again and go live; `swell rollout abort {id}` prevents that{}\n",
                 screen.bad("failed "),
                 if why.is_empty() { String::new() } else { format!(" ({why})") }
             ),
