@@ -200,6 +200,10 @@ pub const LEADER_TIMEOUT_MAX: Span = Span::seconds(480);
 pub const REPROBE: Span = Span::seconds(10);
 /// The same after a rule fired, since the old version must answer enough requests first.
 pub const REMEASURE: Span = Span::seconds(60);
+/// After a crash of the new version, the old one must run for twice as long and this time more.
+pub const OUTLAST_MIN: Span = Span::seconds(2);
+/// A crash that takes longer to come has hardly to do with the start.
+pub const OUTLAST_MAX: Span = Span::seconds(35);
 /// The driver is asked again, in case it has lost the request.
 pub const MIGRATE_ASK_EVERY: Span = Span::seconds(10);
 pub const MEASURE_EVERY_MIN: Span = Span::seconds(1);

@@ -79,3 +79,49 @@ fn a_release_that_wrote_before_both_versions_failed_waits_for_the_operator() {
     fleet.exits("component start web", 0);
     fleet.exits("rollout wait web", 0);
 }
+
+#[test]
+#[ignore = "long"]
+fn serving_well_at_first_does_not_clear_a_release_that_wrote() {
+    let (fleet, clients) = serving("[state]");
+    fleet.write_all(&[("web/text", "writes"), ("judged.toml", &JUDGED.replace("'4 s'", "'5 min'"))]);
+    fleet.exits(&format!("{DEPLOY} --detach"), 0);
+    until("the new version", || fleet.get(0, "/").as_deref() == Ok("writes"));
+    let served = clients.served();
+    until("its requests", || clients.served() > served + 2_000);
+    fleet.write("outage", "");
+    fleet.until_prints("rollout explain web", "it may have changed data");
+}
+
+#[test]
+fn a_restart_keeps_the_old_processes_if_the_new_ones_only_listen() {
+    let (fleet, clients) = serving("");
+    fleet.write("outage.of-starts", "");
+    fleet.exits("component restart web", 1);
+    assert_eq!(fleet.get(0, "/").as_deref(), Ok("1"));
+    assert_eq!(clients.take_failures(), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_release_is_neither_blamed_nor_aborted_while_no_version_can_start() {
+    let (fleet, _clients) = serving("[state]");
+    fleet.write_all(&[("web/text", "2"), ("outage.of-starts", "")]);
+    fleet.exits(DEPLOY, 8);
+    std::fs::remove_file(fleet.path("outage.of-starts")).unwrap();
+    until("the new version", || fleet.get(0, "/").as_deref() == Ok("2"));
+    fleet.exits("rollout wait web", 0);
+}
+
+#[test]
+fn a_worker_is_not_blamed_for_a_crash_that_the_old_version_has_too() {
+    let fleet = begin(1);
+    let worker = format!("sleep 2; test ! -e {} && exec sleep 1000", fleet.path("outage").display());
+    let definition = "name = 'web'\nrun = ['sh', 'worker']";
+    let plan = JUDGED.replace("'4 s'", "'5 min'");
+    fleet.write_all(&[("judged.toml", &plan), ("web/component.toml", definition), ("web/worker", &worker)]);
+    fleet.exits("deploy web --yes --plan quick.toml", 0);
+    fleet.write_all(&[("web/text", "2"), ("outage", "")]);
+    fleet.exits(&format!("{DEPLOY} --detach"), 0);
+    fleet.until_prints("rollout explain web", "A failure is doubtful");
+}

@@ -2,6 +2,8 @@
 
 import os
 import pathlib
+import sys
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 TEXT = pathlib.Path("text").read_text()
@@ -42,4 +44,9 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
 
-ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+server = ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
+# Like gunicorn, it listens before it finds that the application cannot be loaded.
+if os.path.exists(f"{OUTAGE}.of-starts"):
+    time.sleep(3)
+    sys.exit("the database does not answer")
+server.serve_forever()

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use super::{Install, Installer};
 use crate::bounds::{
-    JUDGE_AGAIN, OTHER_TRIAL_WAIT_MAX, PATIENCE_WITH_DATA, WITNESS_REQUESTS_MAX, WITNESSED_MAX,
+    JUDGE_AGAIN, OTHER_TRIAL_WAIT_MAX, OUTLAST_MAX, OUTLAST_MIN, PATIENCE_WITH_DATA, WITNESS_REQUESTS_MAX,
+    WITNESSED_MAX,
 };
 use crate::facts::VoteState;
 use crate::measure::series::Series;
@@ -16,7 +17,7 @@ use crate::measure::versus::{Evidence, Fault, History, Tally, Verdict, Watched};
 use crate::measure::{Metric, ONE, Rule};
 use crate::node::event::{Event, ServiceStep, Stage};
 use crate::node::outbox::Outbox;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::trust::manifest::Changes;
 
 /// Lasts over all trials of a release on this machine.
@@ -35,6 +36,10 @@ pub(in crate::node) struct Judging {
     has_failed_alone: bool,
     /// The old version has served as `past` says since the last failure, so that still holds for the next trial.
     keeps_past: bool,
+    /// How long the old version must run after the next revert, before the release is blamed.
+    time_to_outlast: Span,
+    /// When it will have run for that long.
+    outlasted_at: Time,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +48,9 @@ struct Complaint {
     fault: Option<Fault>,
     /// Something shows that the trouble has not come with the switch.
     has_alibi: bool,
+    /// The trouble was there before the switch, or on machines without the release. So it does not lie in any data that
+    /// the release has written here.
+    was_seen_without_release: bool,
     has_old_failed_too: bool,
 }
 
@@ -139,6 +147,15 @@ impl<O: Outbox> Installer<'_, O> {
         judging.told = None;
     }
 
+    /// Returns how long the old version, which has just come back, must run.
+    pub(super) fn begin_outlasting(&mut self) -> Span {
+        let now = self.now;
+        let Some(judging) = &mut self.state_mut().judging else { return Span(0) };
+        let time = std::mem::take(&mut judging.time_to_outlast);
+        judging.outlasted_at = now + time;
+        time
+    }
+
     /// From now on the requests are the old version's.
     pub(super) fn begin_hearing_old(&mut self) {
         let evidence = Evidence::new(self.watched(), self.now);
@@ -183,7 +200,8 @@ impl<O: Outbox> Installer<'_, O> {
         };
         let judging = self.judging()?;
         let is_witnessed = changes != Changes::ByHooks && judging.witnesses.errors.is_like(&fault.tally);
-        let has_alibi = fault.has_served_well || judging.past.is_failing() || is_witnessed;
+        let was_seen_without_release = judging.past.is_failing() || is_witnessed;
+        let has_alibi = fault.has_served_well || was_seen_without_release;
         let proven_for = fault.proven_for?;
         // Witnesses may lie, so they gain only time.
         if is_witnessed && proven_for < WITNESSED_MAX {
@@ -200,7 +218,12 @@ impl<O: Outbox> Installer<'_, O> {
         }
         let may_be_bot = judging.evidence.as_ref().is_some_and(|evidence| evidence.spares_visitors(&fault));
         let has_alibi = has_alibi || may_be_outage || may_be_bot;
-        self.complain(Complaint { fault: Some(fault), has_alibi, has_old_failed_too: false });
+        self.complain(Complaint {
+            fault: Some(fault),
+            has_alibi,
+            was_seen_without_release,
+            has_old_failed_too: false,
+        });
         Some(fault)
     }
 
@@ -244,7 +267,12 @@ impl<O: Outbox> Installer<'_, O> {
         }
         if self.must_give_trial_up(ends) {
             let is_shared = matches!(verdict, Verdict::Shared(_));
-            self.complain(Complaint { fault: None, has_alibi: is_shared, has_old_failed_too: is_shared });
+            self.complain(Complaint {
+                fault: None,
+                has_alibi: is_shared,
+                was_seen_without_release: self.was_failing_before(),
+                has_old_failed_too: is_shared,
+            });
             self.fail(None, &format!("its trial was given up undecided: {verdict}"));
             return true;
         }
@@ -276,6 +304,19 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
+    fn was_failing_before(&self) -> bool {
+        self.judging().is_some_and(|judging| judging.past.is_failing())
+    }
+
+    /// Call when the new version's process has ended, `after` its start. The old one may need as long to meet the same
+    /// end, as when a worker cannot reach its database.
+    pub(super) fn note_crash(&mut self, after: Span) {
+        if self.is_judged_by_old() {
+            let time = Span(after.times(2).0.saturating_add(OUTLAST_MIN.0)).min(OUTLAST_MAX);
+            self.state_mut().judging.get_or_insert_default().time_to_outlast = time;
+        }
+    }
+
     fn is_old_failing(&self) -> bool {
         self.measured().is_some_and(|measured| measured.history.is_failing())
     }
@@ -286,9 +327,17 @@ impl<O: Outbox> Installer<'_, O> {
         let Some(complaint) = complaint else {
             // What fails the old version's requests may have kept the new one from starting.
             if self.is_judged_by_old() && self.is_old_failing() {
-                self.complain(Complaint { fault: None, has_alibi: true, has_old_failed_too: true });
+                self.complain(Complaint {
+                    fault: None,
+                    has_alibi: true,
+                    was_seen_without_release: false,
+                    has_old_failed_too: true,
+                });
                 self.begin_hearing_old();
                 return Some(Blame::Elsewhere);
+            }
+            if self.judging().is_some_and(|judging| self.now < judging.outlasted_at) {
+                return None;
             }
             return Some(Blame::Release);
         };
@@ -325,10 +374,10 @@ impl<O: Outbox> Installer<'_, O> {
         self.has_complaint() && self.is_old_failing()
     }
 
-    /// Whether the failure began without the switch, and hit the old version as well.
+    /// Whether the failure was seen without the release, and hit the old version as well.
     pub(super) fn was_outage(&self) -> bool {
         let complaint = self.judging().and_then(|judging| judging.complaint);
-        complaint.is_some_and(|complaint| complaint.has_alibi && complaint.has_old_failed_too)
+        complaint.is_some_and(|complaint| complaint.was_seen_without_release && complaint.has_old_failed_too)
     }
 
     /// The errors of an outage are not what the next trial may have too.

@@ -25,6 +25,9 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn fail(&mut self, report: Option<HealthReport>, reason: &str) {
         if let Some(report) = &report {
             self.state_mut().numbers = report.numbers;
+            if report.numbers.restarts > 0 {
+                self.note_crash(Span(report.numbers.after_ms.into()));
+            }
         }
         let note = report.map(|report| report.note).filter(|note| !note.is_empty());
         let note = note.unwrap_or_else(|| reason.to_owned());
@@ -119,7 +122,8 @@ impl<O: Outbox> Installer<'_, O> {
             (true, true) => {
                 self.begin_hearing_old();
                 let needs_requests = self.has_failed_by_rule() || self.has_complaint();
-                self.begin_reprobe(if needs_requests { REMEASURE } else { REPROBE });
+                let to_outlast = self.begin_outlasting();
+                self.begin_reprobe(if needs_requests { REMEASURE } else { REPROBE.max(to_outlast) });
             }
             (true, false) if self.is_agent() => {
                 self.conclude(Failure::Recovered, "the installed agent runs again");

@@ -224,6 +224,9 @@ impl Node {
             (Some(mut installer), Ok(())) if is_trial => installer.begin_trial(),
             (Some(mut installer), Err(error)) if is_trial => {
                 installer.state_mut().retrying.has_not_run = matches!(error, DriverError::Refused(_));
+                if !installer.state().retrying.has_not_run {
+                    installer.note_crash(Span(0));
+                }
                 installer.fail(None, error.words());
             }
             (_, Err(error)) => self.schedule_restart(name, &error, now, out),
