@@ -220,6 +220,10 @@ impl Replica {
         } else if number.is_some() {
             // Claims that have split the grantors between them are given up.
             let has_failed = !is_held && now >= self.since + CLAIM_WITHIN && suggested.is_some();
+            if (has_failed || is_refused) && self.has_outlived_lease(context, now) {
+                self.phase = Phase::Ending;
+                return;
+            }
             if is_leaving || is_refused || is_surplus || has_failed {
                 self.claim(suggested.filter(|_| !is_leaving), now);
             }
@@ -238,6 +242,13 @@ impl Replica {
             Phase::Restored(until) if now >= until && !is_exclusive => Phase::Running,
             phase => phase,
         };
+    }
+
+    /// Whether an exclusive replica has been without a seat since its agent started, for so long that its process is
+    /// gone. Until it ends, grantors keep whatever they have granted it, even if they are split evenly.
+    fn has_outlived_lease(&self, context: &Context, now: Time) -> bool {
+        let Phase::Restored(until) = self.phase else { return false };
+        self.situation.is_exclusive && now >= until + context.lease(true).times(2)
     }
 
     /// The next moment at which time alone changes something, other than through a heartbeat.
