@@ -15,7 +15,7 @@ use crate::report::ReplicaFigures;
 use crate::report::trace::OPERATOR;
 use crate::scenario::releases::HealthModel;
 use crate::scenario::replicas::{MACHINE_MEMORY, ReplicaSpec};
-use crate::scenario::{Count, Selector};
+use crate::scenario::{Count, Lie, Selector};
 use crate::time::Moment;
 
 /// A fleet is at rest this long after the last change, which is longer than any lease.
@@ -158,7 +158,9 @@ impl World {
         if is_new && placed.spec.exclusive && !is_refused {
             if seat.is_none() || !placed.kill_at.contains_key(&node) {
                 violations.push((Property::S15, format!("starts {component} without a lease")));
-            } else if let Some((other, _)) = placed.running(now).find(|(_, other)| other.seat == seat) {
+            } else if let Some((other, _)) = placed.running(now).find(|(_, other)| other.seat == seat)
+                && !self.gives_its_seat_away(other)
+            {
                 violations
                     .push((Property::S15, format!("starts {component} in the seat of machine {other}")));
             }
@@ -180,6 +182,11 @@ impl World {
         for (property, what) in violations {
             self.checkers.record_violation(now, property, Some(node), what);
         }
+    }
+
+    /// A liar that sends another's heartbeat as its own tells the grantors that it needs no seat.
+    fn gives_its_seat_away(&self, node: u32) -> bool {
+        self.liars.contains(&(node, Lie::Replays))
     }
 
     pub(super) fn end_replica(&mut self, node: u32, component: &ComponentName) {
