@@ -18,6 +18,8 @@ use crate::ledger::Ledger;
 pub(crate) const ROUTE_LASTS: Duration = Duration::from_secs(10);
 /// Two versions of a model are too large to keep for connections that may never end by themselves.
 const MODEL_RELAY_TIME: Duration = Duration::from_secs(5);
+/// Long enough to accept all connections that have queued for a start.
+const BACKLOG_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct Proxy {
@@ -39,9 +41,20 @@ pub(crate) struct State {
     pub(crate) ledger: Ledger,
     pub(crate) budget: Budget,
     turn: usize,
+    /// When it began to accept clients.
+    opened_at: Option<Instant>,
 }
 
 impl State {
+    pub(crate) fn mark_open(&mut self) {
+        self.opened_at = Some(Instant::now());
+    }
+
+    /// Whether its clients may be ones that have queued while no version ran.
+    pub(crate) fn has_just_opened(&self) -> bool {
+        self.opened_at.is_some_and(|at| at.elapsed() < BACKLOG_TIME)
+    }
+
     pub(crate) fn set_route(&mut self, route: Route) {
         self.route = Some((route, Instant::now()));
     }

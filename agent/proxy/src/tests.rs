@@ -379,3 +379,19 @@ async fn a_model_is_judged_despite_an_upgrade_gets_a_local_host_and_no_credit_fo
     pair.exchange(GET, "HTTP/1.1 403 No\r\nContent-Length: 2\r\n\r\nno", "\nno").await;
     assert_eq!((pair.counts().await, pair.proxy.state().report.refused), ((1, 1), 1));
 }
+
+#[tokio::test]
+async fn a_client_that_has_given_up_during_the_start_counts_against_no_version() {
+    let route = crate::routes::Asked::of(&Request::get("/").body(()).unwrap(), false).route;
+    for (open_for_s, abandoned) in [(0, 0), (6, 1)] {
+        let pair = Pair::new().await;
+        pair.proxy.state().mark_open();
+        skip(Duration::from_secs(open_for_s)).await;
+        let client = pair.send(GET).await;
+        let (mut server, _) = pair.arrival().await;
+        drop(client);
+        assert!(is_closed(&mut server, PATIENCE).await);
+        assert_eq!(pair.counts().await, (0, 0));
+        assert_eq!(pair.proxy.state().take_report().served.of_route(route).abandoned, abandoned);
+    }
+}

@@ -85,12 +85,15 @@ impl Counter for Routed {
             }
         }
         let is_not_repeated = is_error && asked.is_read() && !state.repeats();
+        let has_just_opened = state.has_just_opened();
         let route = state.report.served.of_route(asked.route);
         route.repeats.skipped += u32::from(is_not_repeated);
         match (outcome.status, outcome.given_up_after) {
             _ if is_error => route.errors += 1,
             (Some(status), _) if is_loop || asked.is_refused_by(status) => route.refused += 1,
             (Some(status), _) if status.as_u16() >= 400 => return,
+            // Its client has tired of waiting for the start, and not for this program's answer.
+            (_, Some(wait)) if has_just_opened && wait < GIVEN_UP_AFTER => return,
             (_, Some(wait)) => {
                 route.abandoned += 1;
                 route.times.add_unanswered((wait >= GIVEN_UP_AFTER && !is_timed).into());

@@ -191,6 +191,7 @@ fn open(
 ) -> io::Result<Target> {
     let first = *targets.first().ok_or_else(|| io::Error::other("a proxy needs a port"))?;
     let address = direct.local_addr()?;
+    proxy.state().mark_open();
     accept(proxy, direct, Target { is_from_proxy: true, ..first });
     for (socket, target) in sockets.into_iter().zip(targets) {
         socket.set_nonblocking(true)?;
