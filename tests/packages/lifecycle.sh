@@ -55,13 +55,14 @@ client=$!
 write_plan 15
 release web 1.1.0 8080 "user = 'www-data'"
 eventually serves 127.0.0.1:8080 1.1.0
-eventually two_services
+# The old version stays until the trial is over.
 before=$(services)
 refuses "" confirmed web 1.1.0
 says "services keep running" "${install[@]}" "./2.$format"
 eventually runs_installed_program
 eventually confirmed web 1.1.0
-[ "$(services)" = "$before" ]
+eventually two_services
+for process in $(services); do grep -qx "$process" <<<"$before" || fail "a service was started again"; done
 touch enough
 wait $client || fail "a request failed"
 echo "$((2 * $(wc -l <rounds))) requests, 0 failed"
