@@ -156,6 +156,9 @@ impl Book {
         let mut lease = before.and_then(|entry| entry.lease);
         let state_since =
             before.filter(|one| one.report.state == report.state).map_or(now, |one| one.state_since);
+        // If such a seat were kept and suggested again, three rivals could split the grantors for ever.
+        let was_only_claimed = !report.is_exclusive
+            && before.is_some_and(|entry| entry.report.seat.is_some() && !entry.report.is_held);
         let rival = report.seat.and_then(|seat| seats.taken.get(&seat).copied());
         // A mere claim is no match for a seat that is held.
         let is_match = |rival: &NodeId| {
@@ -183,7 +186,8 @@ impl Book {
 
         // After a restart a machine has forgotten its number, and an exclusive process may still run under it.
         let may_run = report.is_exclusive && report.state != ReplicaState::Waiting;
-        let has_forgotten = |own: u16| report.seat.is_none() && !report.is_leaving && own < wanted;
+        let has_forgotten =
+            |own: u16| report.seat.is_none() && !report.is_leaving && !was_only_claimed && own < wanted;
         if lease.is_some_and(|(own, _)| report.seat != Some(own) && !may_run && !has_forgotten(own)) {
             seats.release(&from);
             lease = None;
@@ -246,5 +250,45 @@ impl Book {
 
     pub(super) fn machines(&self) -> usize {
         self.machines.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::digest::Digest;
+    use crate::identity::PublicKey;
+    use crate::trust::census::Census;
+
+    #[test]
+    fn a_seat_is_kept_for_a_holder_that_restarts_but_not_for_a_claim_that_is_given_up() {
+        let [first, second] = [1, 2].map(|number| PublicKey([number; 32]));
+        let context = Context {
+            me: first,
+            census: Arc::new(Census::new(1, 1, Digest::of(b""), &[])),
+            grantors: vec![first],
+            groups: BTreeMap::new(),
+            drained: BTreeSet::new(),
+        };
+        for (was_held, answer_to_first) in [(true, SeatAnswer::Full), (false, SeatAnswer::Try(0))] {
+            let mut book = Book::new(Time(0));
+            let mut ask = |from, seat, is_held| {
+                let report = Report {
+                    group: GroupId(1),
+                    seat,
+                    is_held,
+                    is_exclusive: false,
+                    is_leaving: false,
+                    state: ReplicaState::Ready,
+                    usage: None,
+                };
+                book.judge(&context, Time(60_000), (from, false), report, (1, false))
+            };
+            assert_eq!(ask(second, Some(0), was_held), SeatAnswer::Granted);
+            ask(second, None, false);
+            assert_eq!(ask(first, None, false), answer_to_first);
+        }
     }
 }
