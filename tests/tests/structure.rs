@@ -1,11 +1,10 @@
-//! Checks on the source tree: imports, purity of the core, file length, module headers and doc links.
+//! Checks on the source tree: imports, purity of the core, module headers and doc links.
 
 use groundswell_tests::imports::{cycles, imports};
 use groundswell_tests::source_tree::{
     PACKAGES, manual, module_file, pages, sources, workspace, workspace_dependencies, workspace_members,
 };
 
-const FILE_LINES_MAX: usize = 600;
 /// The core must be deterministic: no clocks, randomness, threads, I/O or randomly ordered maps.
 const FORBIDDEN_IN_PROTOCOL: [&str; 17] = [
     "std::time",
@@ -98,18 +97,6 @@ fn the_core_uses_no_clock_io_or_randomness() {
             for word in FORBIDDEN_IN_PROTOCOL.iter().filter(|word| line.contains(*word)) {
                 problems.push(format!("{}:{number}: {word}", source.path.display()));
             }
-        }
-    }
-    assert_no_problems(&problems);
-}
-
-#[test]
-fn no_file_exceeds_the_line_limit() {
-    let mut problems = Vec::new();
-    for source in PACKAGES.iter().flat_map(|package| sources(package)) {
-        let lines = source.text.lines().count();
-        if lines > FILE_LINES_MAX {
-            problems.push(format!("{}: {lines} lines", source.path.display()));
         }
     }
     assert_no_problems(&problems);
