@@ -278,7 +278,8 @@ mod tests {
     #[test]
     fn shared_data_folder_is_reported_whichever_error_comes_first() {
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let (config, path) = (folder.path().join("agent.toml"), folder.path().join("journal"));
+        let config = folder.path().join("agent.toml");
+        let path = folder.path().join("journal");
         std::fs::write(&config, "data = '.'\nfleet = 'fleet.bundle'\n").expect("written");
         let by_socket = AgentError::Control(BindError::InUse(folder.path().join("agent.sock")));
         let error = std::io::ErrorKind::AddrInUse.into();

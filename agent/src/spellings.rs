@@ -32,7 +32,8 @@ fn every_released_command_and_option_still_parses() {
             let matches = all
                 .try_get_matches_from_mut(words)
                 .unwrap_or_else(|error| panic!("{command} {name}: {error}"));
-            let (mut matches, mut definition) = (&matches, &all);
+            let mut matches = &matches;
+            let mut definition = &all;
             for word in command.split(' ').filter(|word| *word != "x") {
                 matches = matches.subcommand_matches(word).expect("the same command");
                 definition = definition.find_subcommand(word).expect("the same command");

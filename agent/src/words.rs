@@ -47,7 +47,9 @@ fn suggest_only(shown: &[String], mut error: Error) -> Error {
 /// Moves the common options behind the command's name. Of one that stands on both sides, clap would keep only one side.
 pub(crate) fn common_options_last(all: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut words = words.peekable();
-    let (mut names, mut options, mut command) = (Vec::from_iter(words.next()), Vec::new(), all);
+    let mut names = Vec::from_iter(words.next());
+    let mut options = Vec::new();
+    let mut command = all;
     while let Some(word) = words.peek().map(|word| word.to_string_lossy().into_owned()) {
         let name = word.split('=').next().and_then(|name| name.strip_prefix("--"));
         let common = all.get_arguments().find(|arg| name.is_some() && arg.get_long() == name);

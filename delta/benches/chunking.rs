@@ -23,7 +23,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     for pair in paths.chunks(2) {
         let [old, new] = pair else { continue };
         println!("\n{old} -> {new}");
-        let (old, new) = (std::fs::read(old)?, std::fs::read(new)?);
+        let old = std::fs::read(old)?;
+        let new = std::fs::read(new)?;
         speed(&new)?;
         compare_reuse(&old, &new)?;
     }
@@ -95,7 +96,9 @@ fn scale_to(stream: &[u8], mean: f64, level: Normalization) -> usize {
 fn library(stream: &[u8], scale: usize, level: Normalization) -> Vec<usize> {
     // The library wants even sizes.
     let size = |bytes: usize| bytes / (2 * UNIT_SCALE) * scale * 2;
-    let (min, average, max) = (size(CHUNK_BYTES_MIN), size(CHUNK_BYTES_AVERAGE), size(CHUNK_BYTES_MAX));
+    let min = size(CHUNK_BYTES_MIN);
+    let average = size(CHUNK_BYTES_AVERAGE);
+    let max = size(CHUNK_BYTES_MAX);
     FastCDC::with_level(stream, min, average, max, level).map(|chunk| chunk.length).collect()
 }
 

@@ -24,7 +24,9 @@ pub(crate) fn partition_point_near(
     step: usize,
     before: impl Fn(usize) -> bool,
 ) -> usize {
-    let (mut low, mut high, mut step) = (0, length, step);
+    let mut low = 0;
+    let mut high = length;
+    let mut step = step;
     if guess < length && before(guess) {
         low = guess + 1;
         while low + step < length {

@@ -159,7 +159,8 @@ mod tests {
 
     #[test]
     fn behaves_like_a_btree_map() {
-        let (mut few, mut tree) = (SmallMap::default(), BTreeMap::new());
+        let mut few = SmallMap::default();
+        let mut tree = BTreeMap::new();
         for turn in 0..500_u64 {
             let key = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 60;
             match turn % 3 {

@@ -39,7 +39,8 @@ struct Segment<K, V> {
 
 impl<K: Copy, V> Segment<K, V> {
     fn of(entries: Vec<(K, V)>) -> Option<Self> {
-        let (first, last) = (entries.first()?.0, entries.last()?.0);
+        let first = entries.first()?.0;
+        let last = entries.last()?.0;
         Some(Self { first, last, entries })
     }
 
@@ -218,7 +219,8 @@ mod tests {
                 let number = |at: usize| {
                     u64::from_be_bytes([0, 0, 0, 0, lot[at], lot[at + 1], lot[at + 2], lot[at + 3]])
                 };
-                let (key, kind) = (number(0) % keys, number(4) % 3);
+                let key = number(0) % keys;
+                let kind = number(4) % 3;
                 if lot[9].is_multiple_of(4) {
                     let taken = list.take(key, |(held, _)| *held == kind);
                     assert_eq!(taken, tree.remove(&(key, kind)).map(|turn| (kind, turn)));
@@ -226,14 +228,16 @@ mod tests {
                     let held = list.get_mut(key, |(held, _)| *held == kind);
                     assert_eq!(held.as_deref().copied(), tree.get(&(key, kind)).map(|turn| (kind, *turn)));
                     if let (Some(held), Some(there)) = (held, tree.get_mut(&(key, kind))) {
-                        (held.1, *there) = (turn, turn);
+                        held.1 = turn;
+                        *there = turn;
                     }
                 } else {
                     let before = list.put(key, (kind, turn), |(held, _)| held.cmp(&kind));
                     assert_eq!(before, tree.insert((key, kind), turn).map(|turn| (kind, turn)));
                 }
                 assert_eq!(list.is_empty(), tree.is_empty());
-                let (low, high) = (number(4) % keys, number(0) % keys);
+                let low = number(4) % keys;
+                let high = number(0) % keys;
                 if turn.is_multiple_of(50) && low <= high {
                     let found: Vec<(u64, u64)> = list.range(low, high).copied().collect();
                     let there = tree.range((low, 0)..=(high, 9)).map(|((_, kind), turn)| (*kind, *turn));

@@ -46,7 +46,8 @@ impl fmt::Display for Divergence {
         for (name, event) in [("one run", &self.events.0), ("the other", &self.events.1)] {
             match event {
                 Some(DescribedEvent { after, description: what }) => {
-                    let (seconds, micros) = (after.micros / 1_000_000, after.micros % 1_000_000);
+                    let seconds = after.micros / 1_000_000;
+                    let micros = after.micros % 1_000_000;
                     writeln!(f, "  {name}: event {} at {seconds}.{micros:06} s: {what}", after.event)?;
                     writeln!(f, "    then {:016x}", after.fingerprint)?;
                 }
@@ -74,7 +75,8 @@ fn compare(mut play: impl FnMut(RunOptions) -> (Outcome, Fingerprint)) -> Result
     let agreed = same.checked_sub(1).map(|last| one.checkpoints[last]);
     let from = agreed.map_or(0, |checkpoint| checkpoint.event + 1);
     let window = || RunOptions { describe: from..from + CHECKPOINT_EVENTS, ..RunOptions::default() };
-    let (first, second) = (play(window()).1.described, play(window()).1.described);
+    let first = play(window()).1.described;
+    let second = play(window()).1.described;
     let parted = (0..first.len().max(second.len())).find(|index| first.get(*index) != second.get(*index));
     let events = parted.map_or((None, None), |at| (first.get(at).cloned(), second.get(at).cloned()));
     Err(Box::new(Divergence { fingerprints: (one.value(), other.value()), agreed, events }))
@@ -112,7 +114,8 @@ mod tests {
             });
             let divergence = divergence.expect_err("every second run differs");
             assert_eq!(divergence.event(), Some(planted), "{divergence}");
-            let (one, other) = (divergence.events.0.as_ref(), divergence.events.1.as_ref());
+            let one = divergence.events.0.as_ref();
+            let other = divergence.events.1.as_ref();
             assert_eq!(
                 one.map(|event| &event.description),
                 other.map(|event| &event.description),

@@ -114,8 +114,9 @@ impl Fleet {
         let mut keys: Vec<KeyPair> = (0..nodes).map(|n| pair("node key", n)).collect();
         keys.sort_by_key(KeyPair::public);
         let release_keys = [pair("release key", 0), pair("release key", 1)];
-        let (root_key, enrol_key, operator_key) =
-            (pair("root key", 0), pair("enrol key", 0), pair("operator key", 0));
+        let root_key = pair("root key", 0);
+        let enrol_key = pair("enrol key", 0);
+        let operator_key = pair("operator key", 0);
         let emergency_key = pair("emergency key", 0);
         let limits = emergency.map(|EmergencyRole { outside_windows }| {
             let role =
@@ -334,8 +335,10 @@ impl Fleet {
     /// Manifests are signed before the run. So an update lists the machines that the first release chose, even if
     /// replicas have moved since.
     fn placement(&self, spec: &ReleaseSpec, earlier: &[Release]) -> Option<Placement> {
-        let (census, count) = (&self.census_document, u32::try_from(self.nodes.len()).unwrap_or(u32::MAX));
-        let (replicas, component) = (spec.replicas?.rules(count), &spec.component);
+        let census = &self.census_document;
+        let count = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
+        let replicas = spec.replicas?.rules(count);
+        let component = &spec.component;
         let first = earlier.iter().find(|release| release.spec.component == *component);
         let chosen = first.map(|first| first.roster.members.clone()).unwrap_or_else(|| {
             let empty = Offer { capacity: machine_capacity(), ..Offer::default() };
@@ -346,7 +349,8 @@ impl Fleet {
                     offers.entry(*node).and_modify(|offer| offer.add(&release.spec.component, &rules));
                 }
             }
-            let (group, doubted) = (GroupId::of(component, &spec.select), &BTreeSet::new());
+            let group = GroupId::of(component, &spec.select);
+            let doubted = &BTreeSet::new();
             let choice = Choice { group, component, replicas: &replicas, census, doubted };
             let (chosen, _) = choice.choose(replicas.min.into(), &[], &self.nodes, &mut offers);
             // A release needs a member, and that one will say that it has no room.

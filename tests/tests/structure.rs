@@ -189,7 +189,8 @@ fn the_manual_links_only_to_its_own_files() {
 /// mdBook leaves out a page that `SUMMARY.md` does not list.
 #[test]
 fn every_page_of_the_manual_is_in_its_summary() {
-    let (manual, pages) = (manual(), pages());
+    let manual = manual();
+    let pages = pages();
     let summary = pages.iter().find(|page| page.path == manual.join("SUMMARY.md")).expect("docs/SUMMARY.md");
     let listed = summary.links();
     let mut problems = Vec::new();

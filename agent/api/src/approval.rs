@@ -41,7 +41,8 @@ pub fn choose_ring(
     parts: &[&RolloutStatus],
     named: Option<&str>,
 ) -> Result<usize, Problem> {
-    let (rings, what) = (&rollout.gates.rings, failure(rollout));
+    let rings = &rollout.gates.rings;
+    let what = failure(rollout);
     let in_any_part = |index: usize, holds: fn(&RingStatus) -> bool| {
         parts.iter().any(|part| part.gates.rings.get(index).is_some_and(holds))
     };
@@ -152,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_bundle_is_approved_while_any_part_lacks_it() {
-        let (mut db, mut web) = (sample::rollout("db", 1), sample::rollout("web", 1));
+        let mut db = sample::rollout("db", 1);
+        let mut web = sample::rollout("web", 1);
         db.gates.rings = vec![ring("production", 0, 12)];
         web.gates.rings = db.gates.rings.clone();
         db.gates.rings[0].approved = true;

@@ -19,7 +19,8 @@ pub fn encode(blobs: &[(Digest, Vec<u8>)]) -> Vec<u8> {
 
 /// `None` if it ends in the middle of a blob, or has too many.
 pub fn decode(body: &Bytes) -> Option<Vec<(Digest, Bytes)>> {
-    let (mut blobs, mut rest) = (Vec::new(), &body[..]);
+    let mut blobs = Vec::new();
+    let mut rest = &body[..];
     while !rest.is_empty() && blobs.len() < BLOBS_MAX {
         let (digest, after) = rest.split_first_chunk()?;
         let (length, after) = after.split_first_chunk()?;
@@ -36,7 +37,8 @@ mod tests {
 
     #[test]
     fn truncated_or_oversized_batch_is_rejected() {
-        let (one, two) = (Digest([1; 32]), Digest([2; 32]));
+        let one = Digest([1; 32]);
+        let two = Digest([2; 32]);
         let body = Bytes::from(encode(&[(one, b"abc".to_vec()), (two, Vec::new())]));
         assert_eq!(decode(&body), Some(vec![(one, Bytes::from("abc")), (two, Bytes::new())]));
         let readable: Vec<usize> =

@@ -80,7 +80,8 @@ impl CommandTarget {
                     "do not trust this agent: name another one's socket, and look at its machine",
                 )
             })?;
-        let (members, targets) = (vouched.members, vouched.targets.clone());
+        let members = vouched.members;
+        let targets = vouched.targets.clone();
         let rollout = RolloutStatus { members, targets, ..claimed.clone() };
         Ok(Self { rollout, bundle, vouched: Some(vouched) })
     }

@@ -529,7 +529,8 @@ pub struct AuditView {
 impl AuditView {
     /// A sentence for people, while nothing can be written.
     pub fn warning(&self) -> Option<String> {
-        let (problem, waiting) = (self.problem.as_ref()?, self.waiting);
+        let problem = self.problem.as_ref()?;
+        let waiting = self.waiting;
         Some(format!("the history cannot be written ({problem}); entries that wait in memory: {waiting}"))
     }
 }

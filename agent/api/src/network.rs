@@ -111,7 +111,8 @@ impl Caps {
         };
         let link = self.link_upload_bytes_per_second;
         let link = link.map(|link| format!(" and {} to each peer", rate(Some(link)))).unwrap_or_default();
-        let (up, down) = (self.upload_bytes_per_second, self.download_bytes_per_second);
+        let up = self.upload_bytes_per_second;
+        let down = self.download_bytes_per_second;
         format!("{}{link} sent, {} received", rate(up), rate(down))
     }
 }

@@ -79,7 +79,8 @@ pub fn promoted_devices(rollout: &RolloutStatus, open: u32) -> Option<u32> {
 /// The next wave. It ends with its ring, and enters no ring that lacks an approval. Without a quorum it is the first
 /// that has a machine to move, which may be open already.
 pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Problem> {
-    let (open, rings) = (rollout.open, &rollout.gates.rings);
+    let open = rollout.open;
+    let rings = &rollout.gates.rings;
     if waiver(status, rollout, open).is_some() && ready(rollout).any(|vote| vote.rank < open) {
         return Ok(open);
     }
@@ -131,14 +132,16 @@ mod tests {
     fn a_waiver_is_signed_only_without_a_quorum_and_only_if_it_adds_something() {
         let mut status = status(Vec::new());
         assert_eq!(instructions(&status, &without(4), 12), [Instruction::Promote(12)]);
-        let (mut rollout, first) = (without(5), Waiver { open: 12, absent: 0b1_1111 });
+        let mut rollout = without(5);
+        let first = Waiver { open: 12, absent: 0b1_1111 };
         assert_eq!(
             instructions(&status, &rollout, 12),
             [Instruction::Waive(first), Instruction::Promote(12)]
         );
         rollout.gates.waiver = Some(first);
         assert_eq!(waiver(&status, &rollout, 12), None);
-        (rollout.ballots[0].fresh, rollout.ballots[6].fresh) = (true, false);
+        rollout.ballots[0].fresh = true;
+        rollout.ballots[6].fresh = false;
         assert_eq!(waiver(&status, &rollout, 12), Some(Waiver { open: 12, absent: 0b101_1111 }));
         assert_eq!(waiver(&status, &rollout, 13), Some(Waiver { open: 13, absent: 0b101_1110 }));
         status.members.iter_mut().for_each(|member| member.agent = Some(AgentVersion::EXTENSIBLE));
@@ -149,7 +152,8 @@ mod tests {
 
     #[test]
     fn the_next_step_without_a_quorum_reaches_a_machine_that_is_on() {
-        let (status, mut rollout) = (status(Vec::new()), without(5));
+        let status = status(Vec::new());
+        let mut rollout = without(5);
         assert_eq!((next_step(&status, &without(4)), next_step(&status, &rollout)), (Ok(1), Ok(12)));
         rollout.open = 12;
         assert_eq!(next_step(&status, &rollout), Ok(12), "they are open, and lack the waiver");

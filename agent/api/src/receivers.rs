@@ -31,7 +31,8 @@ pub struct ReceiverView {
 impl ReceiverView {
     /// A sentence for people, while messages do not arrive.
     pub fn warning(&self) -> Option<String> {
-        let (name, waiting) = (&self.name, self.waiting);
+        let name = &self.name;
+        let waiting = self.waiting;
         let Some(problem) = &self.problem else {
             return self
                 .refused

@@ -328,7 +328,8 @@ mod tests {
             latency: Some(latency),
             ..Figures::default()
         };
-        let (busy, idle) = (one(900, 0, 5), one(100, 500_000, 70));
+        let busy = one(900, 0, 5);
+        let idle = one(100, 500_000, 70);
         assert_eq!(Figures::total([busy, idle, Figures::default()]), one(1_000, 50_000, 70));
         assert_eq!(Figures::total([Figures::default()]), Figures::default());
         assert_eq!(Figures::total_series(&[&[busy, busy], &[idle], &[]]), [busy, one(1_000, 50_000, 70)]);

@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn a_storm_displaces_older_rollouts_and_time_never_goes_back() {
-        let (timelines, [old, new]) =
-            (Timelines::default(), [1, 2].map(|byte| RolloutId(Digest([byte; 32]))));
+        let timelines = Timelines::default();
+        let [old, new] = [1, 2].map(|byte| RolloutId(Digest([byte; 32])));
         timelines.observe(&Event::Opened { rollout: old, from: 0, to: 1 }, 9);
         timelines.observe(&Event::Done { rollout: old }, 5);
         assert_eq!(timelines.steps(old, 1), [(9, Change::Ended)]);

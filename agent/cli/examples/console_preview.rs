@@ -231,7 +231,8 @@ impl Operator for SampleOperator {
 }
 
 fn explain(_: &Status, rollout: &RolloutStatus, _: &groundswell_explain::Wording) -> String {
-    let (open, members) = (rollout.open.min(rollout.members), rollout.members);
+    let open = rollout.open.min(rollout.members);
+    let members = rollout.members;
     format!(
         "{} {} has opened {open} of {members} nodes.\n\nThe gate waits for more of them to prove healthy.",
         rollout.component, rollout.version
@@ -241,7 +242,8 @@ fn explain(_: &Status, rollout: &RolloutStatus, _: &groundswell_explain::Wording
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut argv = std::env::args().skip(1);
-    let (verb, socket) = (argv.next(), argv.next().map(PathBuf::from));
+    let verb = argv.next();
+    let socket = argv.next().map(PathBuf::from);
     match (verb.as_deref(), socket) {
         (Some("serve"), Some(socket)) => serve(socket).await,
         (Some("show"), Some(socket)) => {

@@ -50,7 +50,9 @@ mod tests {
             notes(&view, Screen::new(true)),
             "traffic web: the new version gets 5 % of new connections, and all on http=127.0.0.1:4000\n"
         );
-        (view.state, view.share, view.note) = (ComponentState::Failed, None, Some("it ended".to_owned()));
+        view.state = ComponentState::Failed;
+        view.share = None;
+        view.note = Some("it ended".to_owned());
         assert_eq!(notes(&view, Screen::new(true)), "failed  web: it ended\n");
     }
 }

@@ -36,7 +36,8 @@ pub(crate) struct Survey {
 
 impl Survey {
     pub(crate) fn of(daemon: &Daemon, members: &[NodeId]) -> Self {
-        let (mut found, mut silent) = (BTreeMap::new(), Vec::new());
+        let mut found = BTreeMap::new();
+        let mut silent = Vec::new();
         for (member, answer) in daemon.call_each::<Vec<Signed>>(members, &Call::Copies) {
             // An agent that is too old keeps none, but is there.
             silent.extend(

@@ -66,8 +66,8 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
             (what, found.definition(&name, port), found.notes)
         }
         None if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) => {
-            let (what, todo) =
-                (format!("cannot describe {}", folder.display()), "name the folder of your project");
+            let what = format!("cannot describe {}", folder.display());
+            let todo = "name the folder of your project";
             return Err(CliError::new(Code::BadInput, what, "it is empty", todo));
         }
         None => {

@@ -118,7 +118,8 @@ pub(crate) fn problems(view: &MaintenanceView, now: u64, screen: Screen) -> Stri
     let mut text = String::new();
     for job in &view.jobs {
         if let Some(run) = job.runs.first().filter(|run| run.outcome != Outcome::Ok) {
-            let (name, what) = (&job.name, literal(&run.what));
+            let name = &job.name;
+            let what = literal(&run.what);
             let line = format!(
                 "job {name}, {}: {what}; `swell maintenance run {name}` repeats it",
                 when(run.began, now)

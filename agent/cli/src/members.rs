@@ -58,8 +58,9 @@ pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {
 
 /// `text` is a name, an id or the start of one. `kind` says what `all` are, such as "member".
 pub(crate) fn find(text: &str, all: impl IntoIterator<Item = Named>, kind: &str) -> Result<Named, Problem> {
-    let (all, whole, wanted): (Vec<Named>, _, _) =
-        (all.into_iter().collect(), parse_node(text.trim()).ok(), text.trim().to_lowercase());
+    let all: Vec<Named> = all.into_iter().collect();
+    let whole = parse_node(text.trim()).ok();
+    let wanted = text.trim().to_lowercase();
     let is_meant = |one: &&Named| match whole {
         Some(node) => node == one.node,
         None => {

@@ -44,7 +44,8 @@ pub(crate) fn find_machines(
 ) -> Result<Vec<Named>, CliError> {
     let mut found: Vec<Named> = Vec::new();
     if means_all(texts) {
-        let (all, names) = (installations(agent, &[]), context.wording(&agent.node).names);
+        let all = installations(agent, &[]);
+        let names = context.wording(&agent.node).names;
         if all.iter().all(|one| one.component != component) {
             return Err(no_such_component(component.as_str(), agent));
         }
@@ -100,7 +101,8 @@ pub(crate) fn announce(effects: &Effects, yes: bool, context: &Context) -> Resul
 
 /// The key that signs a request for another machine's output: the one that was named, else an operator's.
 pub(crate) fn reader_key(daemon: &Daemon, context: &Context) -> Result<AnySigner, CliError> {
-    let (keys, bundle) = (context.keys(RoleName::Operator)?, daemon.bundle()?);
+    let keys = context.keys(RoleName::Operator)?;
+    let bundle = daemon.bundle()?;
     let is_named = context.has_named_keys();
     keys.into_iter()
         .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))

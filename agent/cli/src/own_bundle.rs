@@ -50,7 +50,8 @@ impl LocalBundleArgs {
             let path = if path.is_dir() { FleetDirectory::at(path).bundle_path() } else { path.clone() };
             return LocalBundle::read(path).map(Some);
         }
-        let (key_files, path) = (context.named_key_files(), context.directory.bundle_path());
+        let key_files = context.named_key_files();
+        let path = context.directory.bundle_path();
         let named = context.is_directory_named().then(|| path.clone());
         let mut candidates = named.into_iter().chain(key_files.iter().flat_map(|key| bundle_paths_near(key)));
         if let Some(path) = candidates.find(|path| path.exists()) {

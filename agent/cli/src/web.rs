@@ -147,12 +147,14 @@ impl WebArgs {
 
 pub fn run(args: &WebArgs, context: &Context) -> Result<ExitCode, CliError> {
     let screen = context.screen;
-    let (config, operator) = (args.config()?, args.operator(&context.daemon()?, context)?);
+    let config = args.config()?;
+    let operator = args.operator(&context.daemon()?, context)?;
     let role = if operator.is_ok() { Role::Admin } else { Role::Reader };
     // Other users of this machine can reach loopback too.
     let token = (!config.has_credentials()).then(groundswell_web::random_token);
     let access = Access::new(config.clone(), token.clone().map(|token| (token, role)))?;
-    let (client, runtime) = (context.client()?, runtime("serve the page")?);
+    let client = context.client()?;
+    let runtime = runtime("serve the page")?;
     let fleet = runtime.block_on(client.status())?.node.fleet_name;
     let listener = match runtime.block_on(server::bind(config.listen)) {
         Err(_) if args.listen.is_none() => runtime.block_on(server::bind((config.listen.ip(), 0).into())),

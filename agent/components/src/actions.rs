@@ -18,7 +18,8 @@ impl From<WorkError> for ActionError {
 }
 
 pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<ActionOutcome, ActionError> {
-    let (name, current) = (component.installed().name().to_owned(), component.installed().current());
+    let name = component.installed().name().to_owned();
+    let current = component.installed().current();
     if let (Action::Restore { snapshot }, None) = (&action, current) {
         return restore_before_first_version(component, *snapshot).await;
     }
@@ -71,7 +72,8 @@ async fn conclude(
     done: Result<String, ActionError>,
 ) -> Result<ActionOutcome, ActionError> {
     component.start_probes().await;
-    let (done, installed) = (done?, component.installed_mut());
+    let done = done?;
+    let installed = component.installed_mut();
     installed.note(ServiceStep::Command, format!("{done} by an operator")).await;
     Ok(ActionOutcome {
         what: format!("{} was {done}", installed.name()),
@@ -81,7 +83,8 @@ async fn conclude(
 }
 
 async fn scale(component: &mut Lifecycle, version: &Version, instances: u16) -> Result<(), ActionError> {
-    let (installed, Instances { min, max }) = (component.installed_mut(), version.definition.instances);
+    let installed = component.installed_mut();
+    let Instances { min, max } = version.definition.instances;
     if !(min..=max).contains(&instances) {
         let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
         let todo = if instances == 0 {
@@ -140,7 +143,8 @@ async fn snapshot(
     component.stop_probes();
     let made = component.state().snapshot_by_hand(version, restore).await;
     let started = component.start_again().await;
-    let (id, name) = (made?, component.installed().name());
+    let id = made?;
+    let name = component.installed().name();
     let what = match restore {
         None => format!("saved the state of {name} as snapshot {id}"),
         Some(restored) => {

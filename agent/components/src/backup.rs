@@ -61,14 +61,17 @@ async fn save_for_job(
     } else if must_stop {
         component.pause().await;
     }
-    let (snapshots, folders) = (component.installed().snapshots(), version.state_folders_or_default());
-    let (name, job) = (version.name.clone(), request.job.clone());
+    let snapshots = component.installed().snapshots();
+    let folders = version.state_folders_or_default();
+    let name = version.name.clone();
+    let job = request.job.clone();
     let made = blocking(move || snapshots.create_for_job(&folders, &name, &job)).await;
     let started = if must_stop { component.start_again().await } else { Ok(()) };
     let made = made?.map_err(|error| WorkError::Failed(format!("no snapshot could be made: {error}")))?;
     let saved_but = |error: String| WorkError::Failed(format!("it has snapshot {}, but {error}", made.id));
-    let (snapshots, job, keep) =
-        (component.installed().snapshots(), request.job.clone(), request.keep.into());
+    let snapshots = component.installed().snapshots();
+    let job = request.job.clone();
+    let keep = request.keep.into();
     let pruned = blocking(move || snapshots.prune_of_job(Some(&job), keep)).await?;
     started.map_err(|error| saved_but(error.to_string()))?;
     pruned.map_err(|error| saved_but(format!("older ones were not removed: {error}")))?;
@@ -127,8 +130,9 @@ fn first_pause(installed: &Installation, every: Duration) -> Duration {
 async fn save_on_schedule(component: &mut Lifecycle, version: &Version) -> Result<(), WorkError> {
     version.check_snapshot_permitted()?;
     component.state().run_backup_hook(version).await?;
-    let (snapshots, folders, name) =
-        (component.installed().snapshots(), version.state_folders(), version.name.clone());
+    let snapshots = component.installed().snapshots();
+    let folders = version.state_folders();
+    let name = version.name.clone();
     let made = blocking(move || {
         snapshots.create(&folders, &name, Reason::Scheduled).and_then(|_| snapshots.prune_scheduled())
     });

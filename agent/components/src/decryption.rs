@@ -57,7 +57,9 @@ pub(crate) async fn decrypt(
         .key(&envelope)
         .await
         .map_err(|why| WorkError::Blocked(format!("the encrypted release {name} {why}")))?;
-    let (folder, link, data) = (component.join(FOLDER), link_of(&slot), slot.path.join(DATA_FILE));
+    let folder = component.join(FOLDER);
+    let link = link_of(&slot);
+    let data = slot.path.join(DATA_FILE);
     let staged = blocking(move || -> Result<PathBuf, Box<dyn std::error::Error + Send + Sync>> {
         let reader =
             Decrypter::open(&Envelope::parse(&keys).ok_or("its keys are damaged")?, key, File::open(data)?)?;
@@ -87,8 +89,8 @@ pub(crate) async fn prune(component: &Path, slots: Vec<Slot>) -> Result<(), Work
         return Ok(());
     }
     let pruned = blocking(move || {
-        let (inner, used): (_, Vec<PathBuf>) =
-            (open_slots(&folder)?, slots.iter().filter_map(plain_files).collect());
+        let inner = open_slots(&folder)?;
+        let used: Vec<PathBuf> = slots.iter().filter_map(plain_files).collect();
         let keep: Vec<Digest> =
             inner.slots().iter().filter(|slot| used.contains(&slot.path)).map(|slot| slot.tree).collect();
         inner.remove_unused(&keep, Instant::now())?;

@@ -38,7 +38,9 @@ pub fn compare(old: &Tree, new: &Tree, under: &str, read: Option<ReadChunk<'_>>)
         |path| pairs.get(path).into_iter().flatten().flatten().any(|entry| entry.private.is_some());
     let under = under.trim_start_matches("./").trim_end_matches('/');
     let is_wanted = |path| matches!(under, "" | ".") || ancestors(path).any(|above| above == under);
-    let (mut diff, mut collected, began) = (Diff::default(), 0, Instant::now());
+    let mut diff = Diff::default();
+    let mut collected = 0;
+    let began = Instant::now();
     for (&path, &pair) in pairs.iter().filter(|(path, _)| is_wanted(path)) {
         match pair {
             [None, _] => diff.added += 1,
@@ -90,7 +92,8 @@ fn chunks(entry: Option<&Entry>) -> &[groundswell_delta::ChunkRef] {
 }
 
 fn unified([old, new]: Pair<'_>, read: ReadChunk<'_>) -> Result<String, Omitted> {
-    let (old, new) = (text_of(old, read)?, text_of(new, read)?);
+    let old = text_of(old, read)?;
+    let new = text_of(new, read)?;
     if old == new {
         return Err(Omitted::SameText);
     }
@@ -123,7 +126,8 @@ mod tests {
         let tree = |content: &[u8]| {
             let chunk =
                 |part: &[u8]| ChunkRef { digest: blake3::hash(part), bytes: part.len().try_into().unwrap() };
-            let (bytes, chunks) = (content.len() as u64, content.chunks(CHUNK).map(chunk).collect());
+            let bytes = content.len() as u64;
+            let chunks = content.chunks(CHUNK).map(chunk).collect();
             let kind = EntryKind::File { executable: false, bytes, digest: blake3::hash(content), chunks };
             let paths = (0..copies).map(|number| TreePath::new(number.to_string()).unwrap());
             Tree::new(paths.map(|path| Entry { path, kind: kind.clone(), private: None }).collect()).unwrap()

@@ -28,7 +28,8 @@ impl Exits {
 
     /// New processes count their restarts from zero.
     pub(crate) fn forget_restarts(&mut self) {
-        (self.restarts_seen, self.crashes) = (0, 0);
+        self.restarts_seen = 0;
+        self.crashes = 0;
     }
 
     /// After a switch or a deliberate restart, healing has all its steps ahead of it again.

@@ -52,7 +52,9 @@ impl Healer {
         }
         let is_stable = self.down_at.take_if(|at| now - *at >= STABLE_TIME).is_some();
         if is_stable {
-            (self.exits_in_a_row, self.repaired_at, self.repair_failed) = (0, None, false);
+            self.exits_in_a_row = 0;
+            self.repaired_at = None;
+            self.repair_failed = false;
         }
         is_stable
     }
@@ -88,7 +90,8 @@ impl Healer {
     pub(crate) async fn heal(&mut self, component: &mut Lifecycle) {
         self.follow_starts(component);
         let status = component.processes().supervisor().status().borrow().clone();
-        let (state, has_exited) = (status.state, component.follow_service(&status).await);
+        let state = status.state;
+        let has_exited = component.follow_service(&status).await;
         if self.observe(state, has_exited, Instant::now()) {
             component.forget_crashes();
         }
@@ -100,7 +103,8 @@ impl Healer {
         let may_act = component.installed().record().stopped.is_none() && self.repair.is_none();
         let Some(version) = component.processes().running().filter(|_| may_act) else { return };
         let Some(heal) = version.definition.heal.clone() else { return };
-        let (tree, may_repair) = (version.tree, heal.then.contains(&HealStep::Repair));
+        let tree = version.tree;
+        let may_repair = heal.then.contains(&HealStep::Repair);
         let symptoms = Symptoms { state, has_exited, lacks_program: version.lacks_program() };
         let has_given_up = self.has_given_up(symptoms, may_repair);
         if may_repair
@@ -159,7 +163,8 @@ impl Healer {
         if self.follow_starts(component) {
             return;
         }
-        (self.repaired_at, self.down_at) = (Some(Instant::now()), Some(Instant::now()));
+        self.repaired_at = Some(Instant::now());
+        self.down_at = Some(Instant::now());
         let failed_before = std::mem::replace(&mut self.repair_failed, outcome.is_err());
         match outcome {
             // Starting puts the rebuilt files in place.
@@ -210,7 +215,8 @@ mod tests {
 
     #[test]
     fn the_second_exit_calls_for_one_repair_until_the_service_was_stable() {
-        let (mut healer, now) = (Healer::default(), Instant::now());
+        let mut healer = Healer::default();
+        let now = Instant::now();
         let exits = |healer: &mut Healer, at| {
             [(); 2].map(|()| !healer.observe(EXIT.state, true, at) && healer.is_repair_due(EXIT, at))
         };
@@ -224,10 +230,12 @@ mod tests {
 
     #[test]
     fn a_missing_program_is_given_up_only_without_a_repair_that_works() {
-        let (mut healer, now) = (Healer::default(), Instant::now());
+        let mut healer = Healer::default();
+        let now = Instant::now();
         assert!(healer.is_repair_due(MISSING, now));
         assert!(!healer.has_given_up(MISSING, true) && healer.has_given_up(MISSING, false));
-        (healer.repaired_at, healer.repair_failed) = (Some(now), true);
+        healer.repaired_at = Some(now);
+        healer.repair_failed = true;
         assert!(healer.has_given_up(MISSING, true) && !healer.is_repair_due(MISSING, now));
         assert!(healer.is_repair_due(MISSING, now + REPAIR_PAUSE));
     }

@@ -62,7 +62,8 @@ pub(crate) struct Installation {
 /// Reading.
 impl Installation {
     pub(crate) async fn open(config: ComponentConfig, host: Host, outbox: Outbox) -> Result<Self, WorkError> {
-        let (all, name) = (Arc::clone(&host.slots), config.name.clone());
+        let all = Arc::clone(&host.slots);
+        let name = config.name.clone();
         let slots = blocking(move || all.component(name.as_str())).await??;
         let name = config.name.as_str();
         let record = ComponentRecord::read(&host.data, name).map_err(|error| {
@@ -150,7 +151,8 @@ impl Installation {
     pub(crate) fn describe_replacement(&self) -> Option<String> {
         let Replacement { failed, instead, has_drifted } =
             self.record.healed.filter(|healed| self.current() == Some(healed.instead))?;
-        let (failed, instead) = (self.record.version_name(failed), self.record.version_name(instead));
+        let failed = self.record.version_name(failed);
+        let instead = self.record.version_name(instead);
         let what = if has_drifted { "drifted" } else { "kept failing" };
         Some(format!(
             "version {failed} {what}, so version {instead} runs in its place; `swell component restart {}` tries {failed} again",
@@ -241,7 +243,8 @@ impl Installation {
             if version.tree == switch.to {
                 version.ran_unix_ms = unix_ms();
             } else if Some(version.tree) == switch.from {
-                (version.ran_unix_ms, version.snapshot) = (unix_ms(), snapshot);
+                version.ran_unix_ms = unix_ms();
+                version.snapshot = snapshot;
             }
         }
         self.record.switch = Some(switch);
@@ -349,7 +352,9 @@ impl Installation {
     pub(crate) async fn save(&mut self) -> Result<(), WorkError> {
         if self.saved != self.record {
             self.publish();
-            let (record, data, name) = (self.record.clone(), self.data().to_owned(), self.name().to_owned());
+            let record = self.record.clone();
+            let data = self.data().to_owned();
+            let name = self.name().to_owned();
             self.saved = blocking(move || record.write(&data, &name).map(|()| record))
                 .await?
                 .map_err(WorkError::Failed)?;
@@ -378,11 +383,13 @@ impl Installation {
             linked: self.linked_trees(),
         });
         self.outbox.update(|status| {
-            (status.is_open, status.reading) = (true, reading.unwrap_or_default());
-            (status.has_process, status.is_removed) = (definition.has_process(), definition.is_removal());
+            status.is_open = true;
+            status.reading = reading.unwrap_or_default();
+            status.has_process = definition.has_process();
+            status.is_removed = definition.is_removal();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
-            (status.traits, status.history) =
-                (traits(&definition, &self.config), latest_history(&self.record));
+            status.traits = traits(&definition, &self.config);
+            status.history = latest_history(&self.record);
             status.needs = definition.all_needs();
             status.reads.clone_from(&definition.config);
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
@@ -392,7 +399,8 @@ impl Installation {
             status.has_schedule = snapshot_interval(&definition, true).is_some();
             status.stopped.clone_from(&self.record.stopped);
             status.warning.clone_from(&self.record.warning);
-            (status.activity, status.objection) = (None, objection);
+            status.activity = None;
+            status.objection = objection;
         });
     }
 

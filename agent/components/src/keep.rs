@@ -20,7 +20,8 @@ pub fn retained(record: &ComponentRecord, installed: &[Digest], now_unix_ms: u64
 pub fn judge(record: &ComponentRecord, installed: &[Digest], now_unix_ms: u64) -> Vec<(Digest, Reason)> {
     let rule = record.keep;
     let mut seen: BTreeSet<Digest> = installed.iter().copied().collect();
-    let (mut count, mut bytes) = (0, 0_u64);
+    let mut count = 0;
+    let mut bytes = 0_u64;
     let mut judged = Vec::new();
     for version in record.versions.iter().rev().filter(|old| old.confirmed && seen.insert(old.tree)) {
         let age = Duration::from_millis(now_unix_ms.saturating_sub(version.ran_unix_ms));
@@ -32,7 +33,8 @@ pub fn judge(record: &ComponentRecord, installed: &[Digest], now_unix_ms: u64) -
         } else if rule.bytes.is_some_and(|most| total > most) {
             Reason::TooLarge
         } else {
-            (count, bytes) = (count + 1, total);
+            count += 1;
+            bytes = total;
             Reason::WithinRule
         };
         judged.push((version.tree, reason));
@@ -52,7 +54,8 @@ mod tests {
     const NOW: u64 = 80;
 
     fn version((id, bytes, ran_unix_ms, confirmed): (u8, u64, u64, bool)) -> VersionRecord {
-        let (tree, version) = (Digest([id; 32]), id.to_string());
+        let tree = Digest([id; 32]);
+        let version = id.to_string();
         VersionRecord {
             tree,
             version,

@@ -64,7 +64,8 @@ impl Links {
         files: &Path,
         secrets: Option<&Path>,
     ) -> io::Result<()> {
-        let (base, folder) = (self.components.join(settings.as_str()), self.folder(settings));
+        let base = self.components.join(settings.as_str());
+        let folder = self.folder(settings);
         if self.own.is_some() && !self.files(settings).is_symlink() {
             make_folder(&base.join(READERS), 0o711)?;
             make_folder(&folder, 0o711)?;

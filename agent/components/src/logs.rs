@@ -112,7 +112,8 @@ pub fn read(sources: LogSources, request: &LogRequest) -> LogStream {
     let journal =
         wanted_of(RunnerKind::Systemd).and_then(|wanted| Some(journal::read(sources.journal?, wanted)));
     let begin = async move {
-        let (mut past, mut all) = (Vec::new(), Vec::from_iter(files.into_iter().chain(journal)));
+        let mut past = Vec::new();
+        let mut all = Vec::from_iter(files.into_iter().chain(journal));
         for source in &mut all {
             past.extend(source.next().await.transpose()?.into_iter().flatten());
         }

@@ -41,8 +41,9 @@ impl Measuring {
         machine: Arc<Machine>,
         demand: watch::Receiver<Demand>,
     ) -> (Self, watch::Receiver<Option<Load>>) {
-        let (subject, probes, (load, loads)) =
-            (watch::Sender::new(None), ProbeLog::default(), watch::channel(None));
+        let subject = watch::Sender::new(None);
+        let probes = ProbeLog::default();
+        let (load, loads) = watch::channel(None);
         let task = tokio::spawn(groundswell_measuring::run(Channels {
             component: installed.config().name.clone(),
             directory: installed.service_folder(),
@@ -92,7 +93,8 @@ impl Measuring {
     }
 
     fn subject_of(&self, site: &Site<'_>, drivers: &Drivers, planned: &[Probe]) -> Option<Subject> {
-        let (version, supervisor) = (site.running_current()?, site.supervisor());
+        let version = site.running_current()?;
+        let supervisor = site.supervisor();
         if supervisor.previous().is_some() && !supervisor.is_ready() {
             // Other processes still serve in its place.
             return None;

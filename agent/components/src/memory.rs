@@ -76,7 +76,8 @@ pub(crate) async fn check_free(
         }
     }
     let Some(each) = definition.resources.gpu_memory else { return Ok(()) };
-    let (wanted, gpus) = (each.saturating_mul(instances.into()) >> 20, gpu::all().await?);
+    let wanted = each.saturating_mul(instances.into()) >> 20;
+    let gpus = gpu::all().await?;
     let memories = || gpus.iter().filter_map(|gpu| gpu.memory);
     let total = memories().map(|(_, total)| total >> 20).sum::<u64>();
     let free = memories().map(|(used, total)| total.saturating_sub(used) >> 20).sum();

@@ -66,7 +66,8 @@ impl OneOffs {
         component.installed().outbox().show_activity(format!("{name} runs"));
         self.names.push(name.clone());
         self.running.spawn(async move {
-            let (began, mut serving) = (Instant::now(), JoinSet::new());
+            let began = Instant::now();
+            let mut serving = JoinSet::new();
             serving.spawn(watch.serve(user, deadline, output));
             let mut running = pin!(runner.run_until(role, program, limit, stop.clone()));
             let ran = tokio::select! {

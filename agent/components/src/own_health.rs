@@ -32,7 +32,8 @@ pub(crate) fn update(latest: &mut Option<HealthReport>, mut report: HealthReport
 /// Makes the report no better than `health`.
 pub(crate) fn worsen(report: &mut HealthReport, health: Health, why: &str) {
     if report.health == Health::Healthy || report.health == Health::Unknown && health == Health::Unhealthy {
-        (report.health, report.note) = (health, note(why));
+        report.health = health;
+        report.note = note(why);
     }
 }
 

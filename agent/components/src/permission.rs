@@ -88,8 +88,8 @@ pub(crate) fn check_release(
     config: &ComponentConfig,
     limits: &ReleaseLimits,
 ) -> Result<(), String> {
-    let (released, has_commands) =
-        (parse_definition(manifest.definition.as_deref())?, plan_has_commands(&manifest.plan));
+    let released = parse_definition(manifest.definition.as_deref())?;
+    let has_commands = plan_has_commands(&manifest.plan);
     // `kinds` limits what is released. An installed version does not fall under it.
     check_kinds(limits, released.as_ref(), has_commands || config.agent || config.has_process())?;
     check_version(released.as_ref(), has_commands, config, limits)

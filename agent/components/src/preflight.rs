@@ -46,8 +46,8 @@ pub(crate) async fn check<'a>(
     if !is_current {
         let replaces =
             processes.supervisor().current().is_some() && !processes.can_overlap(drivers, &version).await;
-        let (bytes, instances) =
-            (installed.record().bytes_of(version.tree), installed.instance_count(&version));
+        let bytes = installed.record().bytes_of(version.tree);
+        let instances = installed.instance_count(&version);
         memory::check_free(&version.definition, bytes, instances, replaces)
             .await
             .map_err(WorkError::Blocked)?;

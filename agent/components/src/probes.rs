@@ -67,7 +67,8 @@ impl ProbeRun {
 
 /// Makes the probes reach this version alone, even while another one has most of the traffic.
 fn aim(site: &Site<'_>, version: &Version, probes: &mut [Probe]) -> ProbeTarget {
-    let (public, own) = (site.supervisor().ports(), site.supervisor().own_ports());
+    let public = site.supervisor().ports();
+    let own = site.supervisor().own_ports();
     let mut program = version.probe_program(&own);
     program.forbidden.take_if(|_| version.has_only_own_commands(probes));
     for probe in probes {
@@ -252,12 +253,13 @@ impl Probes {
             Health::Unknown => {}
         }
         if let Some(share) = site.supervisor().share().filter(|share| *share < 100 && is_healthy) {
-            (report.health, report.note) =
-                (Health::Unknown, format!("healthy with {share} % of the traffic"));
+            report.health = Health::Unknown;
+            report.note = format!("healthy with {share} % of the traffic");
         }
         let steps = drivers.steps(site).unwrap_or_default();
         if let Some(why) = steps.failure {
-            (report.health, report.note) = (Health::Unhealthy, why);
+            report.health = Health::Unhealthy;
+            report.note = why;
         } else if let Some(step) = steps.under_way.filter(|_| report.health == Health::Unknown) {
             report.note = step;
         }
@@ -291,7 +293,8 @@ impl Probes {
 
     /// Forgets what the readiness probe has found.
     pub(crate) fn ask_readiness_afresh(&mut self, site: &Site<'_>) {
-        (self.round.readiness, self.round.own.ready) = (ProbeRun::default(), None);
+        self.round.readiness = ProbeRun::default();
+        self.round.own.ready = None;
         self.follow_liveness(site, false);
     }
 
@@ -313,7 +316,8 @@ impl Probes {
     /// Probes liveness while the service runs. A restarted process first gets its time to become ready.
     pub(crate) fn follow_liveness(&mut self, site: &Site<'_>, was_restarted: bool) {
         if was_restarted {
-            (self.round.awaits_readiness, self.round.readiness) = (true, ProbeRun::default());
+            self.round.awaits_readiness = true;
+            self.round.readiness = ProbeRun::default();
         }
         let is_running = site.supervisor().status().borrow().state == ServiceState::Running;
         let serving = site.running().filter(|_| is_running);
@@ -342,7 +346,8 @@ impl Probes {
             && self.round.awaits_readiness
         {
             if report.health == Health::Healthy || u128::from(report.numbers.after_ms) >= within.as_millis() {
-                (self.round.awaits_readiness, self.round.liveness) = (false, ProbeRun::default());
+                self.round.awaits_readiness = false;
+                self.round.liveness = ProbeRun::default();
                 self.follow_liveness(site, false);
             }
             return false;

@@ -200,7 +200,8 @@ impl Processes {
             self.stop().await;
             return Ok(());
         };
-        let (count, sockets) = (installed.instance_count(version), self.sockets_for(installed, version));
+        let count = installed.instance_count(version);
+        let sockets = self.sockets_for(installed, version);
         let replaces = existing == Existing::Replace || self.supervisor.has_ended_instance();
         if replaces || self.supervisor.current() != Some(&service) {
             probes.measuring().interrupt();
@@ -307,7 +308,8 @@ impl Processes {
     /// Like [`Self::pause`], and warns if the version had to be killed.
     pub(crate) async fn pause_for_switch(&mut self, installed: &mut Installation) {
         self.withdraw().await;
-        let (old, began) = (self.supervisor.current().map(|old| old.program.clone()), Instant::now());
+        let old = self.supervisor.current().map(|old| old.program.clone());
+        let began = Instant::now();
         self.pause().await;
         if let Some(Program { version, grace, .. }) = old.filter(|old| began.elapsed() >= old.grace) {
             installed
@@ -325,7 +327,9 @@ impl Processes {
 
     /// Afterwards no version counts as running, or is started again by itself.
     pub(crate) async fn stop_and_forget(&mut self) {
-        (self.running, self.must_start, self.shares) = (None, false, None);
+        self.running = None;
+        self.must_start = false;
+        self.shares = None;
         self.stop().await;
     }
 
@@ -441,9 +445,11 @@ impl Processes {
 }
 
 async fn wait_until_ready(site: &Site<'_>, version: &Version) -> Result<(), ServiceError> {
-    let (supervisor, definition) = (site.supervisor(), &version.definition);
+    let supervisor = site.supervisor();
+    let definition = &version.definition;
     supervisor.wait_until_running().await?;
-    let (within, mut why) = (definition.ready.within(), "its probe gave no answer".to_owned());
+    let within = definition.ready.within();
+    let mut why = "its probe gave no answer".to_owned();
     let ready = async {
         until_serving(site, definition, &mut why).await;
         let Ready::Probe { probe, .. } = &definition.ready else { return };

@@ -152,7 +152,8 @@ async fn watch(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
     });
     let mut verdict = if probe.is_some() { None } else { Some(Ok(())) };
     let mut probe = probe.map(|probe| ProbeRun::unmeasured(site, version, probe)).unwrap_or_default();
-    let (mut service, end) = (site.supervisor().status(), Instant::now() + version.definition.reload.watch);
+    let mut service = site.supervisor().status();
+    let end = Instant::now() + version.definition.reload.watch;
     let restarts = service.borrow().restarts;
     let has_ended = |now: &ServiceStatus| now.restarts > restarts || now.state != ServiceState::Running;
     loop {
@@ -174,7 +175,8 @@ async fn watch(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
 
 /// A password is often changed by logging in with the one before.
 fn with_previous_secrets(version: &Version, words: &[String], offer: &Offer, had: Option<&Offer>) -> Program {
-    let (mut program, link) = (version.program(words), version.links.secrets(&offer.component));
+    let mut program = version.program(words);
+    let link = version.links.secrets(&offer.component);
     for (name, path) in program.secrets.clone().into_iter().filter(|(_, path)| path.starts_with(&link)) {
         let previous = had.and_then(|had| had.secret_path(&name)).filter(|path| path.exists());
         program.secrets.insert(format!("{name}.previous"), previous.unwrap_or(path));

@@ -58,7 +58,8 @@ impl RingChecks {
             }
         };
         self.stop();
-        let (runner, stop) = (processes.supervisor().runner(version.runner), processes.until_left());
+        let runner = processes.supervisor().runner(version.runner);
+        let stop = processes.until_left();
         self.running = Some((rollout, stop.clone()));
         self.tasks.spawn(async move {
             let began = Instant::now();

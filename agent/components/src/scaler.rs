@@ -62,7 +62,8 @@ impl Scaler {
             .iter()
             .filter_map(|(kind, target)| Some(advise(*kind, *totals.get(kind)?, *target, running, scaling)))
             .collect();
-        let (advice, running) = (each.iter().copied().max_by_key(|one| one.instances), u32::from(running));
+        let advice = each.iter().copied().max_by_key(|one| one.instances);
+        let running = u32::from(running);
         // The load that is not known may be the one that needs them all.
         let is_calm = each.len() == targets.len() && advice.is_some_and(|advice| advice.instances < running);
         self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(at));
@@ -83,7 +84,8 @@ impl Scaler {
 }
 
 fn advise(kind: LoadKind, total: Value, target: Value, running: u16, scaling: &Scaling) -> Advice {
-    let (load, each) = (u128::from(total.max(0).unsigned_abs()), u128::from(target.max(1).unsigned_abs()));
+    let load = u128::from(total.max(0).unsigned_abs());
+    let each = u128::from(target.max(1).unsigned_abs());
     let [tolerated, one] = [ONE + scaling.tolerance(), ONE].map(|share| u128::from(share.unsigned_abs()));
     let mut instances = u32::try_from(load.div_ceil(each)).unwrap_or(u32::MAX).max(1);
     if load * one <= each * u128::from(running) * tolerated {
@@ -99,8 +101,9 @@ mod tests {
     /// The advice after each of these loads of requests and queue, which come 5 s apart. A negative one is missing.
     fn advised(running: u16, loads: &[(i64, i64)]) -> Vec<u32> {
         let scaling = "requests = 100\nqueue = { metric = 'q', target = 10 }\ndown_after = '15s'";
-        let (scaling, mut scaler, mut at) =
-            (toml::from_str(scaling).unwrap(), Scaler::default(), Instant::now());
+        let scaling = toml::from_str(scaling).unwrap();
+        let mut scaler = Scaler::default();
+        let mut at = Instant::now();
         let observe = |(requests, queue): &(i64, i64)| {
             at += Duration::from_secs(5);
             let mut totals =
@@ -144,8 +147,9 @@ mod tests {
     #[test]
     fn each_step_down_and_each_gap_begins_a_new_wait() {
         let scaling = toml::from_str("cpu = 1\ndown_after = '10s'").unwrap();
-        let (mut scaler, start, idle) =
-            (Scaler::default(), Instant::now(), BTreeMap::from([(LoadKind::Cpu, 0)]));
+        let mut scaler = Scaler::default();
+        let start = Instant::now();
+        let idle = BTreeMap::from([(LoadKind::Cpu, 0)]);
         let advises = [(0, 4), (10, 4), (15, 3), (20, 3), (60, 3), (70, 3)].map(|(second, running)| {
             scaler.observe(&scaling, running, start + Duration::from_secs(second), &idle).is_some()
         });

@@ -58,15 +58,19 @@ impl Autoscaler {
 
     /// Returns the advice that it could not follow.
     async fn scale_by(&mut self, component: &mut Lifecycle, load: &Load) -> Option<String> {
-        let (installed, processes) = (component.installed(), component.processes());
+        let installed = component.installed();
+        let processes = component.processes();
         let version = processes.running().filter(|_| installed.record().stopped.is_none())?.clone();
-        let (scaling, running) = (version.definition.scaling.as_ref()?, installed.instance_count(&version));
+        let scaling = version.definition.scaling.as_ref()?;
+        let running = installed.instance_count(&version);
         // The load of a service that is down says nothing.
         if self.generation != load.generation
             || !processes.is_running()
             || processes.supervisor().has_ended_instance()
         {
-            (self.generation, self.scaler, self.failed) = (load.generation, Scaler::default(), None);
+            self.generation = load.generation;
+            self.scaler = Scaler::default();
+            self.failed = None;
             return None;
         }
         let advice = self.scaler.observe(scaling, running, load.at, &load.totals)?;
@@ -122,7 +126,8 @@ impl Autoscaler {
     ) -> Result<(), String> {
         let before = component.installed().record().scaled_to;
         component.installed_mut().set_scaled_to(Some(to));
-        let (scaled, installed) = (component.scale(version).await, component.installed_mut());
+        let scaled = component.scale(version).await;
+        let installed = component.installed_mut();
         if let Err(error) = scaled {
             let why = format!("scaling to {to} failed: {error}");
             installed.set_scaled_to(before);
@@ -192,7 +197,8 @@ mod tests {
             let load = Load { generation: 0, at: Instant::now(), totals: [(LoadKind::Memory, total)].into() };
             fit_into_memory(&Definition::default(), &load, running, next)
         };
-        let (free, total) = (memory_mib("MemAvailable:").unwrap(), memory_mib("MemTotal:").unwrap());
+        let free = memory_mib("MemAvailable:").unwrap();
+        let total = memory_mib("MemTotal:").unwrap();
         assert_eq!((fit(1, 1, 4), fit(total, 2, 1)), (Ok(4), Ok(1)));
         assert!((2..10).contains(&fit(free / 4, 1, 64).unwrap()));
         assert!(fit(total, 1, 2).unwrap_err().contains("MiB are available"));

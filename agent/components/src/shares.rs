@@ -99,7 +99,8 @@ mod tests {
     #[test]
     fn steps_and_shares_divide_the_trial_and_the_old_version_outlasts_it() {
         let plan = Plan { traffic: vec![10, 100], trial_s: 30, ..Plan::default() };
-        let (mut shares, now) = (Shares::after_steps(&plan, 1), Instant::now());
+        let mut shares = Shares::after_steps(&plan, 1);
+        let now = Instant::now();
         assert_eq!((shares.advance(0, now), shares.next_at() - now), (Some(10), Duration::from_secs(10)));
         assert_eq!(shares.advance(11, now), Some(100));
         assert!(shares.next_at() - now > Duration::from_secs(10));

@@ -86,7 +86,8 @@ impl<'a> State<'a> {
         }
         let reason = if restore.is_some() { Reason::BeforeRestore } else { Reason::Switch };
         let id = self.snapshot(folders.clone(), from, reason).await?;
-        let (record, linked) = (self.installed.record(), self.installed.linked_trees());
+        let record = self.installed.record();
+        let linked = self.installed.linked_trees();
         let of_linked = linked.into_iter().filter_map(|tree| record.version(tree)?.snapshot);
         let pinned: Vec<u64> = of_linked.chain(restore).chain([id]).collect();
         let snapshots = self.installed.snapshots();
@@ -166,7 +167,8 @@ impl<'a> State<'a> {
         of: Digest,
         reason: Reason,
     ) -> Result<u64, WorkError> {
-        let (snapshots, version) = (self.installed.snapshots(), self.installed.record().version_name(of));
+        let snapshots = self.installed.snapshots();
+        let version = self.installed.record().version_name(of);
         let made = blocking(move || snapshots.create(&folders, &version, reason)).await?;
         let made = made.map_err(|error| WorkError::Failed(format!("no snapshot could be made: {error}")))?;
         let what = format!("saved the state of {} as snapshot {}", made.version, made.id);

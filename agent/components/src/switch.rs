@@ -194,7 +194,8 @@ impl<'a> Switch<'a> {
         is_revert: bool,
     ) -> Result<(), WorkError> {
         self.processes.begin_leaving();
-        let (from, last) = (self.installed.current(), self.installed.record().switch);
+        let from = self.installed.current();
+        let last = self.installed.record().switch;
         if let Some(unfinished) = last.filter(|last| last.is_revert && last.next < SwitchStep::Start) {
             // Otherwise the snapshot would hold what a failed migration left.
             self.run_steps_before_start(&self.installed.load(unfinished.to).await?).await?;
@@ -210,7 +211,9 @@ impl<'a> Switch<'a> {
         };
         let snapshot = self.tolerate_without_snapshot(is_revert, snapshot).await?;
         self.processes.exits().start_afresh();
-        let (to, direction, next) = (version.tree, Some(direction), SwitchStep::BeforeRollback);
+        let to = version.tree;
+        let direction = Some(direction);
+        let next = SwitchStep::BeforeRollback;
         self.installed
             .begin_switch(SwitchRecord { from, to, direction, restore, is_revert, next }, snapshot)
             .await
@@ -300,7 +303,8 @@ impl<'a> Switch<'a> {
     }
 
     async fn activate_slot(&mut self, switch: SwitchRecord) -> Result<(), WorkError> {
-        let (tree, slots) = (switch.to, self.installed.slots());
+        let tree = switch.to;
+        let slots = self.installed.slots();
         let is_active = slots.active().is_some_and(|active| active.tree == tree);
         if slots.has_pending_repair(&tree) {
             // Stop the program before its files are replaced.

@@ -126,8 +126,8 @@ impl Task {
         let Setup { config, host, outbox, shutdown, demand, launched, has_recovery_key, machine, flags } =
             setup;
         outbox.update(|status| {
-            (status.overview, status.service_status) =
-                (Some(supervisor.overview()), Some(supervisor.status()));
+            status.overview = Some(supervisor.overview());
+            status.service_status = Some(supervisor.status());
         });
         let drivers = Drivers::new(&drivers::Supplies {
             name: &config.name,
@@ -160,10 +160,12 @@ impl Task {
     }
 
     async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
-        let (mut service, mut look_at) = (self.component.processes().supervisor().status(), Instant::now());
+        let mut service = self.component.processes().supervisor().status();
+        let mut look_at = Instant::now();
         self.component.installed_mut().publish();
         loop {
-            let (share_at, drivers_at) = (self.component.next_share_at(), self.component.next_look_at());
+            let share_at = self.component.next_share_at();
+            let drivers_at = self.component.next_look_at();
             tokio::select! {
                 biased;
                 job = queue.recv() => match job {

@@ -100,7 +100,8 @@ impl Version {
         config: &ComponentConfig,
         data: &Path,
     ) -> Result<Self, WorkError> {
-        let (released, definition) = (verdict.released(), verdict.definition().clone());
+        let released = verdict.released();
+        let definition = verdict.definition().clone();
         let folders = Folders::of(data, config.name.as_str());
         let mut base = Program {
             version: name.clone(),
@@ -338,7 +339,9 @@ impl Version {
 
     /// Hands the folders to this version's user.
     pub(crate) async fn prepare_folders(&self) -> Result<(), WorkError> {
-        let (folders, base, mut new_state) = (self.folders.clone(), self.base.clone(), self.state_folders());
+        let folders = self.folders.clone();
+        let base = self.base.clone();
+        let mut new_state = self.state_folders();
         new_state.retain(|folder| !folder.starts_with(&folders.state) && !folder.exists());
         let prepared = blocking(move || {
             folders.prepare(base.account.as_ref(), &base.slot, &base.sandbox.writable)?;

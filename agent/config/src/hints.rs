@@ -30,7 +30,8 @@ const COMPONENT_KEYS: [&str; 7] = ["name", "run", "environment", "grace_ms", "re
 
 /// Suggests where a misplaced setting belongs.
 pub(super) fn misplaced_key_hint(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String> {
-    let (in_file, in_component) = (known.contains(&"fleet_id"), known.contains(&"ready"));
+    let in_file = known.contains(&"fleet_id");
+    let in_component = known.contains(&"ready");
     if let Some(todo) =
         hint_for_job_field(unknown).filter(|_| known.contains(&"every") && known.contains(&"job"))
     {

@@ -290,7 +290,8 @@ impl Config {
         let written = diagnostics.table();
         let mut names = BTreeSet::new();
         for (index, component) in file.component.iter().enumerate() {
-            let (span, component) = (component.span(), component.get_ref());
+            let span = component.span();
+            let component = component.get_ref();
             if let Err(why) = component.check() {
                 diagnostics.add_error(Some(span.clone()), why);
             }
@@ -308,15 +309,18 @@ impl Config {
         }
         let listen = parse_addresses(&file.listen, diagnostics);
         let web = file.web.and_then(|web| {
-            let (span, checked) = (web.span(), web.into_inner().check(base));
+            let span = web.span();
+            let checked = web.into_inner().check(base);
             checked.map_err(|why| diagnostics.add_error(Some(span), format!("[web]: {why}"))).ok()
         });
         let traces = file.traces.and_then(|traces| {
-            let (span, checked) = (traces.span(), traces.into_inner().check(base));
+            let span = traces.span();
+            let checked = traces.into_inner().check(base);
             checked.map_err(|why| diagnostics.add_error(Some(span), format!("traces: {why}"))).ok()
         });
         let prometheus = file.prometheus.and_then(|server| {
-            let (span, checked) = (server.span(), server.into_inner().check(base));
+            let span = server.span();
+            let checked = server.into_inner().check(base);
             checked.map_err(|why| diagnostics.add_error(Some(span), format!("prometheus: {why}"))).ok()
         });
         let peers = listen.iter().filter_map(warnings::tcp_address);
@@ -340,7 +344,9 @@ impl Config {
             base.join(path.into_inner())
         };
         let import_from = file.import_from.into_iter().map(&mut path).collect();
-        let (data, fleet, socket) = (path(file.data), path(file.fleet), file.socket.map(path));
+        let data = path(file.data);
+        let fleet = path(file.fleet);
+        let socket = file.socket.map(path);
         let mut components: Vec<ComponentConfig> =
             file.component.into_iter().map(Spanned::into_inner).collect();
         if let Some(allow) = &file.allow {

@@ -41,7 +41,8 @@ impl Short<PrometheusFile> {
             return Err("`token` is the header Authorization, which `headers` has too: keep one".to_owned());
         }
         server.token = file.token.map(|token| Secret::new(&token, base));
-        (server.headers, server.proxy) = (checked.headers, checked.proxy);
+        server.headers = checked.headers;
+        server.proxy = checked.proxy;
         Ok(server)
     }
 }

@@ -89,7 +89,8 @@ impl Timetable {
         }
         let cut = |(start, end): (u64, u64)| {
             let every = self.every.unwrap_or(u64::MAX).min(end - start);
-            let (count, first) = ((end - start) / every, from.saturating_sub(start) / every);
+            let count = (end - start) / every;
+            let first = from.saturating_sub(start) / every;
             let first = first.min(count - 1);
             (first..count.min(first + 2)).map(move |index| {
                 (start + index * every, if index + 1 == count { end } else { start + (index + 1) * every })
@@ -183,9 +184,11 @@ mod tests {
 
     #[test]
     fn a_late_run_stays_in_its_part_and_a_failed_one_is_repeated_in_the_next_round() {
-        let (weekly, place) = (in_paris(0b110_0000, [120, 300], Some(7 * DAY)), Place { zones: 3, ..ALONE });
+        let weekly = in_paris(0b110_0000, [120, 300], Some(7 * DAY));
+        let place = Place { zones: 3, ..ALONE };
         let progress = Progress { since: unix("2027-01-01T00:00:00"), ..Progress::default() };
-        let (saturday, sunday) = (unix("2027-01-02T01:00:00"), unix("2027-01-03T01:00:00"));
+        let saturday = unix("2027-01-02T01:00:00");
+        let sunday = unix("2027-01-03T01:00:00");
         let next = |progress, now| weekly.next(place, progress, now).unwrap().at;
         assert_eq!([next(progress, saturday + 3_599), next(progress, saturday + 3_600)], [saturday, sunday]);
         assert_eq!(next(Progress { tried_round: Some(saturday), ..progress }, saturday + 5), sunday);

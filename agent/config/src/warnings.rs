@@ -94,7 +94,8 @@ pub(super) fn check_addresses(all: &[ListenSetting]) -> Vec<String> {
 /// Whether the addresses overlap. Port 0 never does: the system picks a free port.
 fn collide(one: SocketAddr, other: SocketAddr) -> bool {
     let covers = |all: IpAddr, one: IpAddr| all.is_unspecified() && (all.is_ipv6() || one.is_ipv4());
-    let (a, b) = (one.ip(), other.ip());
+    let a = one.ip();
+    let b = other.ip();
     one.port() != 0 && one.port() == other.port() && (a == b || covers(a, b) || covers(b, a))
 }
 

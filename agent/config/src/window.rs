@@ -44,7 +44,8 @@ impl LocalWindow {
                 day.at(0, 0, 0, 0).checked_add(SignedDuration::from_secs(second.try_into().ok()?)).ok()?;
             // A time that the clocks skip becomes the moment at which they do.
             let skipped = zone.to_ambiguous_timestamp(local);
-            let (earlier, at) = (skipped.earlier().ok()?, skipped.compatible().ok()?);
+            let earlier = skipped.earlier().ok()?;
+            let at = skipped.compatible().ok()?;
             let change = zone.following(earlier).next().map(|change| change.timestamp());
             u64::try_from(change.map_or(at, |change| at.min(change)).as_second()).ok()
         };

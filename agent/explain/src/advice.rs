@@ -23,7 +23,8 @@ impl Gates<'_> {
     }
 
     fn advice_by_hold(&self) -> String {
-        let (abort, promote) = (self.command("abort"), self.command("promote"));
+        let abort = self.command("abort");
+        let promote = self.command("promote");
         // Promoting opens machines, and leaves what holds the jurors.
         let to_the_end = format!("wave by wave until it is done, or at once with `{promote} --to done`");
         let again = "build it again with a higher sequence";
@@ -74,7 +75,8 @@ impl Gates<'_> {
     }
 
     fn without_quorum(&self) -> String {
-        let (rollout, promote) = (self.rollout, self.command("promote"));
+        let rollout = self.rollout;
+        let promote = self.command("promote");
         let is_shipped = rollout.gates.waiver.is_some()
             && promotion::waiver(self.status, rollout, rollout.open).is_none()
             && promotion::ready(rollout).all(|vote| vote.rank < rollout.open);

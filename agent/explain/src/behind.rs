@@ -31,7 +31,8 @@ pub fn describe(behind: &BehindStatus) -> String {
         return cause(behind);
     }
     let when = behind.retry_in_ms.map_or_else(|| "later".to_owned(), |ms| format!("in {}", span(ms)));
-    let (cause, component) = (cause(behind), &behind.component);
+    let cause = cause(behind);
+    let component = &behind.component;
     format!(
         "{cause}; it is tried again {when}, or at once by `swell component start {component}` on that machine"
     )

@@ -57,7 +57,8 @@ pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
 }
 
 fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
-    let (wording, absent) = (Wording::of(status), absent_jurors(rollout));
+    let wording = Wording::of(status);
+    let absent = absent_jurors(rollout);
     let silent = format!(
         "; {} of {} jurors are silent ({})",
         absent.len(),

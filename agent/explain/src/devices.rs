@@ -102,7 +102,8 @@ fn describe_tally(tally: &DeviceTally) -> String {
 impl Gates<'_> {
     pub(super) fn devices(&self) -> Option<Reason> {
         let open = || self.rollout.gates.devices.iter().rfind(|one| one.is_open);
-        let (tally, promote) = (waiting_devices(self.rollout).or_else(open)?, self.command("promote"));
+        let tally = waiting_devices(self.rollout).or_else(open)?;
+        let promote = self.command("promote");
         let end = match self.rollout.ending {
             None => format!("`{}`", self.command("abort")),
             Some(_) => format!(
@@ -198,19 +199,15 @@ pub fn summary(status: &Status, wording: &Wording) -> Vec<(String, bool)> {
     if all.is_empty() {
         return Vec::new();
     }
-    let (on, unseen) = (
-        all.iter().filter(|one| is_on(one)).count(),
-        all.iter().filter(|one| one.silent_ms.is_none()).count(),
-    );
+    let on = all.iter().filter(|one| is_on(one)).count();
+    let unseen = all.iter().filter(|one| one.silent_ms.is_none()).count();
     let unseen = if unseen > 0 { format!(", {unseen} never seen from here") } else { String::new() };
     let mut lines = vec![(format!("{on} of {} on{unseen}", all.len()), false)];
     let mut running: BTreeMap<RolloutId, usize> = BTreeMap::new();
     all.iter().flat_map(|one| &one.installed).for_each(|slot| *running.entry(slot.rollout).or_default() += 1);
     for rollout in status.rollouts.iter().filter(|one| matches!(one.ending, None | Some(Ending::Done))) {
-        let (have, meant) = (
-            running.get(&rollout.rollout).copied().unwrap_or(0),
-            all.iter().filter(|one| rollout.select.selects(&one.enrolment)).count(),
-        );
+        let have = running.get(&rollout.rollout).copied().unwrap_or(0);
+        let meant = all.iter().filter(|one| rollout.select.selects(&one.enrolment)).count();
         let held = if are_devices_held(rollout) {
             format!("; no more begin: see `swell rollout explain {}`", rollout.rollout.0.short())
         } else {

@@ -125,7 +125,8 @@ fn urgent_releases_list_every_pin_even_when_done() {
         ],
     );
     let web = &mut status.rollouts[0];
-    (web.kind, web.ending) = (ComponentKind::SecurityPatch, Some(Ending::Done));
+    web.kind = ComponentKind::SecurityPatch;
+    web.ending = Some(Ending::Done);
     web.gates.my_wait = Some(Wait::Pin { register: 5 });
     let text = assert_says(&status, &["or for `swell unpin --machine 05050505`", "when its wait ends"]);
     assert_eq!(text.matches("A pin blocks this security patch: ").count(), 7);
@@ -162,7 +163,8 @@ fn a_budget_names_those_who_use_it_only_while_a_machine_waits() {
 
 #[test]
 fn bundles_and_lanes_name_the_other_release() {
-    let (mut status, mut db) = (held(Hold::Bundle), rollout("db", 1));
+    let mut status = held(Hold::Bundle);
+    let mut db = rollout("db", 1);
     db.gates.lane = Lane::High;
     let part = |of: &RolloutStatus, awaited| PartStatus {
         component: of.component.clone(),
@@ -183,7 +185,8 @@ fn bundles_and_lanes_name_the_other_release() {
 
 #[test]
 fn an_approval_shows_its_evidence_and_what_remains() {
-    let (status, wording) = (held(Hold::Soak), Wording::sample());
+    let status = held(Hold::Soak);
+    let wording = Wording::sample();
     let parts = [&status.rollouts[0]];
     assert!(
         evidence(&parts, 1, &wording)[0]

@@ -159,7 +159,8 @@ impl Gates<'_> {
 
     fn check(&self) -> Option<Reason> {
         let ring = current_ring(self.rollout)?;
-        let (name, check) = (&ring.plan.name, rings::check(ring, self.wording)?);
+        let name = &ring.plan.name;
+        let check = rings::check(ring, self.wording)?;
         let (sentence, advice) = match self.rollout.hold {
             Hold::CheckFailed => (
                 format!("It is held in ring {name}, whose {check}. A check is not repeated{}.", self.stall()),
@@ -464,7 +465,8 @@ impl Gates<'_> {
 
     /// An urgent release lists all pins that block it, others the first to end.
     pub fn pins(&self) -> Vec<String> {
-        let (pins, urgency) = (pins_of(self.status, self.rollout), urgency(self.rollout));
+        let pins = pins_of(self.status, self.rollout);
+        let urgency = urgency(self.rollout);
         let lead = urgency.map_or_else(|| "Pinned".to_owned(), |what| format!("A pin blocks this {what}"));
         let line = |one: &&PinStatus| {
             let is_soon = one.pin.until < self.wording.now + PIN_ENDS_SOON_S;
@@ -483,7 +485,8 @@ impl Gates<'_> {
 
     /// Only if it could come before the wait ends.
     fn expiry(&self, reason: Option<&Reason>) -> Option<String> {
-        let (expires, reason) = (self.rollout.gates.expires, reason?);
+        let expires = self.rollout.gates.expires;
+        let reason = reason?;
         let time = self.wording.time(expires);
         let is_stall = !is_planned_wait(self.rollout) && !waits_for_budget(self.rollout);
         let stops_first =

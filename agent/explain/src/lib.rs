@@ -169,7 +169,8 @@ fn open_count(rollout: &RolloutStatus) -> u32 {
 }
 
 fn describe_ending(rollout: &RolloutStatus) -> String {
-    let (name, members) = (name(rollout), count(rollout.members, "member"));
+    let name = name(rollout);
+    let members = count(rollout.members, "member");
     match rollout.ending {
         Some(Ending::Stopped) => format!(
             "{name} was stopped with {} of {members} open: {}.",
@@ -205,7 +206,8 @@ fn wave_of(rollout: &RolloutStatus, rank: u32) -> usize {
 }
 
 fn describe_progress(rollout: &RolloutStatus) -> String {
-    let (name, waves) = (name(rollout), count(rollout.targets.len() as u64, "wave"));
+    let name = name(rollout);
+    let waves = count(rollout.targets.len() as u64, "wave");
     let members = count(rollout.members, "member");
     match open_count(rollout).checked_sub(1) {
         None => format!("{name} has not begun: none of its {members} is open, and there will be {waves}."),
@@ -271,7 +273,8 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
 
 /// Good nodes that this juror requires before it opens more.
 fn good_needed(status: &Status, rollout: &RolloutStatus) -> u32 {
-    let (open, lost) = (open_count(rollout), rollout.tally.lost);
+    let open = open_count(rollout);
+    let lost = rollout.tally.lost;
     let end = current_ring(rollout).map_or(rollout.members, |ring| ring.end);
     if open >= end {
         return end.saturating_sub(lost).max(rollout.tally.earlier_good + 1);

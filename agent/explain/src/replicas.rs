@@ -107,7 +107,8 @@ pub fn problems<'a>(
 }
 
 fn problems_of(status: &PlacementStatus, group: &GroupStatus, wording: &Wording) -> Vec<String> {
-    let (name, grantors) = (name(group), wording.machines(&status.grantors));
+    let name = name(group);
+    let grantors = wording.machines(&status.grantors);
     if status.told_by.is_none() {
         return vec![format!("nothing is known of the replicas: this agent reaches none of {grantors}")];
     }

@@ -18,7 +18,10 @@ pub(super) fn overview(rollout: &RolloutStatus) -> Option<String> {
 
 /// `3 of 4 machines healthy, 1 failed`.
 pub fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> String {
-    let (mut healthy, mut trying, mut failed, mut skip) = (0, 0, 0, 0);
+    let mut healthy = 0;
+    let mut trying = 0;
+    let mut failed = 0;
+    let mut skip = 0;
     for vote in rollout.votes.iter().filter(|vote| (ring.first..ring.end).contains(&vote.rank)) {
         match vote.state {
             Some(VoteState::Healthy) => healthy += 1,

@@ -194,7 +194,8 @@ Votes of the open nodes: 1 failed, and the old version is healthy: 00000000; 1 h
 Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
     );
     let mut done = opened(rollout("web", 2), 13, &[HEALTHY; 12]);
-    (done.ending, done.my_stage) = (Some(Ending::Done), Stage::Confirmed);
+    done.ending = Some(Ending::Done);
+    done.my_stage = Stage::Confirmed;
     assert!(
         explanation(&done).starts_with("web 1.2.0 (sequence 2) is done: all of its 12 members were opened")
     );
@@ -217,7 +218,8 @@ fn a_large_step_waits_for_what_the_quorum_can_spare() {
 #[test]
 fn local_error_is_shown_on_members_and_on_nodes_enrolled_later() {
     let mut done = opened(rollout("py", 1), 13, &[]);
-    (done.ending, done.my_stage) = (Some(Ending::Done), Stage::Fetching);
+    done.ending = Some(Ending::Done);
+    done.my_stage = Stage::Fetching;
     assert!(!explanation(&done).contains("Nothing is left"));
     done.local_error = Some(LocalError { what: "no inodes".to_owned(), retry_in_ms: Some(0) });
     for rank in [Some(5), None] {
@@ -236,7 +238,8 @@ fn failing_first_release_suggests_abort() {
 
 #[test]
 fn unmet_requirement_is_shown_with_its_state() {
-    let (mut web, mut db) = (held(Hold::RequirementNotDone), rollout("db", 1));
+    let mut web = held(Hold::RequirementNotDone);
+    let mut db = rollout("db", 1);
     web.requires = vec![RequirementStatus { component: db.component.clone(), min_sequence: 1, done: false }];
     assert!(explanation(&web).contains("requires db with sequence 1 or higher: no such release"));
     db.ending = Some(Ending::Stopped);
@@ -278,7 +281,8 @@ fn holds_by_measurements_say_what_ends_them_and_what_to_do() {
         &rollout,
         &["2 of 3 open nodes are beyond a limit (error_ratio)", "Within their limits: 1 rule;"],
     );
-    (rollout.hold, rollout.tally.not_known) = (Hold::NotKnown, 3);
+    rollout.hold = Hold::NotKnown;
+    rollout.tally.not_known = 3;
     assert_says(&rollout, &["queue is not known on 3 of 3 open nodes", "can check the metric's name"]);
     rollout.hold = Hold::BudgetUsedUp;
     assert_says(&rollout, &["600 of 1000000 requests failed within 30 days, and 99.9 %", "wait = false"]);
@@ -337,7 +341,8 @@ fn a_rule_without_enough_data_is_said_not_to_watch_while_it_runs_and_when_it_is_
         vote.readings = Some(Readings { rules, ..Readings::default() });
     }
     let few = &mut rollout.measured.as_mut().unwrap().rules[1];
-    (few.pending, few.missing) = (0, Some(Missing::TooFewRequests));
+    few.pending = 0;
+    few.missing = Some(Missing::TooFewRequests);
     assert_eq!(crate::rules::state(few), "not watched: there are too few requests");
     let what = "memory on 1 of 2 machines (no process runs); error_ratio (there are too few requests).";
     assert_says(&rollout, &["Within their limits: 1 rule;", &format!("Not watched so far: {what}")]);
@@ -351,7 +356,8 @@ fn a_release_that_runs_nothing_has_no_rules_that_miss_its_process() {
     let rules = &mut rollout.measured.as_mut().unwrap().rules;
     for (index, rule) in rules.iter_mut().enumerate() {
         rule.missing = Some(if index == 0 { Missing::NoProbe } else { Missing::NoProcess });
-        (rule.not_known, rule.comparison) = (0, None);
+        rule.not_known = 0;
+        rule.comparison = None;
     }
     assert_eq!(crate::rules::unwatched_in(&rollout), None);
 }
@@ -375,7 +381,8 @@ fn without_a_quorum_every_advice_says_what_else_it_takes() {
         let mut rollout = held(hold);
         rollout.ballots[6..].iter_mut().for_each(|ballot| ballot.fresh = false);
         assert_says(&rollout, &["machines that are left with `swell rollout promote web --to all`"]);
-        (rollout.open, rollout.gates.waiver) = (12, Some(Waiver { open: 12, absent: 0xfc0 }));
+        rollout.open = 12;
+        rollout.gates.waiver = Some(Waiver { open: 12, absent: 0xfc0 });
         assert_says(
             &rollout,
             &["first 12 nodes go on without 6 jurors", "`swell rollout promote web --to done`"],
@@ -385,8 +392,10 @@ fn without_a_quorum_every_advice_says_what_else_it_takes() {
 
 #[test]
 fn advice_names_the_rollout_and_the_sequence_that_it_means() {
-    let (mut old, mut far) = (rollout("web", 2), rollout("web", 900_000));
-    (old.hold, far.hold) = (Hold::Superseded, Hold::SequenceTooFar);
+    let mut old = rollout("web", 2);
+    let mut far = rollout("web", 900_000);
+    old.hold = Hold::Superseded;
+    far.hold = Hold::SequenceTooFar;
     let status = status(vec![old.clone(), rollout("web", 3), far.clone()]);
     let abort = format!("`swell rollout abort {}`", old.rollout.0.short());
     assert!(explain(&status, &old).contains(&abort), "`abort web` would stop the later one");
@@ -399,7 +408,8 @@ fn an_open_machine_that_is_off_is_named_with_the_way_past_it() {
     rollout.hold = Hold::WaitingForHealth;
     let mut status = status(vec![rollout.clone()]);
     assert!(explain(&status, &rollout).contains("No trial is known"));
-    (status.members[2].linked, status.members[2].silent_ms) = (false, Some(60_000));
+    status.members[2].linked = false;
+    status.members[2].silent_ms = Some(60_000);
     let text = explain(&status, &rollout);
     assert!(text.contains(&format!("silent as if off: {}", rollout.votes[2].node.short())), "{text}");
     assert!(text.contains("opens the next wave") && !text.contains("No trial is known"), "{text}");

@@ -57,8 +57,8 @@ impl Wording {
 
     /// The time of day at this offset from UTC; `None` if it is the reader's own.
     pub(super) fn time_elsewhere(&self, at: u64, offset_s: i32) -> Option<String> {
-        let (time, offset) =
-            (Timestamp::from_second(at.try_into().ok()?).ok()?, Offset::from_seconds(offset_s).ok()?);
+        let time = Timestamp::from_second(at.try_into().ok()?).ok()?;
+        let offset = Offset::from_seconds(offset_s).ok()?;
         (self.zone.to_offset(time) != offset).then(|| offset.to_datetime(time).strftime("%a %R").to_string())
     }
 

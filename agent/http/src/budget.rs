@@ -54,7 +54,8 @@ impl Share {
     /// Returns whether there was room for `more` bytes.
     #[must_use]
     pub fn try_grow(&mut self, more: usize) -> bool {
-        let (Budget { pools, small }, after) = (&self.budget, self.bytes.saturating_add(more));
+        let Budget { pools, small } = &self.budget;
+        let after = self.bytes.saturating_add(more);
         let counted = after.saturating_sub(*small) - self.bytes.saturating_sub(*small);
         for (index, pool) in pools.iter().enumerate() {
             if pool
@@ -107,7 +108,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_shares_wait_for_room_and_small_ones_never_do() {
         let all = Budget::new(100, 10);
-        let (mut first, mut second) = (all.part(60).share(), all.share());
+        let mut first = all.part(60).share();
+        let mut second = all.share();
         assert!(first.try_grow(70) && !first.try_grow(1), "one client gets only its part");
         assert!(second.try_grow(50) && all.share().try_grow(10));
         let bytes = first.holding(vec![1]).slice(..1);

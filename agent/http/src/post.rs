@@ -112,11 +112,10 @@ impl Target {
         more: (HeaderName, &'static str),
         body: Vec<u8>,
     ) -> Result<Answer, String> {
-        let (url, is_plain) = (&self.url, self.url.scheme() == "http");
-        let (host, path) = (
-            &url[Position::BeforeHost..Position::AfterPort],
-            &url[Position::BeforePath..Position::AfterQuery],
-        );
+        let url = &self.url;
+        let is_plain = self.url.scheme() == "http";
+        let host = &url[Position::BeforeHost..Position::AfterPort];
+        let path = &url[Position::BeforePath..Position::AfterQuery];
         let mut request = match self.proxy.as_ref().filter(|_| is_plain) {
             Some(proxy) => with_proxy_login(Request::builder().uri(format!("http://{host}{path}")), proxy),
             None => Request::builder().uri(path),

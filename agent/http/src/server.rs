@@ -130,7 +130,8 @@ pub async fn accept<L: Listener>(
     limits: Limits,
     mut take: impl FnMut(L::Stream, L::Address, Place),
 ) {
-    let (places, mut is_failing) = (Arc::new(Semaphore::new(limits.connections)), false);
+    let places = Arc::new(Semaphore::new(limits.connections));
+    let mut is_failing = false;
     while let Ok(place) = Arc::clone(&places).acquire_owned().await {
         match listener.next(limits).await {
             Ok((stream, from)) => {

@@ -76,7 +76,9 @@ async fn start(number: u8, members: &BTreeSet<NodeId>) -> (Link, JoinHandle<()>)
 
 async fn idle(links: &[Link]) {
     let inside = || links.iter().map(Link::traffic).map(|t| t.sent_bytes + t.received_bytes).sum::<u64>();
-    let (wire, payload, ticks) = (loopback_bytes(), inside(), processor_ticks());
+    let wire = loopback_bytes();
+    let payload = inside();
+    let ticks = processor_ticks();
     sleep(IDLE).await;
     let per_node = |bytes: u64| bytes / IDLE.as_secs() / u64::from(NODES);
     println!(

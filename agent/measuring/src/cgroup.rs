@@ -50,7 +50,8 @@ impl Cgroup {
     }
 
     pub(super) fn members(&self) -> Vec<u32> {
-        let (mut folders, mut members) = (Vec::from_iter(self.folder()), Vec::new());
+        let mut folders = Vec::from_iter(self.folder());
+        let mut members = Vec::new();
         for _ in 0..SUBGROUPS_MAX {
             let Some(folder) = folders.pop() else { break };
             members

@@ -60,7 +60,8 @@ impl EndpointReader {
         if let Some(configured) = &subject.definition.metrics {
             return self.scrape(request, &configured_port(subject, configured)?, configured.path()).await;
         }
-        let (candidates, default) = (candidates(subject, request.is_required), MetricsEndpoint::default());
+        let candidates = candidates(subject, request.is_required);
+        let default = MetricsEndpoint::default();
         let is_known = |port: &&Port| self.known.as_ref().is_some_and(|(name, _)| *name == port.name);
         if let Some(port) = subject.own_ports.iter().chain(&candidates).find(is_known) {
             return self.scrape(request, port, default.path()).await;
@@ -74,7 +75,8 @@ impl EndpointReader {
                 return Err(last.failure.clone());
             }
         }
-        let (at, mut failures) = (Instant::now(), Vec::new());
+        let at = Instant::now();
+        let mut failures = Vec::new();
         for port in &candidates {
             match self.scrape(request, port, default.path()).await {
                 Ok(findings) => return Ok(findings),
@@ -93,7 +95,8 @@ impl EndpointReader {
                 failure(Missing::NoEndpoint, format!("no port of it is known to serve metrics: {ADVICE}"))
             }
         };
-        let (pids, pause) = (request.pids.clone(), (pause * 2).max(Duration::from_millis(400)));
+        let pids = request.pids.clone();
+        let pause = (pause * 2).max(Duration::from_millis(400));
         self.failed_search = Some(Search { among: candidates, pids, at, pause, failure: failure.clone() });
         Err(failure)
     }
@@ -101,7 +104,8 @@ impl EndpointReader {
     async fn scrape(&mut self, request: &Request, port: &Port, path: &str) -> Scraped {
         let place = Some((port.name.clone(), path.to_owned()));
         if self.known != place {
-            (self.scraper, self.known) = (Scraper::default(), place);
+            self.scraper = Scraper::default();
+            self.known = place;
         }
         let address = address_of(port, &request.listeners);
         if !is_local(address.ip()) {
@@ -244,7 +248,8 @@ mod tests {
         });
         let mut reader = EndpointReader::default();
         for _ in 0..50 {
-            let (subject, metrics) = (Arc::clone(&subject), vec![Metric::ErrorRatio]);
+            let subject = Arc::clone(&subject);
+            let metrics = vec![Metric::ErrorRatio];
             let request =
                 Request { subject, metrics, is_required: true, pids: vec![1], listeners: Vec::new() };
             let failure = reader.try_read(&request).await.unwrap_err();

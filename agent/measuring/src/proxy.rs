@@ -72,7 +72,8 @@ impl ProxyLog {
     pub fn add(&self, served: &Served, time: Duration, drift: Option<Value>) {
         let mut totals = self.lock();
         totals.served.merge(served);
-        (totals.time, totals.drift) = (totals.time + time, drift);
+        totals.time += time;
+        totals.drift = drift;
         totals.rounds += 1;
         if totals.served.take_traffic() != Traffic::default() {
             let mut rounds = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
@@ -108,7 +109,8 @@ impl ProxyReader {
     pub(super) fn read(&mut self, log: &ProxyLog, needed: &BTreeSet<Metric>) -> Findings {
         let now = log.lock().clone();
         let before = self.before.replace(now.clone()).unwrap_or_else(|| now.clone());
-        let (served, time) = (now.served.since(&before.served), now.time.saturating_sub(before.time));
+        let served = now.served.since(&before.served);
+        let time = now.time.saturating_sub(before.time);
         self.traffic = log.traffic(before.rounds, now.rounds);
         if let Ok(milliseconds @ 1..) = u64::try_from(time.as_millis()) {
             self.rate = Some(share(served.requests.saturating_mul(1000), milliseconds));

@@ -52,7 +52,8 @@ impl Spans {
 
     /// A span that began before the period counts in proportion.
     fn sum(&self, now: i64, over_s: u32) -> Served {
-        let (mut served, start) = (Served { over_s, bad: 0, total: 0 }, now - i64::from(over_s));
+        let mut served = Served { over_s, bad: 0, total: 0 };
+        let start = now - i64::from(over_s);
         for span in self.0.iter().filter(|span| span.to > start) {
             let [inside, width] = [span.from.max(start), span.from].map(|from| i128::from(span.to - from));
             let part = |count| u64::try_from(i128::from(count) * inside / width).unwrap_or(count);
@@ -148,7 +149,8 @@ impl ServedLog {
             return;
         }
         self.saved_at = self.now();
-        let (path, text) = (self.path.clone(), self.spans.to_text(self.saved_at, unix_seconds()));
+        let path = self.path.clone();
+        let text = self.spans.to_text(self.saved_at, unix_seconds());
         self.saving = Some(tokio::task::spawn_blocking(move || {
             let written = write_atomic(&path, text.as_bytes(), 0o600);
             if let Some(problem) = written.as_ref().err().filter(|_| !failed_before) {
@@ -173,7 +175,8 @@ mod tests {
 
     #[test]
     fn a_few_hundred_spans_answer_for_a_minute_and_for_90_days() {
-        let (mut spans, mut now) = (Spans::default(), 0);
+        let mut spans = Spans::default();
+        let mut now = 0;
         // One request a second, and every tenth is bad.
         for (step, count) in [(1_000, 9_000), (10, 1_000)] {
             for _ in 0..count {
@@ -183,7 +186,8 @@ mod tests {
         }
         assert!(spans.0.len() < 600, "{}", spans.0.len());
         for over_s in [60, 3_600, DAY, 30 * DAY, 90 * DAY] {
-            let (Served { bad, total, .. }, exact) = (spans.sum(now, over_s), u64::from(over_s));
+            let Served { bad, total, .. } = spans.sum(now, over_s);
+            let exact = u64::from(over_s);
             assert!(
                 total.abs_diff(exact) <= exact / 50 && bad.abs_diff(exact / 10) <= exact / 500,
                 "{over_s}: {total}"

@@ -65,13 +65,15 @@ fn ask_kernel(family: i32) -> Option<Vec<Socket>> {
     let link =
         net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol).ok()?;
     net::send(&link, &request.concat(), SendFlags::DONTWAIT).ok()?;
-    let (mut sockets, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+    let mut sockets = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     while sockets.len() < SOCKETS_MAX {
         // The kernel prepares each part while the one before is read.
         let (length, _) = net::recv(&link, &mut buffer[..], RecvFlags::DONTWAIT).ok()?;
         let mut rest = buffer.get(..length).filter(|part| !part.is_empty())?;
         while let Some(length) = bytes_at(rest, 0).map(|length| u32::from_ne_bytes(length) as usize) {
-            let (kind, body) = (u16::from_ne_bytes(bytes_at(rest, 4)?), rest.get(16..length)?);
+            let kind = u16::from_ne_bytes(bytes_at(rest, 4)?);
+            let body = rest.get(16..length)?;
             if kind != SOCK_DIAG_BY_FAMILY {
                 return (i32::from(kind) == libc::NLMSG_DONE && bytes_at(body, 0) == Some([0; 4]))
                     .then_some(sockets);

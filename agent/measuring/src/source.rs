@@ -79,7 +79,9 @@ impl<S: Default + Send + 'static> Source<S> {
         let began = *began;
         match timeout(wait, task).await {
             Ok(Ok((state, findings, ended))) => {
-                (self.state, self.reading, self.last) = (state, None, findings.clone().without_counts());
+                self.state = state;
+                self.reading = None;
+                self.last = findings.clone().without_counts();
                 if ended - began > patience {
                     // It is slow, so the next round's reading begins now.
                     self.begin(read);
@@ -125,7 +127,8 @@ mod tests {
 
     /// Rounds of a second, with readings that take these times and find one request each.
     async fn requests_by_round(rounds: usize, times_ms: &'static [u64]) -> Vec<Result<u64, Missing>> {
-        let (mut source, mut found) = (Source::<usize>::default(), Vec::new());
+        let mut source = Source::<usize>::default();
+        let mut found = Vec::new();
         for _ in 0..rounds {
             let began = Instant::now();
             let read = |index: usize| async move {

@@ -69,7 +69,8 @@ struct Needs {
 
 impl Needs {
     fn of(subject: &Subject, demand: &Demand) -> Self {
-        let (wanted, scaling) = (demand.wanted.as_ref(), subject.definition.load_targets());
+        let wanted = demand.wanted.as_ref();
+        let scaling = subject.definition.load_targets();
         let mut required: BTreeSet<Metric> = demand.required.iter().cloned().collect();
         let targets = scaling.map(Scaling::targets).unwrap_or_default();
         required.extend(targets.iter().filter_map(|(kind, _)| metric_of(*kind, scaling)));
@@ -114,8 +115,10 @@ struct Session {
 
 pub async fn run(mut channels: Channels) {
     let mut served = ServedLog::open(channels.directory.join("served")).await;
-    let (mut session, mut logged): (Option<Session>, _) = (None, BTreeMap::new());
-    let (mut subjects, mut demands) = (channels.subject.clone(), channels.demand.clone());
+    let mut session: Option<Session> = None;
+    let mut logged = BTreeMap::new();
+    let mut subjects = channels.subject.clone();
+    let mut demands = channels.demand.clone();
     loop {
         let Some(subject) = subjects.borrow_and_update().clone() else {
             session = None;
@@ -197,7 +200,8 @@ impl Session {
         needs: &Needs,
         due: Instant,
     ) -> Findings {
-        let (patience, machine) = ((needs.every / 2).min(PATIENCE_MAX), &channels.machine);
+        let patience = (needs.every / 2).min(PATIENCE_MAX);
+        let machine = &channels.machine;
         let reader = subject.reader.as_ref().and_then(|(name, _)| channels.owner.overview_of(name));
         let overview = reader.as_ref().unwrap_or(&channels.overview).borrow().clone();
         let restarts = overview
@@ -220,8 +224,11 @@ impl Session {
             }
         }
         let custom = join_all(self.custom.iter_mut().map(|(metric, source)| {
-            let (metric, subject, machine) = (metric.clone(), Arc::clone(subject), Arc::clone(machine));
-            let (component, directory) = (channels.component.clone(), channels.directory.clone());
+            let metric = metric.clone();
+            let subject = Arc::clone(subject);
+            let machine = Arc::clone(machine);
+            let component = channels.component.clone();
+            let directory = channels.directory.clone();
             let stop = self.stop.0.clone();
             source.sample(patience, |()| async move {
                 let outcome = match &metric {
@@ -342,7 +349,8 @@ impl Channels {
             let is_new = logged.insert(metric.clone(), failure.missing) != Some(failure.missing);
             let (names, shown, new) = by_reason.entry(&failure.why).or_default();
             names.push(metric.to_string());
-            (*shown, *new) = (*shown || is_shown, *new || is_new);
+            *shown = *shown || is_shown;
+            *new = *new || is_new;
         }
         logged.retain(|metric, _| findings.samples.iter().any(|(found, _)| found == metric));
         let mut sentences = Vec::new();

@@ -75,7 +75,8 @@ impl Usage {
                     Err(why) => return (self, no_process(&why)),
                 },
             };
-            (self.container, *pid) = (Some((*pid, first)), first);
+            self.container = Some((*pid, first));
+            *pid = first;
         }
         let Some(scan) = machine.scan(due).await else { return (self, Findings::default()) };
         let summed = tokio::task::spawn_blocking(move || {
@@ -98,12 +99,17 @@ impl Usage {
         }
         let resources = subject.definition.resources;
         self.shared.retain(|id, _| instances.iter().any(|instance| instance.id == *id));
-        let (mut total, mut largest, mut fullest, mut cores_max) = (0_u64, 0, 0, 0 as Value);
+        let mut total = 0_u64;
+        let mut largest = 0;
+        let mut fullest = 0;
+        let mut cores_max = 0 as Value;
         let all_cores = Value::from(scan.cores) * ONE;
         for instance in instances {
-            let (bytes, cgroup) = (self.memory_of(instance, scan), instance.cgroup.as_ref());
+            let bytes = self.memory_of(instance, scan);
+            let cgroup = instance.cgroup.as_ref();
             let limit = resources.memory_max.or_else(|| cgroup?.memory_max()).unwrap_or(u64::MAX);
-            (total, largest) = (total.saturating_add(bytes), largest.max(bytes));
+            total = total.saturating_add(bytes);
+            largest = largest.max(bytes);
             fullest = fullest.max(share(bytes, limit));
             let limit = resources.cpu_max.map(|cpu| Value::from(cpu) * 1_000).or_else(|| cgroup?.cpu_max());
             cores_max = cores_max.saturating_add(limit.unwrap_or(all_cores)).min(all_cores);
@@ -133,7 +139,8 @@ impl Usage {
         let own = instance.processes.iter().filter(|pid| !scan.processes[pid].is_keeper);
         let pids: Vec<i32> = own.map(|pid| pid.cast_signed()).collect();
         let sum = |measure: fn(i32) -> Option<u64>| pids.iter().copied().filter_map(measure).sum::<u64>();
-        let (bytes, began) = (sum(resident), Instant::now());
+        let bytes = sum(resident);
+        let began = Instant::now();
         if pids.len() == 1 {
             return bytes;
         }
@@ -246,7 +253,8 @@ impl CpuMeter {
             let same = |among: &BTreeMap<u32, Process>, pid: &u32, process: &Process| {
                 among.get(pid).copied().filter(|other| other.started == process.started)
             };
-            let (mut own, mut reaped) = (0, 0);
+            let mut own = 0;
+            let mut reaped = 0;
             for (pid, process) in &now {
                 let earlier = same(before, pid, process).unwrap_or_default();
                 own += if process.is_keeper { 0 } else { process.own_time.saturating_sub(earlier.own_time) };
@@ -275,7 +283,8 @@ mod tests {
     #[test]
     fn cpu_time_counts_once_however_processes_end() {
         let second = rustix::param::clock_ticks_per_second();
-        let (mut meter, mut at) = (CpuMeter::default(), Instant::now());
+        let mut meter = CpuMeter::default();
+        let mut at = Instant::now();
         let mut next = |processes: &[(u32, u64, u64)]| {
             at += Duration::from_secs(1);
             let process = |(pid, own, reaped): &(u32, u64, u64)| {
@@ -298,7 +307,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let _both_ends = [(); 3].map(|()| (TcpStream::connect(address).unwrap(), listener.accept().unwrap()));
-        let (scan, own) = (Scan::take(), sockets_of([std::process::id()].into_iter()));
+        let scan = Scan::take();
+        let own = sockets_of([std::process::id()].into_iter());
         let count = |ip: [u8; 4], owned| count_connections(&scan, &[(ip, address.port()).into()], owned);
         assert_eq!(
             [count([127, 0, 0, 1], None), count([0; 4], Some(&own)), count([127, 0, 0, 2], None)],

@@ -86,7 +86,8 @@ impl Hubs {
         state.known.hubs.retain(|hub, _| hubs.contains(hub));
         if state.known != state.saved {
             state.saved = state.known.clone();
-            let (path, known) = (self.path.clone(), state.known.clone());
+            let path = self.path.clone();
+            let known = state.known.clone();
             tokio::task::spawn_blocking(move || {
                 if let Err(problem) = write_json(&path, &known, 0o600) {
                     tracing::warn!("The addresses of the hubs were not saved: {}.", problem.why);
@@ -112,7 +113,8 @@ impl Hubs {
             Some((Answered { address, is_hub: true }, (hub, _))) => {
                 self.state().known.working = Some(address.to_string());
                 self.link.prefer_address(*hub, address);
-                (outcome.problems, outcome.is_unknown) = (Vec::new(), false);
+                outcome.problems = Vec::new();
+                outcome.is_unknown = false;
             }
             _ if outcome.problems.is_empty() => {
                 outcome.problems.push("it knows no address of a hub".to_owned());
@@ -145,7 +147,8 @@ impl Hubs {
     }
 
     fn addresses_of_neighbours(&self, is_member: impl Fn(&NodeId) -> bool) -> Vec<Multiaddr> {
-        let (mut nearby, first) = (self.link.discovered(), self.state().first_neighbour.take());
+        let mut nearby = self.link.discovered();
+        let first = self.state().first_neighbour.take();
         nearby.retain(|(node, _)| is_member(node));
         nearby.sort_by_cached_key(|(node, _)| (Some(*node) != first, getrandom::u32().unwrap_or(0)));
         nearby
@@ -166,7 +169,9 @@ impl Hubs {
             .into_iter()
             .filter_map(|address| Some((StreamAddress::of(&address)?, address)))
             .peekable();
-        let (mut dials, mut refusals, mut answered) = (FuturesUnordered::new(), 0, None);
+        let mut dials = FuturesUnordered::new();
+        let mut refusals = 0;
+        let mut answered = None;
         while refusals < REFUSALS_MAX {
             dials.extend(left.next().map(|(to, address)| async move {
                 (Visit::begin(self.link.dialer(), &to).await, to, address)

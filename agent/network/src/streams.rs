@@ -35,9 +35,12 @@ pub fn opened_by_peers(mut incoming: IncomingPieces) -> mpsc::Receiver<(NodeId, 
 
 /// Limits piece uploads to the bandwidth that other programs leave unused on the uplink.
 pub fn start_background_limit(uplink: Uplink, link: &Link, transfer: &Transfer) -> BackgroundLimit {
-    let (link, measured, limited) = (link.clone(), transfer.clone(), transfer.clone());
+    let link = link.clone();
+    let measured = transfer.clone();
+    let limited = transfer.clone();
     let own = move || {
-        let (traffic, uploaded_bytes) = (link.traffic(), measured.counters().uploaded_bytes);
+        let traffic = link.traffic();
+        let uploaded_bytes = measured.counters().uploaded_bytes;
         OwnTraffic { sent_bytes: traffic.sent_bytes, received_bytes: traffic.received_bytes, uploaded_bytes }
     };
     BackgroundLimit::start(uplink, own, move |left| limited.set_background_limit(left).is_ok())

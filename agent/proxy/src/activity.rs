@@ -55,7 +55,8 @@ impl Activity {
         let idle = if state.requests == 0 { now - state.idle_since } else { Duration::ZERO };
         state.head.clear();
         state.head.shrink_to(1 << 10);
-        (state.requests, state.head_began) = (state.requests + 1, None);
+        state.requests += 1;
+        state.head_began = None;
         (Busy(self.clone()), Before { idle, names_length })
     }
 
@@ -93,7 +94,8 @@ impl Clone for Busy {
 impl Drop for Busy {
     fn drop(&mut self) {
         let mut state = self.0.state();
-        (state.requests, state.idle_since) = (state.requests - 1, Instant::now());
+        state.requests -= 1;
+        state.idle_since = Instant::now();
     }
 }
 

@@ -80,7 +80,8 @@ async fn serve(
     let upstream =
         Upstream::new(target.address, target.passing.proxy_protocol.then(|| proxy_header(Some([peer, own]))))
             .of_program(speaks_http2);
-    let (activity, is_http) = (Activity::new(), target.passing.protocol != Protocol::Tcp);
+    let activity = Activity::new();
+    let is_http = target.passing.protocol != Protocol::Tcp;
     if target.passing.protocol == Protocol::Auto
         && let Some(mut server) = sniffing::unless_http(&stream, &upstream).await?
     {
@@ -161,7 +162,8 @@ async fn until_idle(proxy: &Proxy, activity: &Activity, idle_max: Duration) {
             return;
         }
     }
-    let (began, is_replaced) = (Instant::now(), proxy.state().is_replaced());
+    let began = Instant::now();
+    let is_replaced = proxy.state().is_replaced();
     while !is_over(if is_replaced { idle_max } else { IDLE_TIME_AT_END })
         || began.elapsed() < IDLE_TIME_AT_END
     {

@@ -46,7 +46,8 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
-        let (now, is_http1) = (Instant::now(), request.version() != Version::HTTP_2);
+        let now = Instant::now();
+        let is_http1 = request.version() != Version::HTTP_2;
         let (busy, before) =
             self.activity.begin_request(request.headers().contains_key(TRANSFER_ENCODING), now);
         if let Some((status, why)) = fault(&request, &before) {

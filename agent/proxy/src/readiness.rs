@@ -56,7 +56,9 @@ pub(crate) async fn wait(
     if variable.is_none() && matches!(sign, Sign::Listens) {
         return target;
     }
-    let (began, mut explain_at, mut has_hinted) = (Instant::now(), Instant::now(), false);
+    let began = Instant::now();
+    let mut explain_at = Instant::now();
+    let mut has_hinted = false;
     loop {
         let listening = find_listener(target).await;
         let fault = match listening {

@@ -20,7 +20,8 @@ pub(crate) async fn unless_http(client: &TcpStream, upstream: &Upstream) -> io::
     if let Ok(count) = timeout(CLIENT_FIRST, client.peek(&mut first)).await {
         return if is_http(&first[..count?]) { Ok(None) } else { upstream.connect().await.map(Some) };
     }
-    let (server, mut greeting) = (upstream.connect().await?, [0]);
+    let server = upstream.connect().await?;
+    let mut greeting = [0];
     let speaks_http = tokio::select! {
         count = client.peek(&mut first) => is_http(&first[..count?]),
         _ = server.peek(&mut greeting) => false,

@@ -58,7 +58,8 @@ impl Pair {
     async fn with(passing: Passing, answers: Option<Answers>) -> Self {
         let (front, server) =
             tokio::try_join!(TcpListener::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0")).unwrap();
-        let (proxy, address) = (Arc::new(Proxy::new(answers, false)), front.local_addr().unwrap());
+        let proxy = Arc::new(Proxy::new(answers, false));
+        let address = front.local_addr().unwrap();
         accept(
             &proxy,
             front,
@@ -328,8 +329,8 @@ async fn the_end_waits_for_idle_clients_uploads_and_websockets() {
     pair.proxy.state().set_route(Route { is_replaced: true, ..Route::default() });
     let (mut idle, ..) = pair.exchange(GET, OK, "ok").await;
     let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
-    let (request, answer) =
-        (format!("GET / HTTP/1.1\r\n{upgrade}"), format!("HTTP/1.1 101 Yes\r\n{upgrade}"));
+    let request = format!("GET / HTTP/1.1\r\n{upgrade}");
+    let answer = format!("HTTP/1.1 101 Yes\r\n{upgrade}");
     let (mut socket, mut socket_server, _) = pair.exchange(&request, &answer, "\r\n\r\n").await;
     let mut upload = pair.send("POST / HTTP/1.1\r\nContent-Length: 4\r\n\r\nha").await;
     let (mut upload_server, _) = pair.arrival().await;

@@ -79,7 +79,8 @@ pub(crate) struct Upstream {
 /// Version 1 of the PROXY protocol. `None` stands for the proxy itself.
 pub(crate) fn proxy_header(client_and_server: Option<[SocketAddr; 2]>) -> Arc<str> {
     let Some([from, to]) = client_and_server else { return "PROXY UNKNOWN\r\n".into() };
-    let (from_ip, to_ip) = (from.ip().to_canonical(), to.ip().to_canonical());
+    let from_ip = from.ip().to_canonical();
+    let to_ip = to.ip().to_canonical();
     let family = if from_ip.is_ipv4() { "TCP4" } else { "TCP6" };
     format!("PROXY {family} {from_ip} {to_ip} {} {}\r\n", from.port(), to.port()).into()
 }
@@ -153,7 +154,8 @@ impl Upstream {
         let mut copy = None;
         if may_repeat {
             let (head, body) = request.into_parts();
-            (copy, request) = (Some(head.clone()), Request::from_parts(head, body));
+            copy = Some(head.clone());
+            request = Request::from_parts(head, body);
         }
         let answer = connection.send(request);
         drop(kept);

@@ -41,7 +41,8 @@ impl CensusChange {
             };
             census.enrolments().into_iter().map(nameless).collect()
         };
-        let (before, after) = (before.map(list).unwrap_or_default(), list(after));
+        let before = before.map(list).unwrap_or_default();
+        let after = list(after);
         let mut change = Self::default();
         for (node, enrolment) in &after {
             match before.get(node) {

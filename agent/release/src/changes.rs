@@ -19,7 +19,8 @@ pub struct Changes {
 
 impl Changes {
     pub fn between(before: &Manifest, after: &Manifest) -> Self {
-        let (old, new) = (terms(before), terms(after));
+        let old = terms(before);
+        let new = terms(after);
         let only_in = |one: &[String], other: &[String]| {
             one.iter().filter(|line| !other.contains(line)).cloned().collect()
         };

@@ -78,12 +78,13 @@ pub(super) fn make(
     let load = DiffWorkload::of_trees(&pair.old_tree, &pair.new_tree, &files);
     let best = Options { threads: memory::threads(), ..Options::default() };
     let quick = Options { effort: Effort::Fast, container_memory_bytes: QUICK_CONTAINER_BYTES, ..best };
-    let (pair, part) = (Arc::new(pair), paths.0.join("delta.part"));
+    let pair = Arc::new(pair);
+    let part = paths.0.join("delta.part");
     let write_error = |error: io::Error| Problem::writing(&part, &error);
     let mut why_not = Vec::new();
     for (options, time) in [best, quick].into_iter().zip(budget.times) {
-        let (need, free) =
-            (load.estimated_peak_bytes(&options), budget.memory.saturating_sub(budget.abandoned_bytes()));
+        let need = load.estimated_peak_bytes(&options);
+        let free = budget.memory.saturating_sub(budget.abandoned_bytes());
         if need > free {
             let beside =
                 if free < budget.memory { " beside an attempt that ran out of --delta-seconds" } else { "" };
@@ -112,8 +113,10 @@ fn diff_with_timeout(
     out: (File, PathBuf),
     report: &dyn Fn(u64, Duration),
 ) -> Result<Option<(Digest, u64)>, Problem> {
-    let (began, done) = (Instant::now(), Arc::new(AtomicU64::new(0)));
-    let ((ended, outcome), progress) = (channel(), Arc::downgrade(&done));
+    let began = Instant::now();
+    let done = Arc::new(AtomicU64::new(0));
+    let (ended, outcome) = channel();
+    let progress = Arc::downgrade(&done);
     let thread = std::thread::spawn(move || drop(ended.send(pair.write(&options, out, &progress))));
     while let Some(left) = time.checked_sub(began.elapsed()) {
         match outcome.recv_timeout(left.min(PROGRESS_INTERVAL)) {
@@ -146,7 +149,9 @@ impl VersionPair {
         progress: &Weak<AtomicU64>,
     ) -> Result<(Digest, u64), Problem> {
         let open = |path: &PathBuf| Directory::open(path).map_err(|error| Problem::reading(path, &error));
-        let (old, new, files) = (&self.old_tree, &self.new_tree, self.open_new()?);
+        let old = &self.old_tree;
+        let new = &self.new_tree;
+        let files = self.open_new()?;
         let mut out = HashingOutput { file: BufWriter::new(file), hasher: blake3::Hasher::new(), progress };
         let report =
             &mut |bytes| progress.upgrade().iter().for_each(|done| done.store(bytes, Ordering::Relaxed));

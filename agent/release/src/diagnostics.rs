@@ -57,10 +57,12 @@ impl<'t> Diagnostics<'t> {
     /// Where a key such as `ready.port` is written, or else as much of it as is.
     pub fn span_of(&self, dotted: &str) -> Option<Range<usize>> {
         let root = DeTable::parse(self.text).ok()?;
-        let (mut table, mut span) = (Some(root.get_ref()), None);
+        let mut table = Some(root.get_ref());
+        let mut span = None;
         for name in dotted.split('.') {
             let Some((key, value)) = table.and_then(|table| table.get_key_value(name)) else { break };
-            (table, span) = (value.get_ref().as_table(), Some(key.span()));
+            table = value.get_ref().as_table();
+            span = Some(key.span());
         }
         span
     }

@@ -254,7 +254,8 @@ impl ReleaseDirectory {
         if self.is_rollback() {
             return Ok(Vec::new());
         }
-        let (mut named, mut chunks) = (Vec::new(), BTreeMap::new());
+        let mut named = Vec::new();
+        let mut chunks = BTreeMap::new();
         for build in self.manifest.all_builds() {
             chunks.append(&mut chunks_of(&self.read_tree_of(&build)?));
             named.push(NamedBlob { digest: build.tree, bytes: build.index_bytes });

@@ -117,10 +117,10 @@ impl Exported {
         if path.is_dir() {
             return Err(other("it is a folder", "name a file that `swell release export` wrote"));
         }
-        let (mut file, unreadable) = (open_regular(path)?, |error: std::io::Error| {
-            damaged(path, format!("it cannot be read: {error}"))
-        });
-        let (size, mut preamble) = (file.metadata().map_err(unreadable)?.len(), Vec::new());
+        let mut file = open_regular(path)?;
+        let unreadable = |error: std::io::Error| damaged(path, format!("it cannot be read: {error}"));
+        let size = file.metadata().map_err(unreadable)?.len();
+        let mut preamble = Vec::new();
         (&mut file).take(PREAMBLE_BYTES as u64).read_to_end(&mut preamble).map_err(unreadable)?;
         let (length, digest) = match preamble.split_at_checked(MAGIC.len()) {
             Some((magic, [a, b, c, d, digest @ ..])) if magic == MAGIC => {

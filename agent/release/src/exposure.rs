@@ -63,7 +63,8 @@ fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<Strin
     if definition.is_some_and(|one| one.is_removal() || is_job(one)) {
         return Vec::new();
     }
-    let (is_settings, mut lines) = (definition.is_some_and(Definition::is_settings), Vec::new());
+    let is_settings = definition.is_some_and(Definition::is_settings);
+    let mut lines = Vec::new();
     if definition.is_some_and(|one| !one.has_process() && !is_settings) {
         let is_blind =
             !is_probed && plan.rules.is_empty() && definition.is_some_and(|one| !one.installs.needs_reboot());

@@ -161,7 +161,8 @@ impl FleetDirectory {
         let mut elsewhere = NewKeys::default();
         let mut paths = Vec::new();
         for new in new_roles {
-            let (role, mut public): (KeyRole, _) = (new.role.into(), new.trusted.clone());
+            let role: KeyRole = new.role.into();
+            let mut public = new.trusted.clone();
             for number in 1..=usize::from(new.keys) {
                 let key = keys::generate()?;
                 if let Some(folder) = storage.root_keys.as_ref().filter(|_| role == RoleName::Root) {

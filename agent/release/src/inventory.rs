@@ -32,7 +32,8 @@ pub(crate) fn sign_next<S: Signer>(
     rivals: Rivals,
     signers: &[S],
 ) -> Result<Option<Fact>, Problem> {
-    let (policy, before) = (bundle.newest_policy(), bundle.inventory());
+    let policy = bundle.newest_policy();
+    let before = bundle.inventory();
     let under_this_policy = before.filter(|(one, _)| one.policy == policy.version);
     let version = under_this_policy.map_or(0, |(one, _)| one.version).checked_add(1);
     let version = version.ok_or_else(|| {

@@ -58,7 +58,8 @@ mod tests {
         let probes = vec![Probe { initial_delay_ms: 100_000, ..Probe::new(ProbeAction::Process) }];
         let ring = Ring { name: "staging".to_owned(), approve: true, soak_s: 3_600, ..Ring::default() };
         let own = Plan { probes, rings: vec![ring.clone()], ..Preset::Slow.plan() };
-        let (quick, preset) = (hurried(own.clone(), &Emergency::default()), Preset::Emergency.plan());
+        let quick = hurried(own.clone(), &Emergency::default());
+        let preset = Preset::Emergency.plan();
         assert_eq!((&quick.ladder, quick.trial_s, quick.bake_s), (&preset.ladder, 130, preset.bake_s));
         assert_eq!((quick.all_rules(), &quick.probes), (own.all_rules(), &own.probes));
         assert_eq!(quick.rings, [Ring { soak_s: 0, ..ring }]);

@@ -83,7 +83,8 @@ fn check_approvals(approvals: &[Approval]) -> Result<(), String> {
         return Err(format!("its approvals have {keys} keys together, and {APPROVERS_MAX} is the maximum"));
     }
     for (index, approval) in approvals.iter().enumerate() {
-        let (name, role) = (&approval.name, approval.role());
+        let name = &approval.name;
+        let role = approval.role();
         if approvals[..index].iter().any(|earlier| earlier.name == *name) {
             return Err(format!("two approvals are called `{name}`"));
         }

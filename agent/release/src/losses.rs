@@ -104,8 +104,9 @@ mod tests {
 
     #[test]
     fn only_what_worked_before_can_be_lost() {
-        let (runs, files, settings) =
-            (Some("run = 'x'"), Some("kind = 'application'"), Some("kind = 'config'"));
+        let runs = Some("run = 'x'");
+        let files = Some("kind = 'application'");
+        let settings = Some("kind = 'config'");
         for (before, after, lost) in [
             (runs, None, Some(Loss::Service)),
             (runs, files, Some(Loss::Service)),

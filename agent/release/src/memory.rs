@@ -42,7 +42,8 @@ impl DiffWorkload {
             _ => None,
         };
         let known: HashSet<_> = old.entries().iter().filter_map(content).collect();
-        let (mut most, mut changed) = (Self::default(), 0);
+        let mut most = Self::default();
+        let mut changed = 0;
         for entry in new.entries() {
             let Some((_, bytes)) = content(entry).filter(|file| !known.contains(file)) else { continue };
             changed += bytes;

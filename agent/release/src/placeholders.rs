@@ -13,7 +13,8 @@ pub enum Part<'a> {
 const INSIDE_MAX: usize = 300;
 
 pub fn parts(text: &str) -> Vec<Part<'_>> {
-    let (mut parts, mut done) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut done = 0;
     for (at, _) in text.match_indices("${") {
         let inside = &text[at + 2..text.floor_char_boundary(at + INSIDE_MAX).max(at + 2)];
         let Some((inside, _)) = inside.split_once('}').filter(|_| at >= done) else { continue };

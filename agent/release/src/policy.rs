@@ -144,7 +144,8 @@ fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan<Ke
     let mut plans: Vec<_> = KeyRole::all().map(present).collect();
     for plan in &mut plans {
         let name = plan.role.as_str();
-        let (added, removed) = (of_role(&rotation.add, plan.role), of_role(&rotation.remove, plan.role));
+        let added = of_role(&rotation.add, plan.role);
+        let removed = of_role(&rotation.remove, plan.role);
         for key in removed {
             let index = plan.keys.iter().position(|own| *own == key);
             let index = index.ok_or_else(|| refuse(format!("the {name} role has no key {}", key.short())))?;

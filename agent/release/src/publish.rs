@@ -83,7 +83,8 @@ pub fn publish_set<R: Recipient>(
     report: &dyn Fn(u64, u64),
 ) -> Result<Vec<PublishSummary>, R::Error> {
     let trust = fetch_bundle(recipient)?;
-    let (mut uploads, mut planned) = (Vec::new(), BTreeSet::new());
+    let mut uploads = Vec::new();
+    let mut planned = BTreeSet::new();
     for release in set.releases() {
         check_signatures(set, release, policy_of(release, &trust)?, trust.newest_policy())?;
         let blobs = release.blobs()?;
@@ -135,7 +136,8 @@ fn upload<R: Recipient>(
         sent += blob.bytes;
         report(sent);
     }
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for (blob, number) in small.iter().zip(1..) {
         batch.push((blob.digest, read_bounded(&release.blob_path(&blob.digest), BATCHED_BYTES_MAX)?));
         bytes += blob.bytes;

@@ -18,9 +18,10 @@ use crate::tree_files::Directory;
 /// Writes it, unsigned and without deltas, to the new directory `out`.
 pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<ReleaseDirectory, Problem> {
     let files = Directory::open(tree).map_err(|error| Problem::reading(tree, &error))?;
-    let (new, pending) =
-        (scan_with_progress(&files, BuildStep::Scan, 0, &|_| {})?, NewDirectory::begin(out)?);
-    let (paths, index) = (ReleasePaths(pending.path()), new.encode());
+    let new = scan_with_progress(&files, BuildStep::Scan, 0, &|_| {})?;
+    let pending = NewDirectory::begin(out)?;
+    let paths = ReleasePaths(pending.path());
+    let index = new.encode();
     fs::create_dir(paths.blobs()).map_err(|error| Problem::writing(&paths.blobs(), &error))?;
     let manifest = Manifest {
         tree: Digest::of(&index),

@@ -140,7 +140,8 @@ impl SignatureReview {
 
     /// What is not signed often enough, in words.
     pub fn missing(&self) -> Vec<String> {
-        let (has, needs) = (self.valid.len(), self.threshold);
+        let has = self.valid.len();
+        let needs = self.threshold;
         let release = (!self.has_release_keys())
             .then(|| format!("{has} of the {needs} signatures that policy {} requires", self.policy));
         let short = |one: &ApprovalReview, whose: String| {

@@ -185,13 +185,15 @@ pub fn ringed() -> RolloutStatus {
     web.gates.rings =
         vec![ring(staging, 0, 3, RingState::Complete), ring(production, 3, 12, RingState::Waiting)];
     web.gates.rings[0].soak_left_ms = Some(600_000);
-    (web.gates.expires, web.tally.good) = (NOW + 30 * DAY, 3);
+    web.gates.expires = NOW + 30 * DAY;
+    web.tally.good = 3;
     web
 }
 
 /// In force for two more days.
 pub fn pin(register: u16, machines: Machines) -> PinStatus {
-    let (keeps, reason) = (Keeps::Running, "the audit".to_owned());
+    let keeps = Keeps::Running;
+    let reason = "the audit".to_owned();
     let pin = Pin {
         register,
         policy: 1,

@@ -43,7 +43,8 @@ impl Signed {
 
     /// `None` if it is another kind of message, or any signature is wrong.
     pub fn open<M: Message>(&self) -> Option<(M, Signers)> {
-        let (message, signed) = (codec::decode(&self.body).ok()?, to_sign::<M>(&self.body));
+        let message = codec::decode(&self.body).ok()?;
+        let signed = to_sign::<M>(&self.body);
         let is_valid = (1..=SIGNATURES_MAX).contains(&self.signatures.len())
             && self.signatures.iter().all(|one| one.key.verify(&signed, &one.signature));
         is_valid.then(|| (message, Signers(self.signatures.iter().map(|one| one.key).collect())))

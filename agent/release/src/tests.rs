@@ -84,7 +84,8 @@ impl Fixture {
     }
 
     fn build(&self, tree: &str, from: &[PathBuf]) -> BuiltRelease {
-        let (files, out) = (self.tree(tree), self.path(&format!("{tree}.release")));
+        let files = self.tree(tree);
+        let out = self.path(&format!("{tree}.release"));
         build(&self.request(&files, from, &out), &|_| {}).expect("built")
     }
 }
@@ -194,7 +195,8 @@ fn building_from_a_tree_or_its_release_gives_the_same_manifest() {
 #[test]
 fn identical_and_duplicate_versions_get_no_delta() {
     let fixture = Fixture::new();
-    let (same, duplicate) = (fixture.tree("two"), fixture.tree("one"));
+    let same = fixture.tree("two");
+    let duplicate = fixture.tree("one");
     let unlike = fixture.path("unlike");
     fs::create_dir(&unlike).expect("mkdir");
     fs::write(unlike.join("file"), "nothing in common").expect("write");
@@ -237,7 +239,8 @@ fn a_failed_build_leaves_nothing() {
 #[test]
 fn privileged_files_and_release_directories_are_rejected_with_a_hint() {
     let fixture = Fixture::new();
-    let (tree, out) = (fixture.tree("1"), fixture.path("1.release"));
+    let tree = fixture.tree("1");
+    let out = fixture.path("1.release");
     let refused = |tree: &Path| build(&fixture.request(tree, &[], &out), &|_| {}).expect_err("refused");
     let mode = |mode| {
         let server = tree.join("bin/server");
@@ -262,7 +265,8 @@ fn privileged_files_and_release_directories_are_rejected_with_a_hint() {
 #[test]
 fn private_files_raise_the_minimum_agent_version() {
     let fixture = Fixture::new();
-    let (tree, out) = (fixture.tree("1"), fixture.path("1.release"));
+    let tree = fixture.tree("1");
+    let out = fixture.path("1.release");
     fs::write(tree.join("server.key"), "secret").expect("write");
     fs::set_permissions(tree.join("server.key"), fs::Permissions::from_mode(0o600)).expect("chmod");
     let built = build(&fixture.request(&tree, &[], &out), &|_| {}).expect("built");

@@ -67,7 +67,8 @@ async fn follow(
     let mut address = endpoint.address;
     for _ in 0..=REDIRECTS_MAX {
         let (answer, process) = ask(address, &url, processes, accept_wait).await?;
-        let (status, location) = (answer.status(), answer.header(&LOCATION).unwrap_or_default());
+        let status = answer.status();
+        let location = answer.header(&LOCATION).unwrap_or_default();
         match status.as_u16() {
             200..300 => return Ok((answer, process)),
             300..=399 if !location.is_empty() => {}

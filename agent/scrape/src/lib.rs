@@ -88,7 +88,9 @@ impl Scraper {
         let reader = self.reader(wanted, &endpoint.path, timeout);
         let (page, process) = fetch::page(endpoint, pids, reader, timeout).await?;
         // A copy is cheap, and leaves the state whole if this future is dropped.
-        let (mut next, pids, wanted) = (self.clone(), pids.to_vec(), wanted.to_vec());
+        let mut next = self.clone();
+        let pids = pids.to_vec();
+        let wanted = wanted.to_vec();
         let (results, next) =
             off_runtime(move || (next.evaluate(&page, process, &pids, &wanted), next)).await?;
         *self = next;

@@ -26,7 +26,8 @@ impl Process {
 pub(super) fn processes(pids: &[u32]) -> Vec<Process> {
     let pids: BTreeSet<u32> = pids.iter().copied().collect();
     let mut found: Vec<Process> = pids.iter().map(|&pid| Process { pid, instance: pid }).collect();
-    let (mut next, mut threads) = (0, 0);
+    let mut next = 0;
+    let mut threads = 0;
     while let Some(parent) = found.get(next).copied() {
         next += 1;
         for thread in entries(parent.pid, "task").take(THREADS_MAX - threads) {

@@ -107,7 +107,8 @@ impl Responders {
         if instances != self.instances {
             self.known.retain(|known| known.instance().is_none_or(|instance| instances.contains(&instance)));
             self.pooling.retain(|instance, _| instances.contains(instance));
-            (self.instances, self.instances_since) = (instances, self.round);
+            self.instances = instances;
+            self.instances_since = self.round;
         }
     }
 

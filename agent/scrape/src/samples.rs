@@ -174,7 +174,8 @@ impl Source<'_> {
         if self.lacks(|series| series.sum.is_some()) {
             return Err(self.failure(Missing::NotExposed, "has no `_sum`; use a quantile"));
         }
-        let (mut sum, mut count) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut count = 0.0;
         for change in self.changes()?.iter().filter(|change| change.count > 0.0) {
             let (Some(now), Some(before)) =
                 (change.now.sum, change.before.map_or(Some(0.0), |before| before.sum))
@@ -209,7 +210,8 @@ impl Source<'_> {
             return Err(self.failure(Missing::NotExposed, &why));
         }
         // Quantiles cannot be added up. Weighing them by new requests is exact for one series, and near for alike ones.
-        let (mut sum, mut count) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut count = 0.0;
         for change in self.changes()? {
             if let Some(value) = published(change.now, thousandths).filter(|value| value.is_finite()) {
                 sum += value * change.count;

@@ -43,7 +43,8 @@ fn encodings(secret: &[u8]) -> Vec<String> {
 
 impl Finder {
     pub(crate) fn add(&mut self, secret: &[u8]) {
-        let (text, start) = (String::from_utf8_lossy(secret), &secret[..secret.len().min(DERIVED_FROM_MAX)]);
+        let text = String::from_utf8_lossy(secret);
+        let start = &secret[..secret.len().min(DERIVED_FROM_MAX)];
         let encoded = [encodings(start), encodings(start.trim_ascii())].concat();
         let mut forms = vec![text.trim().as_bytes(), start.trim_ascii()];
         forms.extend(encoded.iter().map(String::as_bytes));

@@ -67,11 +67,13 @@ impl Keyring {
 
     /// The error goes on a sentence that begins with what is sealed.
     pub async fn key(&self, envelope: &Envelope<'_>) -> Result<DataKey, String> {
-        let (binding, own) = (&envelope.binding, self.node());
+        let binding = &envelope.binding;
+        let own = self.node();
         if let Some(key) = self.open(binding, envelope.sealed_for(&own)) {
             return Ok(key);
         }
-        let (bundle, audience) = (self.documents.borrow().clone(), &binding.header.audience);
+        let bundle = self.documents.borrow().clone();
+        let audience = &binding.header.audience;
         let census = bundle
             .as_ref()
             .and_then(|bundle| bundle.census())
@@ -101,8 +103,8 @@ impl Keyring {
     }
 
     async fn ask_for(&self, envelope: &Envelope<'_>, node: NodeId) -> Result<(DataKey, Vec<u8>), ()> {
-        let (header, sealed) =
-            (envelope.binding.text.clone(), envelope.sealed_for(&node).map(|key| BASE64.encode(key)));
+        let header = envelope.binding.text.clone();
+        let sealed = envelope.sealed_for(&node).map(|key| BASE64.encode(key));
         let answer = self.ask.get().ok_or(())?(node, Call::Key { header, sealed }).await.map_err(drop)?;
         let sealed = BASE64.decode(answer.as_bytes()).map_err(drop)?;
         Ok((self.open(&envelope.binding, Some(&sealed)).ok_or(())?, sealed))
@@ -110,8 +112,10 @@ impl Keyring {
 
     /// Answers [`Call::Key`]. `None` if this machine cannot open it, or the caller may not.
     pub fn grant(&self, caller: &NodeId, header: &str, sealed: Option<&str>) -> Option<String> {
-        let (binding, bundle) = (Binding::parse(header)?, self.documents.borrow().clone()?);
-        let (header, census) = (&binding.header, bundle.census()?);
+        let binding = Binding::parse(header)?;
+        let bundle = self.documents.borrow().clone()?;
+        let header = &binding.header;
+        let census = bundle.census()?;
         if header.fleet != bundle.fleet()
             || census.version < header.census
             || !header.audience.includes(census, caller)

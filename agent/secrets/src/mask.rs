@@ -53,7 +53,8 @@ impl Known {
         // Text may come here twice, and a secret may be a part of the mask.
         found.extend(text.match_indices(MASK).map(|(at, mask)| at..at + mask.len()));
         found.sort_by_key(|secret| secret.start);
-        let (mut masked, mut done) = (String::new(), 0);
+        let mut masked = String::new();
+        let mut done = 0;
         for secret in found {
             let start = text.floor_char_boundary(secret.start);
             if start > done || masked.is_empty() {
@@ -132,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_secret_is_masked_in_base64_and_hexadecimal() {
-        let (short, long) = ("hunter2?>", "0123456789-correct-horse-battery-staple-and-some-more-words!");
+        let short = "hunter2?>";
+        let long = "0123456789-correct-horse-battery-staple-and-some-more-words!";
         let known = knowing(&[short, long]);
         for form in [BASE64, BASE64URL_NOPAD, HEXLOWER].map(|base| base.encode(short.as_bytes())) {
             assert_eq!(known.mask(&form, false), MASK);
@@ -178,7 +180,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_secret_is_masked_plain_as_json_and_in_a_url(secret in "Q[a-z0-9%&#;\\\\\"'+/é]{4,40}Z", around in "[ %\\\\&é]{0,3} ") {
-            let (known, json) = (knowing(&[&secret]), serde_json::Value::from(&*secret).to_string());
+            let known = knowing(&[&secret]);
+            let json = serde_json::Value::from(&*secret).to_string();
             for form in [secret.clone(), json, url::form_urlencoded::byte_serialize(secret.as_bytes()).collect()] {
                 let masked = known.mask(&format!("{around}{form}{around}"), false).into_owned();
                 prop_assert!(masked.contains(MASK), "{masked}");

@@ -95,11 +95,13 @@ fn is_secret_name(name: &str) -> bool {
 fn value_at(text: &str, name: Range<usize>, between: &str, at: usize) -> Option<Range<usize>> {
     let found = VALUE.captures(&text[at..])?;
     let value = found.iter().skip(1).flatten().next().filter(|value| value.len() > 1)?;
-    let (start, rest) = (at + value.start(), &text[at + value.end()..]);
+    let start = at + value.start();
+    let rest = &text[at + value.end()..];
     let Some(bare) = found.name("bare").map(|bare| bare.as_str()) else {
         return Some(start..at + value.end());
     };
-    let (before, lower) = (&text[..name.start], text[name].to_lowercase());
+    let before = &text[..name.start];
+    let lower = text[name].to_lowercase();
     let is_prose = between.trim_end() == ":" && between.ends_with(' ');
     let is_word = |word: &str| word.trim_end_matches([',', '.', ')', ';']).chars().all(char::is_alphabetic);
     let is_header = lower.ends_with("authorization") && !matches!(bare, "denied" | "failed" | "missing")
@@ -209,7 +211,8 @@ impl Redactor {
             secrets.extend(KEY_LINE.captures_iter(&line).filter_map(|found| Some(found.get(1)?.range())));
         }
         secrets.sort_by_key(|secret| secret.start);
-        let (mut clean, mut done) = (String::new(), 0);
+        let mut clean = String::new();
+        let mut done = 0;
         for secret in secrets {
             if secret.start > done || clean.is_empty() {
                 clean.extend([&line[done..secret.start], MARK]);

@@ -35,7 +35,8 @@ impl Plain {
     }
 
     fn unescaped(&self) -> Option<Self> {
-        let (mut next, mut at) = (Self { bytes: Vec::new(), origins: Vec::new() }, 0);
+        let mut next = Self { bytes: Vec::new(), origins: Vec::new() };
+        let mut at = 0;
         while at < self.bytes.len() {
             let (meaning, length) = escape(&self.bytes[at..]).unwrap_or((Meaning::Byte(self.bytes[at]), 1));
             let origin = self.origin(&(at..at + length));

@@ -169,7 +169,9 @@ fn check_rendered(
     definition: &Definition,
     schemas: &BTreeMap<&str, Validator>,
 ) -> (Vec<Mistake>, Vec<Mistake>) {
-    let (layers, mut mistakes, mut doubts) = (folder.layers(machine), Vec::new(), Vec::new());
+    let layers = folder.layers(machine);
+    let mut mistakes = Vec::new();
+    let mut doubts = Vec::new();
     for (name, file) in files {
         let schema =
             schema::names_for(name).iter().find_map(|name| layers.get(name.as_str())?.last().copied());

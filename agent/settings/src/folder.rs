@@ -78,7 +78,10 @@ impl Folder {
 
     /// Follows symbolic links.
     fn read_without(top: &Path, mut ignoring: Option<Ignoring>) -> Result<Self, Problem> {
-        let (mut folder, mut unread, mut files, mut total) = (Self::default(), vec![String::new()], 0, 0);
+        let mut folder = Self::default();
+        let mut unread = vec![String::new()];
+        let mut files = 0;
+        let mut total = 0;
         while let Some(within) = unread.pop() {
             let path = top.join(&within);
             let entered = ignoring.iter_mut().try_for_each(|one| one.enter(Path::new(&within)));

@@ -72,7 +72,8 @@ impl Overlay {
 
     /// Those of its machines that `select` chooses. `None` for a machine that is not named by its whole id.
     pub fn audience(&self, select: &Select) -> Option<Audience> {
-        let (mut own, mut only) = (Select::default(), None);
+        let mut own = Select::default();
+        let mut only = None;
         match self {
             Self::Base => {}
             Self::Environment(name) => own.rings.push(name.clone()),

@@ -69,7 +69,8 @@ pub(crate) fn render_with_doubts(
         lacks_secret: false,
         doubts: Vec::new(),
     };
-    let (mut rendered, mut mistakes) = (Rendered::new(), Vec::new());
+    let mut rendered = Rendered::new();
+    let mut mistakes = Vec::new();
     for (name, files) in
         layers.iter().filter(|(name, _)| secret_files::name_of(name).is_none() && !schema::is_schema(name))
     {
@@ -99,7 +100,9 @@ fn merged(format: Format, files: &[&File]) -> Result<Document, Mistake> {
 impl Filler<'_> {
     fn render_file(&mut self, name: &str, files: &[&File]) -> Result<RenderedFile, Mistake> {
         let last = files[files.len() - 1];
-        (self.used, self.added_bytes, self.lacks_secret) = (BTreeSet::new(), 0, false);
+        self.used = BTreeSet::new();
+        self.added_bytes = 0;
+        self.lacks_secret = false;
         let mistake = |why| Mistake::new(if files.len() == 1 { &last.origin } else { name }, why);
         let (bytes, value) = match (Format::of(name), decode(&last.bytes)) {
             (Some(format), _) => {

@@ -134,7 +134,8 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
                     "see `swell secret set --help`",
                 )
             })?;
-            let (value, key) = (stored.value(&file.origin, how.source)?, DataKey::generate()?);
+            let value = stored.value(&file.origin, how.source)?;
+            let key = DataKey::generate()?;
             values.insert(file.origin.clone(), value.clone());
             let header = Header {
                 fleet: how.fleet,

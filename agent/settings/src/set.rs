@@ -156,8 +156,8 @@ pub fn set_path(
     if let Some(key) = new.disputed.first() {
         return Err(format!("{}; or write it into the file as your program reads it", describe_dispute(key)));
     }
-    let (before, after) =
-        (keys::at(&old.value, path).cloned(), keys::at(&new.value, path).cloned().unwrap_or_default());
+    let before = keys::at(&old.value, path).cloned();
+    let after = keys::at(&new.value, path).cloned().unwrap_or_default();
     let text = new.text;
     let has_crlf = file.bytes.contains(&b'\r') && file.bytes.contains(&b'\n');
     let bytes = if has_crlf { text.replace('\n', "\r\n") } else { text }.into_bytes();

@@ -165,7 +165,9 @@ fn a_value_is_set_in_its_type_and_shows_in_the_difference() {
 fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
     let source = folder(&[("overlays/environment/production/secrets/db.secret", &stored("hunter2"))]);
     let mut sealed = source.clone();
-    let (fleet, census, select) = (FleetId(Digest([0; 32])), &census(), &Select::default());
+    let fleet = FleetId(Digest([0; 32]));
+    let census = &census();
+    let select = &Select::default();
     let how = Sealing { fleet, census, select, source: &ProgramSource::new("sh -c rev"), sealed: &|| {} };
     secrets::seal(&mut sealed, &how).unwrap();
     let (.., file) = sealed.files().next().unwrap();
@@ -184,7 +186,8 @@ fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
 
 #[test]
 fn no_overlay_keeps_the_old_value_of_a_secret_that_is_carried_over() {
-    let (same, staging) = (stored("same"), "overlays/environment/staging/secrets/db.secret");
+    let same = stored("same");
+    let staging = "overlays/environment/staging/secrets/db.secret";
     let mut older = folder(&[(staging, &stored("leaked")), ("secrets/api.secret", &same), ("a", "old")]);
     let newer =
         folder(&[("secrets/db.secret", &stored("fresh")), ("secrets/api.secret", &same), ("a", "new")]);

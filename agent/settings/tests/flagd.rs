@@ -14,8 +14,12 @@ fn cells(row: &str) -> Vec<String> {
 
 /// The steps of each scenario, once for each row of its examples.
 fn scenarios(feature: &str) -> Vec<Vec<String>> {
-    let (mut all, mut steps, mut heading) = (Vec::new(), Vec::<String>::new(), None::<Vec<String>>);
-    let (mut tags, mut is_plain, mut is_outdated) = (String::new(), false, false);
+    let mut all = Vec::new();
+    let mut steps = Vec::<String>::new();
+    let mut heading = None::<Vec<String>>;
+    let mut tags = String::new();
+    let mut is_plain = false;
+    let mut is_outdated = false;
     for line in feature.lines().map(str::trim).chain(["Scenario"]) {
         match line.split([' ', ':']).next().unwrap_or_default() {
             tag if tag.starts_with('@') => line.clone_into(&mut tags),
@@ -23,10 +27,13 @@ fn scenarios(feature: &str) -> Vec<Vec<String>> {
                 all.extend(is_plain.then(|| steps.clone()));
                 // flagd has replaced this way of drawing shares.
                 is_outdated = std::mem::take(&mut tags).contains("fractional-v1");
-                (steps, heading, is_plain) = (Vec::new(), None, !line.contains("Outline") && !is_outdated);
+                steps = Vec::new();
+                heading = None;
+                is_plain = !line.contains("Outline") && !is_outdated;
             }
             "Examples" => {
-                (heading, is_plain) = (Some(Vec::new()), false);
+                heading = Some(Vec::new());
+                is_plain = false;
                 is_outdated = std::mem::take(&mut tags).contains("fractional-v1");
             }
             "|" => match &mut heading {
@@ -59,8 +66,13 @@ fn typed(kind: &str, text: &str) -> Value {
 
 /// Does what an SDK does with an answer. Returns the first step that does not hold.
 fn play<'a>(flags: &FlagSet, steps: &'a [String]) -> Option<(&'a str, String)> {
-    let (mut kind, mut key, mut value, mut context) = ("", "", Value::Null, json!({}));
-    let (mut reason, mut error, mut metadata) = ("", "", Default::default());
+    let mut kind = "";
+    let mut key = "";
+    let mut value = Value::Null;
+    let mut context = json!({});
+    let mut reason = "";
+    let mut error = "";
+    let mut metadata = Default::default();
     for step in steps {
         let quoted: Vec<&str> = step.split('"').skip(1).step_by(2).collect();
         let last = |before: &str| {
@@ -68,7 +80,8 @@ fn play<'a>(flags: &FlagSet, steps: &'a [String]) -> Option<(&'a str, String)> {
         };
         let holds = match step {
             _ if step.contains("-flag with key") => {
-                (kind, key) = (step.split([' ', '-']).nth(2).unwrap_or_default(), quoted[0]);
+                kind = step.split([' ', '-']).nth(2).unwrap_or_default();
+                key = quoted[0];
                 value = typed(kind, last("fallback value \""));
                 true
             }
@@ -90,11 +103,12 @@ fn play<'a>(flags: &FlagSet, steps: &'a [String]) -> Option<(&'a str, String)> {
                         Some((_, found))
                             if std::mem::discriminant(found) != std::mem::discriminant(&value) =>
                         {
-                            (reason, error) = ("ERROR", "TYPE_MISMATCH");
+                            reason = "ERROR";
+                            error = "TYPE_MISMATCH";
                         }
                         found => {
-                            (reason, value) =
-                                (answer.reason, found.map_or(value, |(_, found)| found.clone()));
+                            reason = answer.reason;
+                            value = found.map_or(value, |(_, found)| found.clone());
                         }
                     },
                 }
@@ -124,7 +138,9 @@ fn play<'a>(flags: &FlagSet, steps: &'a [String]) -> Option<(&'a str, String)> {
 #[ignore = "needs flagd's test cases"]
 fn answers_agree_with_the_test_cases_of_flagd() {
     let testbed = std::env::var_os("FLAGD_TESTBED").expect("$FLAGD_TESTBED names a clone of the testbed");
-    let (folder, mut played, mut failures) = (PathBuf::from(testbed).join("evaluator"), 0, Vec::new());
+    let folder = PathBuf::from(testbed).join("evaluator");
+    let mut played = 0;
+    let mut failures = Vec::new();
     let read = |path: PathBuf| std::fs::read_to_string(path).expect("a file of the testbed");
     let document = serde_json::from_str(&read(folder.join("flags/testkit-flags.json"))).expect("JSON");
     let flags = FlagSet::parse(&document).expect("flags");

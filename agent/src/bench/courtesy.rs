@@ -43,7 +43,8 @@ pub(crate) struct CourtesyArgs {
 
 pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     require_root()?;
-    let (swell, directory) = (this_program()?, blob_directory(args.scratch.as_ref()));
+    let swell = this_program()?;
+    let directory = blob_directory(args.scratch.as_ref());
     let progress = ProgressDisplay::new(screen);
     let stop = stop_on_signal()?;
     let done = std::cell::Cell::new(0);

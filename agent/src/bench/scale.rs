@@ -68,7 +68,9 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Cli
     if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
         check_free_space(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
     }
-    let (swell, stop, progress) = (this_program()?, stop_on_signal()?, ProgressDisplay::new(screen));
+    let swell = this_program()?;
+    let stop = stop_on_signal()?;
+    let progress = ProgressDisplay::new(screen);
     let runtime = groundswell_cli::runtime::runtime("measure")?;
     let mut rows = Vec::new();
     for &grows in all {
@@ -116,7 +118,8 @@ fn render(rows: &[ScaleRow], screen: Screen) -> String {
     for pair in rows.chunks(2) {
         for (index, ScaleRow { grows, load, cost }) in pair.iter().enumerate() {
             let time = |of: fn(&Cost) -> u128| {
-                let (ms, base) = (of(cost) as f64, of(&pair[0].cost) as f64);
+                let ms = of(cost) as f64;
+                let base = of(&pair[0].cost) as f64;
                 let times =
                     if index > 0 && base > 0.0 { format!(" ({:.1}x)", ms / base) } else { String::new() };
                 format!("{:.2} s{times}", ms / 1e3)

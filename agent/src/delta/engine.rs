@@ -93,7 +93,8 @@ pub(super) fn diff_files(
     delta: &Path,
     on_progress: ProgressFn<'_>,
 ) -> Result<DiffSizes, Problem> {
-    let (old, new) = (open(old)?, open(new)?);
+    let old = open(old)?;
+    let new = open(new)?;
     check_memory(DiffWorkload::of_file(old.size(), &new), &settings.options())?;
     let mut progress =
         |progress: Progress| on_progress("making the delta", progress.done, Some(progress.total));
@@ -103,7 +104,8 @@ pub(super) fn diff_files(
 }
 
 fn check_memory(load: DiffWorkload, options: &Options) -> Result<(), Problem> {
-    let (need, free) = (load.estimated_peak_bytes(options), memory::available());
+    let need = load.estimated_peak_bytes(options);
+    let free = memory::available();
     if need <= free {
         return Ok(());
     }
@@ -130,7 +132,8 @@ pub(super) fn diff_directories(
     delta: &Path,
     on_progress: ProgressFn<'_>,
 ) -> Result<DiffSizes, Problem> {
-    let (old_files, new_files) = (open_directory(old)?, open_directory(new)?);
+    let old_files = open_directory(old)?;
+    let new_files = open_directory(new)?;
     let old_tree = scan_directory(&old_files, "reading the old files", on_progress)?;
     let new_tree = scan_directory(&new_files, "reading the new files", on_progress)?;
     let total = new_tree.bytes();
@@ -183,7 +186,8 @@ pub(super) fn apply_file(
     out: &mut NewFile,
     on_progress: ProgressFn<'_>,
 ) -> Result<u64, Problem> {
-    let (old_file, delta_file) = (open(old)?, open(delta)?);
+    let old_file = open(old)?;
+    let delta_file = open(delta)?;
     let scratch = ScratchSpace::in_directory(directory_of(new));
     let out = ProgressWriter { out: BufWriter::new(out), bytes: 0, on_progress };
     groundswell_delta::apply(&old_file, &delta_file, out, &scratch, &limits())

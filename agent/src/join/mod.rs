@@ -178,7 +178,8 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
     }
     set_aside_if_cloned(&config.data)?;
     let node = keys::read_or_make(&config.data.join("identity.key"))?.0.public();
-    (report.node, report.fingerprint) = (Some(node), Some(fingerprint(&node)));
+    report.node = Some(node);
+    report.fingerprint = Some(fingerprint(&node));
     let outdated = running.map(|status| status.pid).filter(|_| report.changed);
     args.start(&daemon, report, outdated, screen)
 }
@@ -338,8 +339,9 @@ impl JoinArgs {
             let _spinner = spinner("waiting for the fleet", screen);
             start::wait(daemon, outdated, self.wait)?
         };
-        (report.running, report.admitted, report.join) =
-            (true, start::takes_part(&status), status.membership.join.clone());
+        report.running = true;
+        report.admitted = start::takes_part(&status);
+        report.join = status.membership.join.clone();
         if let Some(why) =
             report.join.as_ref().and_then(|join| join.refused.as_ref()).filter(|_| !report.admitted)
         {
@@ -420,7 +422,8 @@ fn check_disk(data: &Path) -> Result<(), Problem> {
 
 /// A machine that was given the wrong token may change its mind until it is admitted.
 fn check_fleet(token: &Token, config: &Config, running: Option<&AgentStatus>) -> Result<(), Problem> {
-    let (fleet, mark) = (token.invitation.fleet, config.data.join("fleet"));
+    let fleet = token.invitation.fleet;
+    let mark = config.data.join("fleet");
     let refuse = |todo: String| {
         Err(Problem::refused("cannot join", "this machine belongs to another fleet than the token", todo))
     };

@@ -8,7 +8,8 @@ use groundswell_running::service::image::Engine;
 
 /// `path` is that of `config`. `user` is the agent's, in words.
 pub(super) fn notes(config: &Config, path: &Path, user: &str) -> Vec<String> {
-    let (path, mut notes) = (path.display(), Vec::new());
+    let path = path.display();
+    let mut notes = Vec::new();
     let careless = Definition { runs: Runs::Program(vec!["./server".to_owned()]), ..Definition::default() };
     let open = config.components.iter().filter(|one| {
         !one.agent && one.user.is_none() && !one.allow.excludes_root() && one.check_allowed(&careless).is_ok()

@@ -58,7 +58,8 @@ pub(super) fn wait(
     replaced: Option<u32>,
     until_admitted: bool,
 ) -> Result<AgentStatus, CliError> {
-    let (mut answered_at, mut up_since) = (Instant::now(), None);
+    let mut answered_at = Instant::now();
+    let mut up_since = None;
     loop {
         match daemon.status() {
             Ok(status) if Some(status.pid) != replaced => {

@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn units_packages_and_folders_of_the_machine_are_named() {
-        let (data, outside) =
-            (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+        let data = tempfile::tempdir().expect("a folder");
+        let outside = tempfile::tempdir().expect("a folder");
         let shop = format!("run = ['./shop']\nuser = 'swell-shop'\nstate.folders = [{:?}]", outside.path());
         let all = [("front", "unit = 'nginx.service'"), ("libs", "packages = ['a.deb']"), ("shop", &shop)];
         for (name, definition) in all {

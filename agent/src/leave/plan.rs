@@ -63,9 +63,11 @@ impl Plan {
             traces.add_folder(Path::new(folder), data);
         }
         let units = AgentUnits::of(data);
-        let (mut services, mut jobs) = (BTreeSet::new(), BTreeSet::new());
+        let mut services = BTreeSet::new();
+        let mut jobs = BTreeSet::new();
         if systemd::is_available().is_ok() {
-            (services, jobs) = (units.components(), units.jobs());
+            services = units.components();
+            jobs = units.jobs();
         }
         for folder in components::keeper_folders(data)? {
             if leftovers::has_keepers(&folder) {

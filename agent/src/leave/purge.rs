@@ -24,7 +24,8 @@ pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
     let mut own = Vec::new();
     let mut strangers = Vec::new();
     for name in names {
-        let (path, name) = (data.join(&name), name.to_string_lossy().into_owned());
+        let path = data.join(&name);
+        let name = name.to_string_lossy().into_owned();
         if path == settings.path || path == settings.bundle || name == "lost+found" {
             continue;
         }
@@ -117,8 +118,8 @@ mod tests {
 
     #[test]
     fn a_folder_with_other_uses_is_refused_and_links_are_not_followed() {
-        let (folder, elsewhere) =
-            (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
+        let folder = tempfile::tempdir().expect("a folder");
+        let elsewhere = tempfile::tempdir().expect("a folder");
         let data = folder.path();
         fs::write(data.join("agent.toml"), "data = '.'\n").expect("written");
         fs::write(data.join("notes.txt"), "").expect("written");

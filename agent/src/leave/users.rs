@@ -56,7 +56,8 @@ impl Users {
             let outside = traces.outside.iter().find(|folder| is_owner(&user, folder));
             let mounted = mounts.iter().find(|mount| is_in_its_folders(&user, mount, data, components));
             if let Some(folder) = outside.or(mounted) {
-                let (name, folder) = (&user.name, folder.display());
+                let name = &user.name;
+                let folder = folder.display();
                 users
                     .remains
                     .insert(format!("the user {name}, who owns {folder}: `userdel {name}` removes it"));

@@ -144,7 +144,8 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 /// Returns whether the mode changed.
 fn revoke_others_write(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
-    let (is_own, mode) = (found.is_dir() || found.is_file(), found.mode() & 0o7777);
+    let is_own = found.is_dir() || found.is_file();
+    let mode = found.mode() & 0o7777;
     is_own
         && mode & OTHERS_WRITE != 0
         && fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS_WRITE)).is_ok()
@@ -190,7 +191,8 @@ mod tests {
     fn the_workers_of_a_program_that_runs_as_root_keep_their_way_in() {
         use std::os::unix::process::CommandExt;
         let dir = tempfile::tempdir().expect("a directory");
-        let (state, temporary) = (dir.path().join("state/web"), dir.path().join("state/web/client_body"));
+        let state = dir.path().join("state/web");
+        let temporary = dir.path().join("state/web/client_body");
         fs::create_dir_all(&temporary).expect("made");
         fs::set_permissions(dir.path(), Permissions::from_mode(0o711)).expect("opened");
         std::os::unix::fs::chown(&temporary, Some(1_234), None).expect("this test needs root");

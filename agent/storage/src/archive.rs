@@ -60,7 +60,8 @@ impl Archive {
     pub fn update(&mut self, status: &Status, manifest: impl Fn(RolloutId) -> Option<SignedFact>) {
         let mut before = std::mem::take(&mut self.queued);
         for rollout in &status.rollouts {
-            let (id, completed) = (rollout.rollout, rollout.ending == Some(Ending::Done));
+            let id = rollout.rollout;
+            let completed = rollout.ending == Some(Ending::Done);
             let entry = before.remove(&id).filter(|entry| entry.completed == completed).or_else(|| {
                 let ReleaseOrder { epoch, sequence } = rollout.order;
                 let name = format!("{epoch:010}-{sequence:020}-{id}.{MANIFEST}");
@@ -162,7 +163,8 @@ fn write_loop(entries: &Receiver<Entry>) {
 }
 
 fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
-    let (folder, bytes) = (parent(path), codec::encode(signed));
+    let folder = parent(path);
+    let bytes = codec::encode(signed);
     if !folder.exists() {
         fs::create_dir_all(folder)?;
         sync_directory(parent(folder))?;

@@ -14,12 +14,16 @@ pub fn count(number: impl Into<u64>, thing: &str) -> String {
 /// Bytes in decimal units, three digits at least: `999 B`, `1.23 kB`, `45.6 MB`.
 pub fn bytes(number: u64) -> String {
     let units = ["kB", "MB", "GB", "TB", "PB", "EB"];
-    let (mut whole, mut rest, mut unit) = (number, 0, "B");
+    let mut whole = number;
+    let mut rest = 0;
+    let mut unit = "B";
     for larger in units {
         if whole < 1000 {
             break;
         }
-        (whole, rest, unit) = (whole / 1000, whole % 1000, larger);
+        rest = whole % 1000;
+        whole /= 1000;
+        unit = larger;
     }
     match (unit, whole) {
         ("B", _) | (_, 100..) => format!("{whole} {unit}"),

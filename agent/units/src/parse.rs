@@ -26,7 +26,8 @@ pub fn rate(text: &str) -> Option<u64> {
 
 /// Reads `200ms`, `1.5 min` or `1h 30m`. Only `0` needs no unit.
 pub fn duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut micros) = (text.trim(), 0_i128);
+    let mut rest = text.trim();
+    let mut micros = 0_i128;
     if rest == "0" {
         return Some(Duration::ZERO);
     }

@@ -126,7 +126,8 @@ impl Feed {
     pub(crate) async fn latest(self: &Arc<Self>) -> Latest {
         let mut cache = self.cache.lock().await;
         if cache.stale_at.is_none_or(|at| at <= Instant::now()) {
-            let (began, client) = (Instant::now(), self.client());
+            let began = Instant::now();
+            let client = self.client();
             let taken = tokio::time::timeout(
                 ANSWER_WITHIN,
                 Snapshot::after(&client, cache.latest.snapshot.as_deref()),
@@ -171,15 +172,17 @@ impl Feed {
         period: Period,
         agent: &AgentStatus,
     ) -> Pasts {
-        let (mut kept, subject) = (self.pasts.lock().await, (component.clone(), period));
+        let mut kept = self.pasts.lock().await;
+        let subject = (component.clone(), period);
         kept.retain(|(_, at, _)| at.elapsed() < PAST_FRESH_FOR);
         if let Some((.., pasts)) = kept.iter().find(|(of, ..)| *of == subject) {
             return Arc::clone(pasts);
         }
         let machines = agent.health.reports.iter().filter(|report| report.component(component).is_some());
         let ask = |report: &MachineReport| {
-            let (client, node, call) =
-                (self.client(), report.node, Call::Past { component: component.clone(), period });
+            let client = self.client();
+            let node = report.node;
+            let call = Call::Past { component: component.clone(), period };
             async move { Some((node, client.call(node, call).await.ok()?)) }
         };
         let calls: Vec<_> = machines.map(ask).collect();
@@ -197,7 +200,8 @@ impl Feed {
         agent: &AgentStatus,
         asks: bool,
     ) -> Arc<Vec<Step>> {
-        let (mut kept, start) = (self.timelines.lock().await, agent.started_unix_ms);
+        let mut kept = self.timelines.lock().await;
+        let start = agent.started_unix_ms;
         let found = kept.iter().position(|(id, of, _)| (*id, *of) == (rollout, start));
         let mut steps =
             found.and_then(|index| kept.remove(index)).map(|(.., steps)| steps).unwrap_or_default();

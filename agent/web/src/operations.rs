@@ -71,8 +71,8 @@ impl Operations {
     }
 
     pub(crate) fn issue_ticket(&self, operation: Operation) -> String {
-        let (ticket, mut all) =
-            (crate::random_token(), self.tickets.lock().unwrap_or_else(PoisonError::into_inner));
+        let ticket = crate::random_token();
+        let mut all = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
         all.truncate(TICKETS_MAX - 1);
         all.push_front((ticket.clone(), operation, Instant::now()));
         ticket

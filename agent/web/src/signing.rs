@@ -165,10 +165,8 @@ async fn propose(
         }
     };
     let (policy, signers) = targets[0].signers(&keys)?;
-    let (name, keys) = (
-        format!("{} {}", claimed.component, claimed.version),
-        signers.iter().map(|key| key.public()).collect(),
-    );
+    let name = format!("{} {}", claimed.component, claimed.version);
+    let keys = signers.iter().map(|key| key.public()).collect();
     Ok(Proposal {
         ticket: crate::random_token(),
         order,
@@ -194,7 +192,8 @@ async fn sign(
         return Err(refused("the rollout has ended meanwhile"));
     }
     // All are signed before any is sent, so that a missing key approves no part.
-    let (keys, mut facts) = (operator.keys()?, Vec::new());
+    let keys = operator.keys()?;
+    let mut facts = Vec::new();
     for target in &proposal.targets {
         let (policy, signers) = target.signers(&keys)?;
         for instruction in &proposal.instructions {

@@ -58,18 +58,20 @@ fn loopback() -> WebConfig {
 }
 
 async fn serve(config: impl FnOnce(&TestServer) -> WebConfig) -> Served {
-    let (agent, (keys, bundle)) = (TestServer::new().await, small_fleet());
-    let ((mut status, steps), (rollout, manifest)) =
-        (large_fleet(12, 0), released(&bundle, "web", &keys.release));
+    let agent = TestServer::new().await;
+    let (keys, bundle) = small_fleet();
+    let (mut status, steps) = large_fleet(12, 0);
+    let (rollout, manifest) = released(&bundle, "web", &keys.release);
     let id = format!("id={}", rollout.rollout);
     status.rollouts = vec![rollout];
     *agent.fake.shown.lock().unwrap() = Some((status, steps));
     *agent.fake.facts.lock().unwrap() = bundle.facts();
     *agent.fake.release.lock().unwrap() = vec![manifest, bundle.census_fact().unwrap().signed.clone()];
-    let (config, feed) = (config(&agent), Feed::new(agent.client.clone(), None));
+    let config = config(&agent);
+    let feed = Feed::new(agent.client.clone(), None);
     let listener = server::bind(config.listen).await.unwrap();
-    let (address, (signing, signs)) =
-        (listener.local_addr().unwrap(), Signing::new(OwnKeys, Arc::clone(&feed)));
+    let address = listener.local_addr().unwrap();
+    let (signing, signs) = Signing::new(OwnKeys, Arc::clone(&feed));
     tokio::task::spawn_local(signs);
     let site = Site {
         operations: None,
@@ -157,11 +159,9 @@ async fn without_tokens_it_answers_only_to_its_own_names_and_signs_nothing() {
 async fn only_an_operator_signs_and_only_what_was_verified_and_shown() {
     locally(async {
         let served = serve(with_tokens).await;
-        let (reader, operator, sign) = (
-            served.cookie(READER).await,
-            served.cookie(OPERATOR).await,
-            format!("GET /sign?order=pause&{}", served.id),
-        );
+        let reader = served.cookie(READER).await;
+        let operator = served.cookie(OPERATOR).await;
+        let sign = format!("GET /sign?order=pause&{}", served.id);
         for path in ["/", "/changes", "/history", "/sign", "/nothing"] {
             let answer = served.ask(&format!("GET {path}"), "").await;
             assert!(status(&answer) == "401" && !answer.contains("shop"), "{answer}");
@@ -269,8 +269,8 @@ async fn a_browser_that_never_reads_loses_its_place() {
 }
 
 fn certificate(name: &str, by: Option<&(Certificate, KeyPair)>) -> (Certificate, KeyPair) {
-    let (mut params, key) =
-        (CertificateParams::new([name.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+    let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = if by.is_none() { IsCa::Ca(BasicConstraints::Unconstrained) } else { IsCa::NoCa };
     let made = match by {

@@ -165,7 +165,9 @@ impl Trailer {
                 limit: TREE_ENCODING_BYTES_MAX as u64,
             }));
         }
-        let (index_bytes, plan_bytes, packed_bytes) = (u64::from(size(1)?), size(2)?, u64::from(size(3)?));
+        let index_bytes = u64::from(size(1)?);
+        let plan_bytes = size(2)?;
+        let packed_bytes = u64::from(size(3)?);
         check_limit("bytes of plan", u64::from(plan_bytes), PLAN_BYTES_MAX as u64)?;
         let plan_start = end.checked_sub(packed_bytes).ok_or(Reason::Truncated)?;
         let index_start = plan_start.checked_sub(index_bytes).ok_or(Reason::Truncated)?;

@@ -30,7 +30,8 @@ pub(crate) fn inspect(
     }
     let mut inspector = Inspector::new(mapped);
     inspector.add_unchanged(same_bytes);
-    let (mut patched, mut whole) = (0, 0);
+    let mut patched = 0;
+    let mut whole = 0;
     for (group, bytes) in opened.groups() {
         let body = read(group, &bytes, old, &opened.new)?;
         body.inspect(&mut inspector, &bytes, output_bytes(group, &opened.new))?;

@@ -120,7 +120,8 @@ impl<O: ReadTree, N: ReadTree, W: Write> DeltaWriter<'_, O, N, W> {
     /// Charges the body to the work budget. Returns false, charging nothing, if it does not fit.
     fn try_charge(&mut self, group: &FileGroup<'_>, body: &[u8]) -> Result<bool, DiffError> {
         let sum = |files: &[File<'_>]| files.iter().map(|file| file.bytes).sum::<u64>();
-        let (old, new) = (sum(&group.sources), sum(&group.files));
+        let old = sum(&group.sources);
+        let new = sum(&group.files);
         let plain = body::plain_bytes(body, old, new).map_err(|reason| DiffError::Write(reason.into_io()))?;
         Ok(self.work.spend(old.saturating_add(plain)).is_ok())
     }

@@ -56,7 +56,8 @@ impl PlannedGroup {
 pub(crate) fn encode(groups: &[PlannedGroup]) -> Vec<u8> {
     let mut out = Vec::new();
     put(groups.len() as u64, &mut out);
-    let (mut new, mut old) = (0, 0);
+    let mut new = 0;
+    let mut old = 0;
     for group in groups {
         let (kind, sources) = match &group.kind {
             GroupKind::Patch { sources } => (PATCH, Some(sources)),
@@ -76,7 +77,8 @@ pub(crate) fn encode(groups: &[PlannedGroup]) -> Vec<u8> {
 pub(crate) fn decode(mut bytes: &[u8], old: &Tree, new: &Tree) -> Result<Vec<PlannedGroup>, Reason> {
     let count = take_count(&mut bytes)?;
     let mut groups = Vec::new();
-    let (mut new_at, mut old_at) = (0, 0);
+    let mut new_at = 0;
+    let mut old_at = 0;
     let mut named = vec![false; new.entries().len()];
     for _ in 0..count {
         let kind = take(&mut bytes)?;

@@ -62,7 +62,8 @@ impl<'a, W: WriteTree, I: Iterator<Item = File<'a>>> FileSplitter<'a, W, I> {
         let Some(open) = self.open.take_if(|open| open.out.bytes() == open.file.bytes) else {
             return Ok(());
         };
-        let (actual, promised) = (open.out.digest(), *open.file.digest);
+        let actual = open.out.digest();
+        let promised = *open.file.digest;
         if actual != promised {
             self.open = Some(open);
             return Err(Reason::Content { made: actual, promised });

@@ -33,7 +33,8 @@ struct DeltaFixture {
 
 impl DeltaFixture {
     fn new(old: MemoryTree, new: MemoryTree) -> Self {
-        let (old_tree, new_tree) = (scan(&old).unwrap(), scan(&new).unwrap());
+        let old_tree = scan(&old).unwrap();
+        let new_tree = scan(&new).unwrap();
         let mut delta = Vec::new();
         let mut seen = 0;
         let mut progress = |bytes| seen = bytes;
@@ -182,7 +183,8 @@ fn another_old_or_new_tree_is_refused_before_writing() {
 fn a_delta_beyond_its_limit_is_refused() {
     let release = sample();
     let few = Limits { delta_bytes: release.delta.len() as u64 - 1, ..Limits::default() };
-    let (old, digest) = (&release.old_tree, release.new_tree.digest());
+    let old = &release.old_tree;
+    let digest = release.new_tree.digest();
     let mut output = MemoryTree::default();
     let result =
         apply_tree(old, &release.old, &release.delta[..], &digest, &mut output, &ScratchMemory, &few);
@@ -236,9 +238,11 @@ fn files_that_change_while_a_delta_is_made_are_noticed() {
 
 #[test]
 fn forged_groups_are_refused() {
-    let (old, mut new) = (noise(1, 2000), noise(1, 2000));
+    let old = noise(1, 2000);
+    let mut new = noise(1, 2000);
     new[77] = 0;
-    let (other, odd) = (b"other", noise(2, 2000));
+    let other = b"other";
+    let odd = noise(2, 2000);
     let release = DeltaFixture::new(
         MemoryTree::default().with("d/old", old.clone()),
         MemoryTree::default().with("f", new.clone()).with("g", other),
@@ -279,7 +283,8 @@ fn a_delta_over_the_work_budget_is_refused_up_front() {
     for file in 0..FILES {
         new = new.with(&format!("{file:04}"), file.to_le_bytes());
     }
-    let (old_tree, new_tree) = (scan(&old).unwrap(), scan(&new).unwrap());
+    let old_tree = scan(&old).unwrap();
+    let new_tree = scan(&new).unwrap();
     let release =
         DeltaFixture { old, old_tree, new, new_tree, delta: Vec::new(), summary: DeltaSummary::default() };
     let group = |file: u32| {
@@ -412,7 +417,8 @@ fn moved_split_and_joined_files_find_their_sources() {
 fn small_files_are_grouped() {
     let line = |file: usize, at: usize| format!("file {file} says {at} in {}\n", (file * 31 + at) * 7919);
     let content = |file: usize| (0..40).map(|at| line(file, at)).collect::<String>();
-    let (mut old, mut new) = (MemoryTree::default(), MemoryTree::default());
+    let mut old = MemoryTree::default();
+    let mut new = MemoryTree::default();
     for file in 0..60 {
         old = old.with(&format!("src/{file}.py"), content(file));
         let changed = content(file).replacen("says", "says every day", 3);
@@ -431,7 +437,8 @@ fn small_files_are_grouped() {
 #[test]
 fn plans_are_read_as_they_were_written() {
     let release = sample();
-    let (old, new) = (&release.old_tree, &release.new_tree);
+    let old = &release.old_tree;
+    let new = &release.new_tree;
     let groups = vec![
         PlannedGroup { kind: GroupKind::Patch { sources: vec![4, 1, 4] }, files: vec![5, 3], bytes: 1 << 40 },
         PlannedGroup { kind: GroupKind::Whole, files: vec![6], bytes: 300 },

@@ -16,7 +16,8 @@ pub fn round_trip(mut data: &[u8]) {
 pub fn round_trip_edited(mut data: &[u8]) {
     let sample = sample(take(&mut data));
     let effort = effort(take(&mut data));
-    let (mut old, mut new) = (sample.old.clone(), sample.new.clone());
+    let mut old = sample.old.clone();
+    let mut new = sample.new.clone();
     edit(&mut old, take_part(&mut data));
     edit(&mut new, data);
     check(&old, &new, effort);

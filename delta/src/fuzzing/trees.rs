@@ -26,7 +26,8 @@ fn release(which: u8) -> &'static TreeSample {
 
 /// A release with changed, unchanged, moved, removed and added files.
 fn make(which: usize) -> TreeSample {
-    let (mut old, mut new) = (MemoryTree::default(), MemoryTree::default());
+    let mut old = MemoryTree::default();
+    let mut new = MemoryTree::default();
     for part in 0..5 {
         let number = (which * KINDS.len() + part * 2) % 256;
         let pair = sample(u8::try_from(number).unwrap_or_default());
@@ -38,7 +39,8 @@ fn make(which: usize) -> TreeSample {
             _ => new.with("fresh", pair.new.get(..300).unwrap_or_default()).with("empty", ""),
         };
     }
-    let (old_tree, new_tree) = (scan(&old).expect("memory"), scan(&new).expect("memory"));
+    let old_tree = scan(&old).expect("memory");
+    let new_tree = scan(&new).expect("memory");
     let mut delta = Vec::new();
     let options = Options::default();
     diff_trees(&old_tree, &old, &new_tree, &new, &options, &mut delta, &mut |_| {}).expect("memory");
@@ -50,7 +52,8 @@ impl TreeSample {
     fn check(&self, delta: &Vec<u8>) {
         let mut output = MemoryTree::default();
         let expected = self.new_tree.digest();
-        let (old, limits) = (&self.old_tree, Limits::default());
+        let old = &self.old_tree;
+        let limits = Limits::default();
         let done = apply_tree(old, &self.old, delta, &expected, &mut output, &ScratchMemory, &limits);
         for (path, thing) in &output.entries {
             assert_eq!(self.new.entries.get(path), Some(thing), "a wrong file was finished");
@@ -87,7 +90,8 @@ pub fn delta_parts(mut data: &[u8]) {
         let bytes: [u8; 4] = std::array::from_fn(|byte| trailer[4 * at + byte]);
         u32::from_le_bytes(bytes) as usize
     };
-    let (index_bytes, packed_bytes) = (size(1), size(3));
+    let index_bytes = size(1);
+    let packed_bytes = size(3);
     let index_end = front.len() - packed_bytes;
     let plan = take_part(&mut data);
     // A whole-file body with a stored stream.

@@ -27,13 +27,17 @@ pub(super) fn grow(old: &[u8], new: &[u8], anchor: MatchPoint, next: Option<Matc
 /// The prefix length with the best score.
 fn forward(old: &[u8], new: &[u8]) -> usize {
     let length = old.len().min(new.len());
-    let (mut at, mut score, mut best, mut best_length) = (0, 0, 0, 0);
+    let mut at = 0;
+    let mut score = 0;
+    let mut best = 0;
+    let mut best_length = 0;
     while at < length {
         let run = common_prefix(&old[at..length], &new[at..length]);
         at += run;
         score += MATCH_SCORE * run.cast_signed();
         if score > best {
-            (best, best_length) = (score, at);
+            best = score;
+            best_length = at;
         }
         at += 1;
         score -= MISMATCH_PENALTY;
@@ -43,11 +47,14 @@ fn forward(old: &[u8], new: &[u8]) -> usize {
 
 /// The suffix length with the best score.
 fn backward(old: &[u8], new: &[u8]) -> usize {
-    let (mut score, mut best, mut best_length) = (0, 0, 0);
+    let mut score = 0;
+    let mut best = 0;
+    let mut best_length = 0;
     for (length, (old, new)) in (1..).zip(old.iter().rev().zip(new.iter().rev())) {
         score += if old == new { MATCH_SCORE } else { -MISMATCH_PENALTY };
         if score > best {
-            (best, best_length) = (score, length);
+            best = score;
+            best_length = length;
         } else if score < best - SCORE_DROP_MAX {
             break;
         }
@@ -57,11 +64,14 @@ fn backward(old: &[u8], new: &[u8]) -> usize {
 
 /// How many overlapping bytes to give to `first` so that the most bytes match.
 fn best_split(disputed: &[u8], first: &[u8], second: &[u8]) -> usize {
-    let (mut score, mut best, mut best_length) = (0_isize, 0, 0);
+    let mut score = 0_isize;
+    let mut best = 0;
+    let mut best_length = 0;
     for (length, ((new, first), second)) in (1..).zip(disputed.iter().zip(first).zip(second)) {
         score += isize::from(new == first) - isize::from(new == second);
         if score > best {
-            (best, best_length) = (score, length);
+            best = score;
+            best_length = length;
         }
     }
     best_length

@@ -59,7 +59,9 @@ pub(super) fn price(old: &[u8], new: &[u8], regions: &[Region], prices: &Prices)
     let mut literals = new.len();
     let mut wrong = 0;
     for region in regions {
-        let (from, at, bytes) = (region.old as usize, region.new as usize, region.bytes as usize);
+        let from = region.old as usize;
+        let at = region.new as usize;
+        let bytes = region.bytes as usize;
         literals -= bytes;
         wrong += count_mismatches(&old[from..from + bytes], &new[at..at + bytes]);
     }
@@ -223,7 +225,8 @@ impl<'a> PathSearch<'a> {
             {
                 regions.push(region(*start, end, *diagonal));
             }
-            (end, step) = (*start, *before);
+            end = *start;
+            step = *before;
         }
         regions.reverse();
         regions

@@ -67,7 +67,8 @@ fn next_switch(
 ) -> Option<MatchPoint> {
     let diagonal = anchor.diagonal();
     let mut mismatches = Mismatches::new(Alignment { old, new, diagonal }, at);
-    let (mut from, mut fresh) = (at, at);
+    let mut from = at;
+    let mut fresh = at;
     let mut end = mismatches.end(from)?.max(from + shortest(index));
     while end <= new.len() {
         match index.match_reaching(new, from, fresh, end) {

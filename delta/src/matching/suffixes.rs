@@ -54,8 +54,10 @@ impl<'a> Suffixes<'a> {
         let high = low + self.heads[low..].partition_point(|head| *head <= first);
         // Suffixes before `low` sort before `wanted`; those from `high` on do not. `below` and `above` hold the
         // nearest one's rank and common prefix length.
-        let (mut low, mut high) = (low.saturating_sub(1) * SAMPLE, (high * SAMPLE).min(self.sorted.len()));
-        let (mut below, mut above) = ((0, 0), (0, 0));
+        let mut low = low.saturating_sub(1) * SAMPLE;
+        let mut high = (high * SAMPLE).min(self.sorted.len());
+        let mut below = (0, 0);
+        let mut above = (0, 0);
         while low < high {
             let middle = low + (high - low) / 2;
             let at = self.suffix(middle);
@@ -63,9 +65,11 @@ impl<'a> Suffixes<'a> {
             let suffix = &self.text[at..];
             let shared = known + common_prefix(&suffix[known..], &wanted[known..]);
             if suffix.get(shared) < wanted.get(shared) {
-                (low, below) = (middle + 1, (middle, shared));
+                low = middle + 1;
+                below = (middle, shared);
             } else {
-                (high, above) = (middle, (middle, shared));
+                high = middle;
+                above = (middle, shared);
             }
         }
         if above.1 > below.1 { above } else { below }

@@ -271,7 +271,8 @@ fn a_file_that_cannot_be_read_is_an_error() {
 
 #[test]
 fn suffixes_are_sorted_only_if_a_string_is_shared_and_the_regions_are_the_same() {
-    let (old, other) = (noise(1, 100_000), noise(2, 100_000));
+    let old = noise(1, 100_000);
+    let other = noise(2, 100_000);
     let spliced = |bytes: usize| [&other[..90_000], &old[500..500 + bytes], &other[90_000..]].concat();
     let with_header = [&old[..300], &other].concat();
     let speckled = old.iter().enumerate().map(|(at, byte)| byte ^ u8::from(at % 5 == 0)).collect();

@@ -25,7 +25,8 @@ pub(super) fn share_nothing(old: &[u8], filter: &BloomFilter, new: &[u8]) -> boo
     }
     passed.sort_unstable();
     let slots = SLOTS * passed.len() + 1;
-    let (slot, mut is_taken) = (|print: u64| bucket_index(hash(print), slots), vec![false; slots]);
+    let slot = |print: u64| bucket_index(hash(print), slots);
+    let mut is_taken = vec![false; slots];
     passed.iter().for_each(|print| is_taken[slot(*print)] = true);
     let mut prints = old.windows(SHORT_BYTES).map(fingerprint);
     !prints.any(|print| is_taken[slot(print)] && passed.binary_search(&print).is_ok())

@@ -87,7 +87,8 @@ fn best_old_range(pairs: &[SampleMatch], part: &Range<u64>, old_bytes: u64, byte
     let most = bytes_max.min(old_bytes);
     let mut positions: Vec<u64> = pairs.iter().map(|pair| pair.old).collect();
     positions.sort_unstable();
-    let (mut first, mut best) = (0, 0..0);
+    let mut first = 0;
+    let mut best = 0..0;
     for (last, position) in positions.iter().enumerate() {
         while position - positions[first] >= most {
             first += 1;

@@ -17,7 +17,8 @@ impl<First: Model, Second: Model> Model for CombinedModel<First, Second> {
     const NEEDS_LOOKBEHIND: bool = First::NEEDS_LOOKBEHIND || Second::NEEDS_LOOKBEHIND;
 
     fn fields(&mut self, piece: &Piece<'_>, out: &mut Vec<Field<Self::Name>>) {
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         self.0.fields(piece, &mut first);
         self.1.fields(piece, &mut second);
         let mut end = 0;

@@ -126,7 +126,10 @@ pub(crate) fn write(field: &mut [u8], value: u64) {
     match (field, bytes) {
         ([byte], [a, ..]) => *byte = a,
         ([first, second, third, fourth], [a, b, c, d, ..]) => {
-            (*first, *second, *third, *fourth) = (a, b, c, d);
+            *first = a;
+            *second = b;
+            *third = c;
+            *fourth = d;
         }
         (field, bytes) => {
             for (to, from) in field.iter_mut().zip(bytes) {

@@ -361,7 +361,8 @@ mod tests {
         let new = archive(60, "1.2.4", 1_793_713_781, "bob");
         let with_headers = round_trip(&old, &new);
         // The same bytes, but no archive.
-        let (mut old, mut new) = (old, new);
+        let mut old = old;
+        let mut new = new;
         old.splice(0..0, *b"x");
         new.splice(0..0, *b"x");
         let without = round_trip(&old, &new);
@@ -394,7 +395,8 @@ mod tests {
             edits in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..40),
             to_old: bool,
         ) {
-            let (mut old, mut new) = (archive(12, "1.2.3", 1_791_287_822, "ann"), archive(12, "1.2.4", 9, "bob"));
+            let mut old = archive(12, "1.2.3", 1_791_287_822, "ann");
+            let mut new = archive(12, "1.2.4", 9, "bob");
             let edited = if to_old { &mut old } else { &mut new };
             for (at, byte) in edits {
                 let at = at.index(edited.len());

@@ -131,7 +131,8 @@ fn every_truncation_is_refused() {
 fn a_wrong_old_file_is_reported() {
     let old: Vec<u8> = (0_u32..500).flat_map(|n| n.wrapping_mul(0x9e37_79b9).to_be_bytes()).collect();
     let patch = patch(&old, &old[1..]);
-    let (shorter, mut other) = (&old[1..], old.clone());
+    let shorter = &old[1..];
+    let mut other = old.clone();
     other.reverse();
     for old in [shorter, &other] {
         let error = applied(old, &patch).unwrap_err();

@@ -77,7 +77,8 @@ struct Chain<'a, D: ?Sized> {
 impl<'a, D: ReadAt + ?Sized> Chain<'a, D> {
     fn open(old: &'a Tree, steps: &[ChainStep<'a, D>]) -> Result<Self, Reason> {
         if steps.len() > CHAIN_STEPS_MAX {
-            let (found, limit) = (steps.len() as u64, CHAIN_STEPS_MAX as u64);
+            let found = steps.len() as u64;
+            let limit = CHAIN_STEPS_MAX as u64;
             return Err(Reason::Limit { what: "chained deltas", found, limit });
         }
         let mut opened: Vec<ParsedDelta<'a, D>> = Vec::new();

@@ -83,7 +83,8 @@ impl History {
 
     /// Applies all deltas and verifies the result.
     fn check(&self) -> CountingScratch {
-        let (mut output, scratch) = (MemoryTree::default(), CountingScratch::default());
+        let mut output = MemoryTree::default();
+        let scratch = CountingScratch::default();
         let tree = self.apply(&self.deltas, &mut output, &scratch).unwrap();
         let (files, last) = self.versions.last().unwrap();
         assert_eq!(tree, *last);

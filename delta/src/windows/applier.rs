@@ -201,7 +201,8 @@ impl<'a> OpenWindow<'a> {
             return Ok(true);
         }
         let Some(region) = region else { return Ok(false) };
-        let (old, corrections) = (&mut self.old, &mut self.corrections);
+        let old = &mut self.old;
+        let corrections = &mut self.corrections;
         let applied = self.rebuilder.walk.apply(region, self.done_bytes, old, corrections, out)?;
         self.written += applied;
         self.done_bytes += applied;

@@ -77,7 +77,9 @@ impl ControlStreams {
     /// Decodes `count` regions and checks that each lies within both windows.
     pub(super) fn decode(&self, count: usize, old_bytes: u32, new_bytes: u32) -> Result<Vec<Region>, Reason> {
         const OUTSIDE: Reason = Reason::Malformed("a region lies outside its window");
-        let (mut lengths, mut gaps, mut shifts) = (&self.lengths[..], &self.gaps[..], &self.shifts[..]);
+        let mut lengths = &self.lengths[..];
+        let mut gaps = &self.gaps[..];
+        let mut shifts = &self.shifts[..];
         let mut turns = self.turns.iter();
         // Each region takes at least a byte of `lengths`, which bounds the allocation.
         let mut regions = Vec::with_capacity(count.min(lengths.len()));

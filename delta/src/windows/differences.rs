@@ -57,7 +57,8 @@ impl<'a> CorrectionRecorder<'a> {
         if self.wrong > 0 {
             numbers::put(&mut self.recorded.rights, self.right);
             numbers::put(&mut self.recorded.runs, self.wrong);
-            (self.right, self.wrong) = (0, 0);
+            self.right = 0;
+            self.wrong = 0;
         }
     }
 }
@@ -108,7 +109,8 @@ impl<'a> Corrections<'a> {
         runs: Decompressor<'a>,
         values: Decompressor<'a>,
     ) -> Result<Self, Reason> {
-        let (rights, runs) = (NumberReader::new(rights), NumberReader::new(runs));
+        let rights = NumberReader::new(rights);
+        let runs = NumberReader::new(runs);
         let mut corrections = Self { rights, runs, values, right: 0, wrong: 0 };
         corrections.next_run()?;
         Ok(corrections)

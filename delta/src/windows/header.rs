@@ -237,7 +237,9 @@ impl WindowHeader {
                 });
                 let mut part = || parts.next().unwrap_or_default();
                 let control = [part(), part(), part(), part()];
-                let (rights, runs, values) = (part(), part(), part());
+                let rights = part();
+                let runs = part();
+                let values = part();
                 let literals = rest.to_vec();
                 Ok((control, DataStreams::Joined([rights, runs, values, literals])))
             }

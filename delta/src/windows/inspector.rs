@@ -141,7 +141,8 @@ impl Inspector {
         let regions = control.decode(span.regions as usize, span.old_bytes, span.new_bytes)?;
         let [rights, runs] = rest.differences()?;
         let mut spans = CorrectionRuns { rights: &rights, runs: &runs, right: 0, wrong: 0 };
-        let (mut new_end, mut old_end) = (0, 0);
+        let mut new_end = 0;
+        let mut old_end = 0;
         for region in regions {
             self.map.add(Origin::Literal, u64::from(region.new - new_end));
             let is_far = u64::from(region.old.abs_diff(old_end)) > NEAR_BYTES;

@@ -28,7 +28,8 @@ pub(super) fn prices(new: &[u8]) -> &'static [Prices] {
 fn is_text(file: &[u8]) -> bool {
     let step = (file.len() / SAMPLES).max(SAMPLE_BYTES);
     let samples = file.chunks(step).map(|part| part.get(..SAMPLE_BYTES).unwrap_or(part));
-    let (mut controls, mut all) = (0_usize, 0_usize);
+    let mut controls = 0_usize;
+    let mut all = 0_usize;
     for byte in samples.flatten().filter(|byte| **byte != 0) {
         all += 1;
         controls += usize::from(byte.is_ascii_control() && !byte.is_ascii_whitespace());

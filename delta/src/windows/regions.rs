@@ -54,7 +54,8 @@ pub(super) fn find<'a>(
     {
         return Ok(found);
     }
-    let (old_image, new_image) = (pair.old_bytes()?, pair.new_bytes()?);
+    let old_image = pair.old_bytes()?;
+    let new_image = pair.new_bytes()?;
     let regions = matching::find(&old_image, &new_image, options.matching(), options.threads);
     on_pass();
     Ok(WindowMatches { regions, old_image, new_image, layout: None })

@@ -7,7 +7,9 @@ use groundswell_delta::{Limits, Options, Reason, ScratchMemory, apply, diff};
 /// `missing` is the feature that the error must name, unless the format `is_built`.
 fn check(name: &str, is_built: bool, missing: &str) {
     let read = |end| fs::read(format!("{}/tests/released/{name}.{end}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    let (old, new, released) = (read("old"), read("new"), read("patch"));
+    let old = read("old");
+    let new = read("new");
+    let released = read("patch");
     let applied = |patch: &[u8]| {
         let mut output = Vec::new();
         apply(&old, &patch, &mut output, &ScratchMemory, &Limits::default()).map(|_| output)

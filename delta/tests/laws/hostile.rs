@@ -108,7 +108,8 @@ proptest! {
         sample in 0_u8..9, way in 0..MODES.len(),
         edits in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let (pair, mode) = (pair(&[sample, 2, 7, 1, 8, 2, 8]), &MODES[way]);
+        let pair = pair(&[sample, 2, 7, 1, 8, 2, 8]);
+        let mode = &MODES[way];
         let mut delta = (mode.make)(&pair.old, &pair.new);
         for (at, byte) in &edits {
             let at = at.index(delta.len());

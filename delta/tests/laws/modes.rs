@@ -40,8 +40,10 @@ fn apply_patch(old: &[u8], patch: &[u8], new: &[u8]) -> ApplyOutcome {
 }
 
 fn tree_delta(old: &[u8], new: &[u8]) -> Vec<u8> {
-    let (old, new) = (SingleFileTree::of(old), SingleFileTree::of(new));
-    let (old_tree, new_tree) = (scan(&old).unwrap(), scan(&new).unwrap());
+    let old = SingleFileTree::of(old);
+    let new = SingleFileTree::of(new);
+    let old_tree = scan(&old).unwrap();
+    let new_tree = scan(&new).unwrap();
     let mut delta = Vec::new();
     let options = Options::default();
     diff_trees(&old_tree, &old, &new_tree, &new, &options, &mut delta, &mut |_| {}).unwrap();

@@ -117,7 +117,8 @@ fn blocks(choices: &mut Choices<'_>) -> Pair {
         .collect();
     let old = blocks.concat();
     for _ in 0..6 {
-        let (from, to) = (choices.below(blocks.len()), choices.below(blocks.len()));
+        let from = choices.below(blocks.len());
+        let to = choices.below(blocks.len());
         match choices.below(4) {
             0 => blocks.swap(from, to),
             1 => blocks[from].clear(),

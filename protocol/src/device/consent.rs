@@ -30,7 +30,8 @@ pub struct Consent {
 impl Announcement {
     /// What a juror signs. The rollout's id commits to the fleet.
     pub fn message(&self, is_last_wave: bool) -> Vec<u8> {
-        let (rollout, vote) = (&self.rollout.0.0, self.vote.to_le_bytes());
+        let rollout = &self.rollout.0.0;
+        let vote = self.vote.to_le_bytes();
         [SIGNED_DOMAIN, rollout, &self.device.0, &vote, &[is_last_wave.into()]].concat()
     }
 }

@@ -70,7 +70,9 @@ fn enrolment(row: &[u8]) -> Option<Enrolment> {
     let (node, rest) = row.split_first_chunk()?;
     let (elector, labels) = rest.split_first()?;
     let [zone, ring, class] = words(labels)?.try_into().ok()?;
-    let (node, elector, description) = (PublicKey(*node), *elector == 1, Description::default());
+    let node = PublicKey(*node);
+    let elector = *elector == 1;
+    let description = Description::default();
     Some(Enrolment { node, zone, ring, class, elector, description })
 }
 

@@ -152,7 +152,8 @@ impl DeviceView {
             devices: ranks.end - ranks.start,
             ..DeviceTally::default()
         };
-        let (trial, bake) = (plan.trial_time().0, plan.bake_time().0);
+        let trial = plan.trial_time().0;
+        let bake = plan.bake_time().0;
         for device in self.devices.range(ranks).map(|(_, device)| device) {
             let is_after = |limit: u64| now >= device.since + Span(limit) + SILENCE;
             *match device.progress {
@@ -177,7 +178,10 @@ impl DeviceView {
                 .max(2)
                 .min((tally.devices - tally.skipped - tally.blocked).max(1))
         };
-        (tally.hold_at, tally.stop_at) = (band(plan.hold_permille), band(plan.stop_permille));
+        let hold_at = band(plan.hold_permille);
+        let stop_at = band(plan.stop_permille);
+        tally.hold_at = hold_at;
+        tally.stop_at = stop_at;
         // As among members, a first canary that fails is enough.
         if tally.good == 0 {
             tally.stop_at = 1;

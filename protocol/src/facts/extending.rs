@@ -119,7 +119,8 @@ fn extend_manifest(manifest: &mut Manifest, number: u16, value: &[u8]) -> Result
         PLACEMENT => manifest.placement = Some(Arc::new(codec::decode(value)?)),
         OWN_LABELS => {
             let (labels, labelled): (Vec<(String, Vec<String>)>, _) = codec::decode(value)?;
-            (manifest.select.labels, manifest.labelled) = (labels.into_iter().collect(), Some(labelled));
+            manifest.select.labels = labels.into_iter().collect();
+            manifest.labelled = Some(labelled);
         }
         _ => return Ok(false),
     }
@@ -130,8 +131,8 @@ impl Statement {
     pub(super) fn extensions(&self) -> Vec<Extension> {
         let (needs, values) = match self {
             Self::Policy(x) => {
-                let (ended, limits) =
-                    (x.ended.as_ref().map(codec::encode), x.limits.as_ref().map(codec::encode));
+                let ended = x.ended.as_ref().map(codec::encode);
+                let limits = x.limits.as_ref().map(codec::encode);
                 (
                     x.needs_agent,
                     vec![(ENDED, ended), (LIMITS, limits), (EMERGENCY, x.emergency().map(codec::encode))],

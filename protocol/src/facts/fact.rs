@@ -154,7 +154,8 @@ impl Statement {
     }
 
     pub fn body(&self, fleet: FleetId) -> Body {
-        let (statement, extensions) = (self.payload(), self.extensions());
+        let statement = self.payload();
+        let extensions = self.extensions();
         let (format, payload) = match extensions.is_empty() {
             true => (PLAIN, statement),
             false => (EXTENDED, codec::encode(&Extended { statement, extensions })),
@@ -384,7 +385,8 @@ impl Fact {
     /// Reads only the fixed form of a document that needs a newer agent, in order to name it. `None` if it is malformed
     /// or not a policy, census or manifest.
     pub(crate) fn read_newer(signed: &SignedFact) -> Option<Self> {
-        let (&tag, payload) = (signed.body.first()?, signed.body.get(HEADER_BYTES..)?);
+        let &tag = signed.body.first()?;
+        let payload = signed.body.get(HEADER_BYTES..)?;
         let extended: Extended = codec::decode(payload).ok()?;
         let statement = Statement::decode(tag, &extended.statement).ok()?;
         let is_legible = match &statement {
@@ -413,7 +415,8 @@ impl Fact {
 
     fn assemble(signed: SignedFact, statement: Statement, needs: AgentVersion) -> Self {
         let id = body_id(&signed.body);
-        let (key, rank) = (statement.key(id), statement.rank());
+        let key = statement.key(id);
+        let rank = statement.rank();
         let mixed = Digest::of_parts("groundswell 2026 state", &[&id.0]);
         Self { signed, statement, short: key.short(), key, rank, id, needs, state_hash: mixed }
     }

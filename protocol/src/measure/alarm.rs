@@ -46,9 +46,11 @@ impl Episode {
 
     fn after(mut self, rule: &Rule, value: Value, now: Time) -> Option<Self> {
         let passed = now.since(std::mem::replace(&mut self.at, now));
-        (self.sum, self.count) = (self.sum.saturating_add(value.into()), self.count + 1);
+        self.sum = self.sum.saturating_add(value.into());
+        self.count += 1;
         if rule.is_beyond(value) {
-            (self.beyond_at, self.beyond_for) = (now, Span(self.beyond_for.0.saturating_add(passed.0)));
+            self.beyond_at = now;
+            self.beyond_for = Span(self.beyond_for.0.saturating_add(passed.0));
             return Some(self);
         }
         (now < self.beyond_at + rule.lasts() && rule.is_beyond(saturate(self.sum / self.count)))
@@ -101,7 +103,8 @@ impl Alarm {
     pub fn update(&mut self, rule: &Rule, series: &Series, now: Time) {
         let wanted =
             share_allowed(rule).map_or(0, |share| EXPECTED_AT_LIMIT * ONE.unsigned_abs() / share.max(1));
-        let (short, long) = (Span(rule.lasts().0 / 4), Span(rule.lasts().0 / 2));
+        let short = Span(rule.lasts().0 / 4);
+        let long = Span(rule.lasts().0 / 2);
         // A source that fails for a moment leaves the value before.
         let stale = long.max(MEASURE_EVERY_MAX.times(3));
         let takes = |at: Time, count| {
@@ -169,7 +172,8 @@ impl Alarm {
 
 /// Whether the version before was beyond the limit already, and `value` is not worse by half. Going back would not help.
 pub fn is_no_worse_than(rule: &Rule, value: Value, before: Value) -> bool {
-    let (value, earlier) = (i128::from(value), i128::from(before));
+    let value = i128::from(value);
+    let earlier = i128::from(before);
     let worse_by = if matches!(rule.test, Test::Below(_)) { earlier - value } else { value - earlier };
     rule.is_beyond(before) && worse_by <= earlier.abs() / 2
 }

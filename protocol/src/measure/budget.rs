@@ -60,7 +60,8 @@ impl Budget {
         };
         let ratio_max = cap(machines.iter().map(|served| ratio(served)).collect());
         let total_max = cap(machines.iter().map(|served| u128::from(served.total)).collect());
-        let (mut bad, mut total) = (0, 0);
+        let mut bad = 0;
+        let mut total = 0;
         for served in &machines {
             let counted = u128::from(served.total).min(total_max);
             bad += (counted * ratio(served).min(ratio_max) + EXACT / 2) / EXACT;

@@ -130,7 +130,8 @@ pub(super) fn weigh(rule: &Rule, canaries: &[Observation], controls: &[Observati
     let mut variance_min = i128::from(SPREAD_MIN).pow(2);
     if rule.metric == Metric::ErrorRatio {
         // A few errors vary by their square root, even if most machines have none.
-        let (share, shifted) = (i128::from(level.min(ONE)), i128::from(level.min(ONE) + floor));
+        let share = i128::from(level.min(ONE));
+        let shifted = i128::from(level.min(ONE) + floor);
         let scaled =
             share * i128::from(ONE) * i128::from(BIT).pow(2) / shifted.pow(2) / i128::from(count.max(1));
         variance_min = variance_min.max(scaled * i128::from(ONE) / LN2_SQUARED);

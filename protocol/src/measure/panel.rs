@@ -288,7 +288,8 @@ impl Panel {
 
     /// Controls start with their latest reading, so that their time covers all of the canaries'.
     fn begin_anew(&mut self, canaries: usize) {
-        (self.canaries_then, self.rounds) = (canaries, 0);
+        self.canaries_then = canaries;
+        self.rounds = 0;
         for Machine { role, latest, sums, .. } in self.machines.values_mut() {
             sums.iter_mut().for_each(Sum::begin_anew);
             if *role == Role::Control {
@@ -377,7 +378,8 @@ impl Panel {
         if 2 * with.len() <= canaries || without.len() < 2 || 2 * without.len() < controls {
             let lacking = if 2 * with.len() <= canaries { Role::Canary } else { Role::Control };
             let missing = self.why_not_known(index, lacking, now);
-            let (canaries, controls) = (count(with.len()), count(without.len()));
+            let canaries = count(with.len());
+            let controls = count(without.len());
             return Comparison { canaries, controls, missing, ..Comparison::default() };
         }
         let (ranks, controls): (Vec<u32>, Vec<Observation>) = without.into_iter().unzip();

@@ -71,7 +71,10 @@ impl Series {
 
     /// Over the newest samples, going back while `takes` agrees. It is told a sample's time and the count so far.
     pub fn estimate(&self, metric: &Metric, takes: impl Fn(Time, u64) -> bool) -> Result<Estimate, Missing> {
-        let (mut sum, mut count, mut histogram, mut missing) = (0_i128, 0, None, None);
+        let mut sum = 0_i128;
+        let mut count = 0;
+        let mut histogram = None;
+        let mut missing = None;
         for (at, sample) in self.0.iter().rev() {
             if !takes(*at, count) {
                 break;

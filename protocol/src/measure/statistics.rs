@@ -65,7 +65,8 @@ impl Trimmed {
             (2, _) => values.get(usize::from(keeps_higher)..=usize::from(keeps_higher))?,
             (count, ends) => values.get(ends..count - ends)?,
         };
-        let (low, high) = (*kept.first()?, *kept.last()?);
+        let low = *kept.first()?;
+        let high = *kept.last()?;
         let clamped = || values.iter().map(|value| i128::from((*value).clamp(low, high)));
         let centre = clamped().sum::<i128>() / values.len() as i128;
         Some(Self {
@@ -93,7 +94,8 @@ pub fn t_test(one: &Trimmed, other: &Trimmed, margin: Log, variance_min: i128) -
     }
     let variance = ((one.squares + other.squares) / degrees_of_freedom).max(variance_min).max(1);
     // t² = above / below
-    let (above, below) = (excess * excess * one.count * other.count, variance * (one.count + other.count));
+    let above = excess * excess * one.count * other.count;
+    let below = variance * (one.count + other.count);
     let log = |number: i128| i128::from(log2(number.unsigned_abs()));
     // The tail of Student's distribution with ν degrees is below 0.4 / t × (1 + t²/ν)^((1 − ν) / 2).
     let spread = below * degrees_of_freedom;

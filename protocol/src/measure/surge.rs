@@ -28,10 +28,13 @@ pub fn share(series: &Series, threshold: Value) -> Option<Value> {
     samples.clone().find(|(_, _, count)| *count > 0).filter(|(_, bad, _)| *bad > 0)?;
     let mut all = (0, 0);
     for _ in 0..STRETCHES {
-        let (ends, mut bad, mut count): (Time, u64, u64) = (samples.peek()?.0, 0, 0);
+        let ends: Time = samples.peek()?.0;
+        let mut bad: u64 = 0;
+        let mut count: u64 = 0;
         loop {
             let (_, more_bad, more) = samples.next()?;
-            (bad, count) = (bad + more_bad, count + more);
+            bad += more_bad;
+            count += more;
             // A sample covers the time since the one before it.
             let is_long = samples.peek().is_none_or(|(begins, ..)| ends >= *begins + STRETCH_MIN);
             if is_long && (bad >= ERRORS_MIN || count >= REQUESTS_MAX) {

@@ -13,8 +13,10 @@ use super::sample::Missing;
 
 /// `number / 10^places`, without trailing zeros.
 pub(super) fn decimal(number: i128, places: u32) -> String {
-    let (sign, unit) = (if number < 0 { "-" } else { "" }, 10_u128.pow(places));
-    let (whole, fraction) = (number.unsigned_abs() / unit, number.unsigned_abs() % unit);
+    let sign = if number < 0 { "-" } else { "" };
+    let unit = 10_u128.pow(places);
+    let whole = number.unsigned_abs() / unit;
+    let fraction = number.unsigned_abs() % unit;
     let text = format!("{sign}{whole}.{fraction:0width$}", width = places as usize);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
@@ -179,7 +181,8 @@ impl Display for Budget {
 
 impl Display for RuleCondition {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (rule, metric) = (&self.rule, &self.rule.metric);
+        let rule = &self.rule;
+        let metric = &self.rule.metric;
         let value = self.value.unwrap_or(0);
         let shown = amount(value, metric.unit());
         match self.state {
@@ -201,7 +204,9 @@ impl Display for RuleCondition {
 /// Such as "latency_p95 is 38 % higher on 3 machines than on 9 machines without it (odds 240:1 that this is no chance)".
 pub fn comparison(rule: &Rule, comparison: &Comparison) -> String {
     let Comparison { verdict, canaries, controls, change, .. } = *comparison;
-    let (metric, with, without) = (&rule.metric, machines(canaries), machines(controls));
+    let metric = &rule.metric;
+    let with = machines(canaries);
+    let without = machines(controls);
     let per_cent = (change.unsigned_abs() + 5_000) / 10_000;
     let found = match per_cent {
         0 => format!("{metric} is the same on {with} as on {without} without it"),

@@ -157,7 +157,8 @@ fn byte_factor(unit: &str) -> Option<i128> {
 
 /// Reads `2m`, `90 s`, `1m30s` or `0`, rounded up to whole seconds.
 pub fn read_seconds(text: &str) -> Option<u32> {
-    let (mut rest, mut sum) = (text.trim(), 0_u64);
+    let mut rest = text.trim();
+    let mut sum = 0_u64;
     loop {
         let after_number = rest.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
         let next = after_number.trim_start_matches(|letter: char| !letter.is_ascii_digit());
@@ -348,7 +349,8 @@ fn exactly(value: Value, unit: Unit) -> Word {
 
 impl From<Rule> for WrittenRule {
     fn from(rule: Rule) -> Self {
-        let (metric, then) = (rule.metric.to_string(), Some(rule.then.to_string()));
+        let metric = rule.metric.to_string();
+        let then = Some(rule.then.to_string());
         let mut written = Self { metric, then, optional: rule.optional, ..Self::default() };
         written.lasts = rule.limit().map(|_| Word(format!("{}s", rule.for_s)));
         match rule.test {
@@ -361,7 +363,8 @@ impl From<Rule> for WrittenRule {
         }
         match rule.metric {
             Metric::Exposed { selector, quantile } => {
-                (written.metric, written.quantile) = (selector, quantile.map(percentile).map(Word));
+                written.metric = selector;
+                written.quantile = quantile.map(percentile).map(Word);
             }
             Metric::Command { command, .. } => written.command = Some(command),
             Metric::Query { query, .. } => written.query = Some(query),

@@ -93,7 +93,8 @@ impl Node {
         let elector = |node: &NodeId| *node != self.me && census.is_elector(node);
         let heard = self.freshness.nodes().filter(|node| elector(node) && lately(node)).count();
         let heard = if self.is_large() { heard + self.syncs.completed_within(now, long) } else { heard };
-        let (heard, needed) = (u32::try_from(heard).unwrap_or(u32::MAX), self.electors().confirmers());
+        let heard = u32::try_from(heard).unwrap_or(u32::MAX);
+        let needed = self.electors().confirmers();
         let suspected = heard < needed && !self.links.is_empty();
         if suspected && !self.freeze.suspected {
             out.report(Event::FreezeSuspected { heard, needed });
@@ -102,7 +103,9 @@ impl Node {
     }
 
     fn period_in(&self, rollout: &Rollout, now: Time) -> Span {
-        let (plan, roster, open) = (&rollout.manifest.plan, &rollout.roster, rollout.derived.open);
+        let plan = &rollout.manifest.plan;
+        let roster = &rollout.roster;
+        let open = rollout.derived.open;
         let leads = || roster.leader(rollout.derived.term) == Some(self.me);
         // The end of a rollout and a new vote should spread quickly.
         if self.beacons.fast_remaining > 0 || rollout.ended() || leads() {
@@ -140,7 +143,8 @@ impl Node {
         }
         if self.beacons.next_at.is_some_and(|at| at <= now) {
             if let Some(latest) = self.unchanged_beacon_waits_until(now) {
-                (self.beacons.last_at, self.beacons.next_at) = (Some(now), Some(latest));
+                self.beacons.last_at = Some(now);
+                self.beacons.next_at = Some(latest);
                 return;
             }
             let due = self.beacons_due(now);
@@ -176,7 +180,8 @@ impl Node {
         if !self.is_watched_by_all() {
             return None;
         }
-        let (latest, version) = (self.latest_beacon(agent), self.beacon_version(agent));
+        let latest = self.latest_beacon(agent);
+        let version = self.beacon_version(agent);
         let recent = self.beacons.last_at.is_some_and(|at| now < at + BEACON_ON_DEMAND_EVERY);
         let is_for_all = latest.as_ref().is_none_or(|(needs, _)| *needs == version);
         if recent && is_for_all || !self.may_sign() {

@@ -156,6 +156,7 @@ impl Node {
 }
 
 fn status(node: NodeId, rollout: &Rollout, reason: BehindReason, note: String) -> BehindStatus {
-    let (component, version) = (rollout.manifest.component.clone(), rollout.manifest.version.clone());
+    let component = rollout.manifest.component.clone();
+    let version = rollout.manifest.version.clone();
     BehindStatus { node, component, version, rollout: rollout.id, reason, note, retry_in_ms: None }
 }

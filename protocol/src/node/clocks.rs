@@ -88,7 +88,8 @@ impl Node {
         seconds: UnixSeconds,
         out: &mut impl Outbox,
     ) {
-        let (electors, others) = (&self.members.electors, &mut self.clocks.others);
+        let electors = &self.members.electors;
+        let others = &mut self.clocks.others;
         let is_elector = |node: &NodeId| electors.binary_search(node).is_ok();
         others.insert(node, Reading { seconds, at: now });
         if others.len() > JURY_MAX {

@@ -75,7 +75,8 @@ impl Node {
             true => vec![!self.is_window_open(manifest, "", now); census.zones.len()],
             false => census.zones.iter().map(|zone| !self.is_window_open(manifest, zone, now)).collect(),
         };
-        let (mut is_pinned, mut pinned) = (vec![false; census.rings.len()], BTreeSet::new());
+        let mut is_pinned = vec![false; census.rings.len()];
+        let mut pinned = BTreeSet::new();
         for pin in pins {
             match &pin.machines {
                 Machines::One(node) => drop(pinned.insert(*node)),
@@ -135,7 +136,8 @@ impl Node {
 
     fn is_window_open(&self, manifest: &Manifest, zone: &str, now: Time) -> bool {
         swappable!(is_window_open());
-        let (schedule, time) = (&manifest.plan.schedule, self.clocks.corrected(now));
+        let schedule = &manifest.plan.schedule;
+        let time = self.clocks.corrected(now);
         if self.ignores_windows(manifest) {
             return !self.is_before_start(manifest, now);
         }

@@ -97,7 +97,8 @@ impl Node {
 
     pub(super) fn restore_lease(&mut self, node: NodeId, round: u64, claim: Claim) {
         swappable!(restore_lease());
-        let (asked_at, reminded_at) = (Time(0), Time(0));
+        let asked_at = Time(0);
+        let reminded_at = Time(0);
         let entry =
             Entry { round, claim: Some(claim), zone: 0, asked_at, reminded_at, is_being_written: false };
         self.book.entries.insert(node, entry);

@@ -39,7 +39,8 @@ impl Inquiry {
         let no_progress = missed > 0 && missed == self.missed;
         self.pause = if no_progress { self.pause.times(2).min(INQUIRY_PAUSE_MAX).max(pace) } else { pace };
         self.next_at = now + self.pause;
-        (self.missed, self.rank) = (missed, rank);
+        self.missed = missed;
+        self.rank = rank;
     }
 
     /// Allows each juror twice the honest rate, since answers are much larger than requests. Records the answer.
@@ -151,11 +152,13 @@ impl Node {
 }
 
 fn recently_heard(rollout: &Rollout, now: Time, seats: u64, members: &[(usize, NodeId)]) -> Vec<NodeId> {
-    let (roster, plan, view) = (&rollout.roster, &rollout.manifest.plan, &rollout.view);
+    let roster = &rollout.roster;
+    let plan = &rollout.manifest.plan;
+    let view = &rollout.view;
     let lately =
         |at: Option<Time>, period: Span| at.is_some_and(|at| now < at + period.times(MISSED_PERIODS));
-    let (juror_period, member_period) =
-        (roster.juror_period(plan), roster.quiet_period(plan, rollout.derived.open));
+    let juror_period = roster.juror_period(plan);
+    let member_period = roster.quiet_period(plan, rollout.derived.open);
     let jurors =
         roster.jury.iter().enumerate().filter(|(seat, _)| {
             seats & seat_bit(*seat) != 0 && lately(view.juror_heard(*seat), juror_period)

@@ -81,7 +81,8 @@ impl Node {
     }
 
     pub(super) fn gate_blockers(&self, tracked: &Rollout, now: Time) -> GateBlockers {
-        let (id, manifest) = (tracked.id, &tracked.manifest);
+        let id = tracked.id;
+        let manifest = &tracked.manifest;
         let opened = ballot_of(&self.registers, id, self.me, BallotKind::Open).is_some();
         let newer_census = self.trust.newest_census().is_some_and(|(newest, _)| newest != manifest.census);
         let hold = manifest.plan.hold_time();
@@ -157,8 +158,8 @@ impl Node {
     }
 
     fn vote_on_term(&mut self, rollout: &Rollout, now: Time, out: &mut impl Outbox) {
-        let (term, own_term) =
-            (rollout.derived.term, rollout.ballot_number(&self.registers, self.me, BallotKind::Term));
+        let term = rollout.derived.term;
+        let own_term = rollout.ballot_number(&self.registers, self.me, BallotKind::Term);
         if rollout.derived.hinted_term > own_term {
             mark!(TermFollowed if rollout.derived.hinted_term > rollout.derived.term);
             self.cast_ballot(rollout, BallotValue::Term(rollout.derived.hinted_term), out);
@@ -191,7 +192,8 @@ impl Node {
     }
 
     fn propose_if_leading(&mut self, rollout: &mut Rollout, now: Time, out: &mut impl Outbox) {
-        let (term, open) = (rollout.derived.term, rollout.allowed.open);
+        let term = rollout.derived.term;
+        let open = rollout.allowed.open;
         if !rollout.may_propose(self.me) || open <= rollout.derived.open {
             return;
         }
@@ -343,7 +345,8 @@ impl Rollout {
 
     /// Returns why open members are deferred.
     fn count_members(&mut self, me: NodeId, deferrals: Option<&Deferrals>, now: Time) -> Option<Hold> {
-        let (roster, open) = (&*self.roster, self.derived.open);
+        let roster = &*self.roster;
+        let open = self.derived.open;
         // A device keeps to its windows and pins by itself.
         let cause = |rank: u32| {
             deferrals.filter(|_| !roster.is_device(rank))?.of_open(roster.members.get(rank as usize)?)
@@ -371,9 +374,11 @@ impl Rollout {
 
     /// Looks at comparisons and the error budget. Returns what they hold against opening more.
     fn weigh_numbers(&mut self, now: Time, out: &mut impl Outbox) -> Option<Hold> {
-        let (manifest, panel) = (&self.manifest, self.panel.as_mut()?);
+        let manifest = &self.manifest;
+        let panel = self.panel.as_mut()?;
         for (rule, comparison) in panel.look(&self.roster, self.derived.open, self.tally.good, now) {
-            let (verdict, what) = (comparison.verdict, words::comparison(&rule, &comparison));
+            let verdict = comparison.verdict;
+            let what = words::comparison(&rule, &comparison);
             out.report(Event::Compared { rollout: self.id, verdict, what });
         }
         if self.derived.open > 0 {

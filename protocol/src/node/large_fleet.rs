@@ -49,7 +49,8 @@ impl Rollout {
         if self.view.is_deferred(rank) {
             return false;
         }
-        let (open, wave) = (self.derived.open, wave_capacity(&self.roster, &self.tally));
+        let open = self.derived.open;
+        let wave = wave_capacity(&self.roster, &self.tally);
         // If the others open more, or do not stop it in time, they do not see these failures.
         let hold = self.manifest.plan.hold_time();
         let is_held = self.timers.failures.is_some_and(|(since, open_then)| {

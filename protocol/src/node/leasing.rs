@@ -121,7 +121,8 @@ impl Node {
 
     fn ask_for_lease(&mut self, id: RolloutId, now: Time, out: &mut impl Outbox) {
         let Some(plan) = self.rollouts.get(id).map(|rollout| &rollout.manifest.plan) else { return };
-        let (budget, lasts_s) = (plan.unavailable, lease_seconds(plan));
+        let budget = plan.unavailable;
+        let lasts_s = lease_seconds(plan);
         let Some((_, census)) = self.trust.newest_census() else { return };
         let Some(zone) = census.member(&self.me).map(|me| me.zone) else { return };
         // A share is of the machines with replicas, if the release has them.
@@ -167,8 +168,9 @@ impl Node {
 
     fn ask_again_later(&mut self, now: Time, out: &mut impl Outbox) {
         let Some(request) = &self.leasing.request else { return };
-        let (id, is_refused, is_first) =
-            (request.rollout, !request.refused.is_empty(), request.only.is_some());
+        let id = request.rollout;
+        let is_refused = !request.refused.is_empty();
+        let is_first = request.only.is_some();
         self.leasing.turn = self.leasing.turn.wrapping_add(if is_first && !is_refused { 4 } else { 1 });
         let has_hint = self.leasing.hint.is_some() && is_first;
         let Some(rollout) = self.rollouts.get_mut(id) else { return };
@@ -201,7 +203,8 @@ impl Node {
     fn send_claim(&mut self, now: Time, out: &mut impl Outbox) {
         let Some(request) = &mut self.leasing.request else { return };
         request.refused.clear();
-        let (round, claim) = (request.round, request.claim);
+        let round = request.round;
+        let claim = request.claim;
         for grantor in self.leasing.request.as_ref().map(|request| self.asked(request)).unwrap_or_default() {
             self.send_lease_request(now, grantor, round, Some(claim), out);
         }
@@ -230,7 +233,8 @@ impl Node {
         answer: Answer,
         out: &mut impl Outbox,
     ) {
-        let (needed, is_grantor) = (self.electors().quorum as usize, self.is_grantor(&from));
+        let needed = self.electors().quorum as usize;
+        let is_grantor = self.is_grantor(&from);
         let Some(request) = self.leasing.request.as_mut().filter(|request| request.round == round) else {
             let is_replaced = self.leasing.request.as_ref().is_some_and(|request| request.is_held);
             if answer == Answer::Granted && (is_replaced || !self.uses_lease()) {
@@ -250,7 +254,8 @@ impl Node {
         }
         request.granted.insert(from);
         if request.granted.len() >= needed {
-            (request.is_held, request.only) = (true, None);
+            request.is_held = true;
+            request.only = None;
             self.leasing.deadline = Some(now + LEASE_RENEW_EVERY);
             if let Some(rollout) = self.rollouts.get_mut(request.rollout) {
                 rollout.install.lease_refused = None;

@@ -57,7 +57,9 @@ impl Measured {
         let last_minute = |metric: &Metric| Some((metric.clone(), self.last_minute(metric, now)?));
         self.before = self.series.keys().filter_map(last_minute).collect();
         self.series.clear();
-        (self.release, self.newest_at, self.requests) = (None, None, 0);
+        self.release = None;
+        self.newest_at = None;
+        self.requests = 0;
         self.alarms.clear();
         self.scores = ScoreHistory::default();
     }
@@ -123,10 +125,12 @@ impl Measured {
                 continue;
             };
             let fires = |alarm: &Alarm| alarm.state(rule, false, now) == RuleState::Firing;
-            let (fired, earlier) = (fires(alarm), alarm.value(now));
+            let fired = fires(alarm);
+            let earlier = alarm.value(now);
             alarm.update(rule, series, now);
             if fires(alarm) != fired {
-                let (component, value) = (component.clone(), alarm.value(now).or(earlier).unwrap_or(0));
+                let component = component.clone();
+                let value = alarm.value(now).or(earlier).unwrap_or(0);
                 out.report(Event::Alert { component, rule: rule.clone(), firing: !fired, value });
             }
         }

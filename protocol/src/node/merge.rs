@@ -46,7 +46,8 @@ impl Node {
         let Some(check) = &vote.check else { return };
         let held = self.registers.get(&fact.key).map(|held| &held.statement);
         if !matches!(held, Some(Statement::Vote(held)) if held.check.is_some()) {
-            let (passed, note) = (check.passed, check.note.clone());
+            let passed = check.passed;
+            let note = check.note.clone();
             out.report(Event::Checked { rollout: vote.rollout, node: vote.node, passed, note });
         }
     }
@@ -305,7 +306,8 @@ impl Node {
     /// rest come back by sync after a restart.
     fn persist_ballots(&mut self, position: Position, out: &mut impl Outbox) {
         let rollout = self.rollouts.at(position);
-        let (id, open) = (rollout.id, rollout.derived.open);
+        let id = rollout.id;
+        let open = rollout.derived.open;
 
         let others = rollout.roster.jury.iter().filter(|juror| **juror != self.me);
         let keys = others
@@ -331,7 +333,8 @@ impl Node {
             if !rollout.stale {
                 continue;
             }
-            let (before, after) = (rollout.derived, self.derive(rollout));
+            let before = rollout.derived;
+            let after = self.derive(rollout);
             self.rollouts.at_mut(position).advance(after, now, out);
             if after.stop != before.stop && self.rollouts.at(position).manifest.bundle.is_some() {
                 let bundle = self.rollouts.at(position).manifest.bundle.clone();

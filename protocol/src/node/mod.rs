@@ -365,7 +365,8 @@ impl Node {
         self.census_since = now;
         self.placing.started_at = now;
         for rollout in self.rollouts.iter_mut() {
-            (rollout.timers.since, rollout.timers.term_since) = (now, now);
+            rollout.timers.since = now;
+            rollout.timers.term_since = now;
             rollout.panel.iter_mut().for_each(|panel| panel.start(now));
             rollout.devices.view.restart(now);
         }

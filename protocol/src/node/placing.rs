@@ -112,8 +112,8 @@ impl Node {
 
     fn group_of(&self, rollout: &Rollout) -> Option<(GroupId, Group)> {
         let manifest = &rollout.manifest;
-        let (id, placement) =
-            (GroupId::of(&manifest.component, &manifest.select), manifest.placement.clone()?);
+        let id = GroupId::of(&manifest.component, &manifest.select);
+        let placement = manifest.placement.clone()?;
         let later = self.done_releases(&manifest.component).filter(|(order, _)| *order > manifest.order);
         let mut others = self.rollouts.of_component(&manifest.component);
         let group = Group {
@@ -182,7 +182,8 @@ impl Node {
         {
             out.forget(Record::usage_key(group));
         }
-        let (census, deadline) = (census_id, Some(now));
+        let census = census_id;
+        let deadline = Some(now);
         self.placing.active = Some(Box::new(Active {
             context,
             fingerprint,
@@ -272,7 +273,8 @@ impl Node {
         let (Some(active), Some(boot)) = (self.placing.active.as_deref_mut(), self.signer.boot()) else {
             return;
         };
-        let (context, sent) = (&active.context, now.max(Time(active.sent.0.0 + 1)));
+        let context = &active.context;
+        let sent = now.max(Time(active.sent.0.0 + 1));
         active.sent = (sent, reports.iter().map(|report| Report { usage: None, ..*report }).collect());
         let plans = active.grantor.as_ref().and_then(|grantor| grantor.plans(context, now));
         let heartbeat = Heartbeat {
@@ -316,7 +318,8 @@ impl Node {
         out: &mut impl Outbox,
     ) {
         let Some(active) = self.placing.active.as_deref_mut() else { return };
-        let (context, mut outgoing) = (&active.context, Outgoing::new());
+        let context = &active.context;
+        let mut outgoing = Outgoing::new();
         let is_grantor = context.grantors.contains(&from);
         match (message, &mut active.grantor) {
             (Message::Heartbeat(heartbeat), Some(grantor)) if context.census.member(&from).is_some() => {

@@ -43,7 +43,8 @@ pub struct Installed {
 
 impl Installed {
     pub(super) fn clear_trial(&mut self) {
-        (self.trial, self.trial_boots) = (None, 0);
+        self.trial = None;
+        self.trial_boots = 0;
     }
 }
 

@@ -85,8 +85,8 @@ impl Node {
     /// Whether this machine should have the release's files.
     pub(super) fn needs_files_of(&self, rollout: &Rollout) -> bool {
         let is_spare = || {
-            let (group, census) =
-                (self.own_group(&rollout.manifest.component)?, self.trust.newest_census()?.1);
+            let group = self.own_group(&rollout.manifest.component)?;
+            let census = self.trust.newest_census()?.1;
             Some(
                 group.is_spare(&self.me)
                     && check_labels(group.replicas(), census, census.member(&self.me)?).is_ok(),
@@ -314,7 +314,8 @@ impl Node {
         let releases =
             || self.rollouts.of_component(name).filter(|one| !one.ended() && one.my_rank.is_some());
         let suits = || {
-            let (census, replicas) = (self.trust.newest_census()?.1, group.replicas());
+            let census = self.trust.newest_census()?.1;
+            let replicas = group.replicas();
             check_labels(replicas, census, census.member(&self.me)?).ok()?;
             let is_here = |other| self.is_installed(other) || self.has_replica(other);
             Some(
@@ -403,8 +404,10 @@ impl Node {
         }
         // The record changes once it has stopped, so that a crash before that has it stopped again.
         if let Some(component) = self.components.get_mut(name) {
-            (component.installed, component.running_tree) = (Installed::default(), None);
-            (component.report, component.restart_at) = (None, None);
+            component.installed = Installed::default();
+            component.running_tree = None;
+            component.report = None;
+            component.restart_at = None;
         }
         let releases = self.rollouts.iter_mut().filter(|rollout| rollout.manifest.component == *name);
         releases.for_each(|rollout| Install::forget_trial(&mut rollout.install));

@@ -230,13 +230,16 @@ impl Node {
     fn member_statuses(&self, now: Time) -> Vec<MemberStatus> {
         let Some((_, census)) = self.trust.newest_census() else { return Vec::new() };
         let status = |enrolment: crate::trust::census::Enrolment| {
-            let (node, linked) = (enrolment.node, self.links.contains(&enrolment.node));
+            let node = enrolment.node;
+            let linked = self.links.contains(&enrolment.node);
             if let Some((report, ago, device)) =
                 self.last_report(&node, now).filter(|_| enrolment.is_device())
             {
-                let (silent_ms, installed, agent) =
-                    (Some(ago.0), report.installed.clone(), Some(report.agent));
-                let (addresses, device) = (Vec::new(), Some(device));
+                let silent_ms = Some(ago.0);
+                let installed = report.installed.clone();
+                let agent = Some(report.agent);
+                let addresses = Vec::new();
+                let device = Some(device);
                 return MemberStatus { enrolment, silent_ms, linked, installed, addresses, agent, device };
             }
             let beacon = match self.newest_beacon(&node, |_| true).map(|fact| &fact.statement) {
@@ -273,7 +276,9 @@ impl Node {
     }
 
     fn rollout_status(&self, rollout: &Rollout, now: Time) -> RolloutStatus {
-        let (manifest, derived, roster) = (&rollout.manifest, &rollout.derived, &rollout.roster);
+        let manifest = &rollout.manifest;
+        let derived = &rollout.derived;
+        let roster = &rollout.roster;
         let plan = &manifest.plan;
         let ending = rollout.ending();
         let hold_left = plan.hold_time().0.saturating_sub(rollout.timers.stalled_for.0);

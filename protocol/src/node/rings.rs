@@ -31,11 +31,14 @@ pub(super) struct RingProgress {
 impl Rollout {
     /// Call after each tally. Returns what keeps the next ring shut, or the rollout from being done.
     pub(super) fn review_rings(&mut self, bundle: Option<&BundleProgress>) -> Option<Ceiling> {
-        let (roster, open) = (&self.roster, self.derived.open.min(self.roster.count()));
-        let (current, next) = (roster.current_ring(open), roster.ring_at(open));
+        let roster = &self.roster;
+        let open = self.derived.open.min(self.roster.count());
+        let current = roster.current_ring(open);
+        let next = roster.ring_at(open);
         let is_complete = ring_is_complete(roster, &self.derived, &self.tally);
         self.rings.complete = if is_complete { next } else { current };
-        (self.rings.cleared, self.rings.awaited) = (current, None);
+        self.rings.cleared = current;
+        self.rings.awaited = None;
         let until = |hold, is_stall| Some(Ceiling { open, hold, is_stall });
         if self.tally.good == self.tally.earlier_good
             || self.tally.bad + self.tally.doubt >= self.tally.hold_at

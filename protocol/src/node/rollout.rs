@@ -166,7 +166,8 @@ impl Rollout {
     /// A machine whose role has changed since the release was built has no rank in it, and takes it when it is done.
     pub(super) fn set_role(&mut self, me: &NodeId, is_device: bool) {
         self.my_rank = self.roster.rank(me).filter(|rank| self.roster.is_device(*rank) == is_device);
-        (self.is_juror, self.is_on_device) = (self.roster.is_juror(me) && !is_device, is_device);
+        self.is_juror = self.roster.is_juror(me) && !is_device;
+        self.is_on_device = is_device;
     }
 
     /// Whether this node is a juror or open; always true without a drawn jury.
@@ -360,7 +361,8 @@ impl Rollout {
 
     /// Adopts a newly derived state and reports what changed.
     pub(super) fn advance(&mut self, after: Derived, now: Time, out: &mut impl Outbox) {
-        let (id, before) = (self.id, std::mem::replace(&mut self.derived, after));
+        let id = self.id;
+        let before = std::mem::replace(&mut self.derived, after);
         self.stale = false;
         if after != before && self.counts_votes() {
             self.review_at = now;

@@ -220,7 +220,8 @@ impl Node {
     /// A sync has completed that covered all that `version` understands.
     pub(super) fn record_recovery_sync(&mut self, node: NodeId, version: AgentVersion) {
         self.signer.record_sync(node);
-        let (elector, needed) = (self.members.electors.contains(&node), self.electors().confirmers());
+        let elector = self.members.electors.contains(&node);
+        let needed = self.electors().confirmers();
         let own = self.versions.own();
         if let Some(synced_versions) = self.signer.synced_versions.as_mut().filter(|_| elector) {
             let synced_version = synced_versions.get(&node).copied().unwrap_or_default().max(version);

@@ -347,7 +347,8 @@ impl Node {
     ) {
         for Page { first, last, entries } in summary::pages(&self.registers, version) {
             // `yours` goes on every page: it must not be lost before the sync ends.
-            let (beacon, yours) = (beacon.take(), yours.cloned());
+            let beacon = beacon.take();
+            let yours = yours.cloned();
             out.send(to, Frame::Summary { first, last, entries, beacon, yours }.encode_for(version));
         }
     }

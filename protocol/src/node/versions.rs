@@ -216,8 +216,10 @@ impl Node {
                 (DocumentName::Census { version: census.version }, RoleName::Enrol, census.policy)
             }
             Statement::Manifest(manifest) => {
-                let (component, version) = (manifest.component.clone(), manifest.version.clone());
-                let (order, rollout) = (manifest.order, RolloutId(fact.id));
+                let component = manifest.component.clone();
+                let version = manifest.version.clone();
+                let order = manifest.order;
+                let rollout = RolloutId(fact.id);
                 let name = DocumentName::Release { component, version, order, rollout };
                 (name, RoleName::Release, manifest.policy)
             }

@@ -215,7 +215,8 @@ impl Book {
         swappable!(expire_seats());
         let mut next = None::<Time>;
         for (group, seats) in &mut self.groups {
-            let (mut ended, mut gone) = (Vec::new(), Vec::new());
+            let mut ended = Vec::new();
+            let mut gone = Vec::new();
             for (node, entry) in &seats.entries {
                 let is_retired = !entry.report.is_exclusive && context.census.member(node).is_none();
                 // Its seat is not kept for the end of a restart.

@@ -223,8 +223,10 @@ impl Choice<'_> {
         candidates: &[NodeId],
         offers: &mut BTreeMap<NodeId, Offer>,
     ) -> (Vec<NodeId>, Obstacles) {
-        let (mut zones, no_zones) = (self.zones(holders.iter()), BTreeMap::new());
-        let (mut fitting, mut obstacles) = (BTreeMap::<u16, Vec<_>>::new(), BTreeMap::<Obstacle, u32>::new());
+        let mut zones = self.zones(holders.iter());
+        let no_zones = BTreeMap::new();
+        let mut fitting = BTreeMap::<u16, Vec<_>>::new();
+        let mut obstacles = BTreeMap::<Obstacle, u32>::new();
         for member in candidates.iter().filter_map(|node| self.census.member(node)) {
             let node = member.node;
             let merit = check_labels(self.replicas, self.census, member)

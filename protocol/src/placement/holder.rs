@@ -199,18 +199,20 @@ impl Replica {
         let most_say = |what: &dyn Fn(&Verdict) -> bool| {
             self.verdicts.values().filter(|(_, verdict)| what(verdict)).count() >= context.majority()
         };
-        let (number, is_held) = (self.seat.as_ref().map(|seat| seat.number), self.seat().is_some());
+        let number = self.seat.as_ref().map(|seat| seat.number);
+        let is_held = self.seat().is_some();
         let is_refused = most_say(&|one| matches!(one.answer, SeatAnswer::Try(_) | SeatAnswer::Full));
         let is_surplus = most_say(&|one| number >= Some(one.wanted));
-        let (is_enough, is_full) =
-            (most_say(&|one| one.is_enough), most_say(&|one| one.answer == SeatAnswer::Full));
+        let is_enough = most_say(&|one| one.is_enough);
+        let is_full = most_say(&|one| one.answer == SeatAnswer::Full);
         let suggested =
             context.grantors.iter().find_map(|grantor| match self.verdicts.get(grantor)?.1.answer {
                 SeatAnswer::Try(number) => Some(number),
                 _ => None,
             });
         let Situation { is_exclusive, is_added, state, .. } = self.situation;
-        let (is_leaving, has_process) = (self.is_leaving(now), state != ReplicaState::Waiting);
+        let is_leaving = self.is_leaving(now);
+        let has_process = state != ReplicaState::Waiting;
 
         if is_held && is_exclusive {
             if is_surplus || !self.has_lease(context, now) {

@@ -85,7 +85,8 @@ impl Pass<'_> {
     }
 
     fn gap(&self, group: &Group, search: &Search) -> Gap {
-        let (wanted, none) = (self.wanted(group), Default::default());
+        let wanted = self.wanted(group);
+        let none = Default::default();
         let seats = self.book.groups.get(&group.id).unwrap_or(&none);
         let promised: BTreeSet<u16> = search.invited.values().map(|(seat, _)| *seat).collect();
         let leaving = seats.entries.iter().filter(|(_, entry)| {
@@ -105,7 +106,8 @@ impl Pass<'_> {
             return (fixed.clone(), Vec::new());
         }
         let census = &self.context.census;
-        let (mut all, mut obstacles) = (Vec::new(), BTreeMap::<Obstacle, u32>::new());
+        let mut all = Vec::new();
+        let mut obstacles = BTreeMap::<Obstacle, u32>::new();
         // One that is leaving is asked, so that it says why.
         let holders: BTreeSet<&NodeId> = self.staying(group.id).collect();
         for member in census.always_on().filter(|member| group.is_for(census, member)) {
@@ -155,7 +157,8 @@ impl Planner {
 
     /// Returns when the next pass is due, if that is before the next heartbeat.
     pub(super) fn run(&mut self, pass: &mut Pass<'_>) -> Option<Time> {
-        let (context, now) = (pass.context, pass.now);
+        let context = pass.context;
+        let now = pass.now;
         for group in context.groups.values().filter(|group| group.is_done) {
             self.review(pass, group);
         }
@@ -169,7 +172,8 @@ impl Planner {
     }
 
     fn review(&mut self, pass: &mut Pass<'_>, group: &Group) {
-        let (search, now) = (self.searches.entry(group.id).or_default(), pass.now);
+        let search = self.searches.entry(group.id).or_default();
+        let now = pass.now;
         let entries = pass.book.groups.get(&group.id).map(|seats| &seats.entries);
         search.invited.retain(|node, _| entries.is_none_or(|entries| !entries.contains_key(node)));
         for (node, _) in search.invited.extract_if(.., |_, (_, until)| now >= *until) {
@@ -178,14 +182,18 @@ impl Planner {
         if pass.gap(group, search).len() > 0 {
             search.vacant_since.get_or_insert(now);
         } else if search.invited.is_empty() {
-            (search.vacant_since, search.retry_at, search.failures, search.offset) = (None, Time(0), 0, 0);
+            search.vacant_since = None;
+            search.retry_at = Time(0);
+            search.failures = 0;
+            search.offset = 0;
             self.obstacles.remove(&group.id);
             move_failing(pass, group, search);
         }
     }
 
     fn begin_poll(&mut self, pass: &mut Pass<'_>) {
-        let (context, now) = (pass.context, pass.now);
+        let context = pass.context;
+        let now = pass.now;
         let mut groups = BTreeMap::new();
         for (id, search) in &mut self.searches {
             let Some((group, since)) = context.groups.get(id).zip(search.vacant_since) else { continue };
@@ -207,7 +215,9 @@ impl Planner {
     }
 
     fn decide(&mut self, pass: &mut Pass<'_>, mut poll: Poll) {
-        let (context, now, doubted) = (pass.context, pass.now, pass.book.doubted());
+        let context = pass.context;
+        let now = pass.now;
+        let doubted = pass.book.doubted();
         let mut groups: Vec<&Group> = poll.groups.keys().filter_map(|id| context.groups.get(id)).collect();
         // Large ones first, while there is room for them.
         groups.sort_by_key(|group| {
@@ -224,7 +234,8 @@ impl Planner {
             let holders: Vec<NodeId> = pass.staying(group.id).chain(search.invited.keys()).copied().collect();
             let asked: Vec<NodeId> =
                 asked.iter().filter(|node| !search.invited.contains_key(node)).copied().collect();
-            let (component, replicas) = (group.component(), group.replicas());
+            let component = group.component();
+            let replicas = group.replicas();
             let choice =
                 Choice { group: group.id, component, replicas, census: &context.census, doubted: &doubted };
             let (chosen, obstacles) = choice.choose(gap.len(), &holders, &asked, &mut poll.offers);
@@ -250,7 +261,8 @@ impl Planner {
 
 /// Moves a replica that fails while others are ready. Few moves are allowed, in case it fails on every new machine.
 fn move_failing(pass: &mut Pass<'_>, group: &Group, search: &mut Search) {
-    let (now, wanted) = (pass.now, pass.wanted(group));
+    let now = pass.now;
+    let wanted = pass.wanted(group);
     search.moves.retain(|at| now < *at + FAILING_MOVES_WITHIN);
     let Some(seats) = pass.book.groups.get(&group.id) else { return };
     let seated = || seats.entries.iter().filter(|(_, entry)| entry.is_seated(wanted));

@@ -51,7 +51,8 @@ mod tests {
     /// The numbers that follow from one load a second, beginning with four replicas.
     fn numbers(loads: &[Option<(u64, bool)>]) -> Vec<u16> {
         let rules = Autoscaling { up_after_s: 1, down_after_s: 2, step: 3, is_ahead: false };
-        let (mut scaler, mut wanted) = (Autoscaler::default(), 4);
+        let mut scaler = Autoscaler::default();
+        let mut wanted = 4;
         let mut follow = |(second, load): (u64, &Option<(u64, bool)>)| {
             let load = load.map(|(total, is_complete)| Load { total, is_complete });
             wanted = scaler.follow(Time(second * 1000), rules, wanted, load);

@@ -33,7 +33,8 @@ impl Histogram {
     }
 
     fn with_margin(&self, percentile: u128) -> u64 {
-        let (all, mut below) = (self.0.iter().map(|(_, weight)| u128::from(*weight)).sum::<u128>(), 0);
+        let all = self.0.iter().map(|(_, weight)| u128::from(*weight)).sum::<u128>();
+        let mut below = 0;
         let found = self.0.iter().find(|(_, weight)| {
             below += u128::from(*weight);
             below * 100 >= all * percentile
@@ -74,7 +75,8 @@ fn of_day(hour: u64) -> usize {
 
 impl Series {
     fn add(&mut self, value: u64) {
-        (self.this_hour, self.today) = (self.this_hour.max(Some(value)), self.today.max(Some(value)));
+        self.this_hour = self.this_hour.max(Some(value));
+        self.today = self.today.max(Some(value));
     }
 
     /// Until that hour of the day has been seen, things are expected to stay as they are.
@@ -147,14 +149,16 @@ pub struct History {
 impl History {
     /// Adds what each replica has used for the last `seconds`. Returns whether a new hour has begun.
     pub fn add(&mut self, at: UnixSeconds, seconds: u64, replicas: &[Usage]) -> bool {
-        let (before, hour) = (self.hour, at / HOUR_S);
+        let before = self.hour;
+        let hour = at / HOUR_S;
         if hour != before {
             for series in [&mut self.total_cpu, &mut self.total_memory, &mut self.load] {
                 series.turn(before, hour);
             }
             [&mut self.cpu, &mut self.memory].into_iter().for_each(Histogram::decay);
         }
-        (self.hour, self.observed_s) = (hour, self.observed_s.saturating_add(seconds));
+        self.hour = hour;
+        self.observed_s = self.observed_s.saturating_add(seconds);
         for usage in replicas {
             self.cpu.add(usage.cpu_milli.into());
             self.memory.add(usage.memory_mib.into());

@@ -234,7 +234,8 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
     if let Some(hold) = blockers.devices.filter(|hold| *hold != Hold::Devices) {
         return closed(hold);
     }
-    let (count, settled) = (roster.count(), tally.good.saturating_add(tally.lost));
+    let count = roster.count();
+    let settled = tally.good.saturating_add(tally.lost);
     let is_complete = ring_is_complete(roster, derived, tally);
     let mut open = if derived.open >= count {
         if is_complete && runs_somewhere(roster, tally) { roster.done() } else { count }

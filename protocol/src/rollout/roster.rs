@@ -208,7 +208,8 @@ impl Roster {
 
     /// The ranks whose votes carry numbers: the first become canaries, and the last stay controls until the last wave.
     pub fn sample(&self) -> impl Iterator<Item = u32> {
-        let (end, first) = (self.sample_end(), self.sample_end().min(SAMPLE_FIRST));
+        let end = self.sample_end();
+        let first = self.sample_end().min(SAMPLE_FIRST);
         (0..first)
             .chain(end.saturating_sub(SAMPLE_LAST).max(first)..end)
             .filter(|rank| !self.is_device(*rank))

@@ -276,7 +276,8 @@ impl View {
             (0, None)
         };
         tally.zone_out = doubted;
-        (tally.bad, tally.doubt) = (bad + (silent - doubted), doubt + doubted);
+        tally.bad = bad + (silent - doubted);
+        tally.doubt = doubt + doubted;
         tally.next = [self.next_by_clock(), doubt_ends].into_iter().flatten().min();
         tally
     }
@@ -309,7 +310,8 @@ impl View {
 
     /// How many of the silent ranks may be silent because their zone is out, and when the clock alone will change that.
     fn doubted(&mut self, context: &ViewContext<'_>) -> (u32, Option<Span>) {
-        let (mut silent, mut witnesses) = (BTreeMap::new(), Vec::new());
+        let mut silent = BTreeMap::new();
+        let mut witnesses = Vec::new();
         for (rank, at) in (0..).zip(self.heard.all()).filter_map(|(rank, at)| Some((rank, at?))) {
             let Some(zone) = context.roster.zone(rank) else { continue };
             match self.members.get(rank as usize).and_then(Option::as_ref) {
@@ -374,14 +376,15 @@ impl View {
 
     fn count(&mut self, context: &ViewContext<'_>, rank: u32, node: &NodeId) {
         let index = rank as usize;
-        let (clock, vote) = (self.clock, self.votes.get(index).copied().flatten());
+        let clock = self.clock;
+        let vote = self.votes.get(index).copied().flatten();
         let heard = self.heard.last(index);
         // Baking needs a beacon within the faster trial period. Silence is judged by the slower period of the zone's
         // witnesses.
         let lately = |period: Span| heard.is_some_and(|at| context.now < at + period.times(FRESH_PERIODS));
         let is_me = *node == context.me;
-        let (fresh, alive) =
-            (is_me || lately(context.member_period()), is_me || lately(context.quiet_period()));
+        let fresh = is_me || lately(context.member_period());
+        let alive = is_me || lately(context.quiet_period());
         let first = MemberView {
             vote,
             since: clock,
@@ -426,9 +429,11 @@ impl View {
             None | Some(VoteState::Staged) => {
                 freshness_matters = true;
                 let is_unheard = vote.is_none() && heard.is_none() && !is_me;
-                let (stage, hold) = (context.time_to_begin(is_unheard), seconds(context.plan.hold_s));
+                let stage = context.time_to_begin(is_unheard);
+                let hold = seconds(context.plan.hold_s);
                 let mut for_longer_than = |limit: Span| wait_until(Span(since.0.saturating_add(limit.0)));
-                let (late, overdue) = (for_longer_than(stage), for_longer_than(stage.max(hold)));
+                let late = for_longer_than(stage);
+                let overdue = for_longer_than(stage.max(hold));
                 let absent = for_longer_than(OVERDUE_MAX);
                 if let Some(deferral) = deferral.filter(|_| alive || !late) {
                     deferral.class()

@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn slow_start_window_grows_with_each_acknowledgement() {
-        let (mut flight, blob) = (InFlight::default(), piece(0).0);
+        let mut flight = InFlight::default();
+        let blob = piece(0).0;
         let mut next = 0;
         let mut fill = |flight: &mut InFlight, now| {
             let before = next;

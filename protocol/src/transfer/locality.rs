@@ -97,7 +97,8 @@ impl Locality {
         if self.positions.get(piece as usize).is_none_or(|position| *position == 0) {
             return;
         }
-        let (score, before) = (draw(self.own_salt, piece), self.salts.len());
+        let score = draw(self.own_salt, piece);
+        let before = self.salts.len();
         self.salts.retain(|node, salt| draw(*salt, piece) < score || takes_part(node));
         if self.salts.len() < before {
             self.compute_positions();

@@ -78,7 +78,8 @@ mod tests {
             arrivals in prop::collection::vec((0_u32..900, 0_u8..16), 0..900), has: BTreeSet<u16>,
         ) {
             let mut news = News::default();
-            let (mut gained, mut partial) = (BTreeSet::new(), BTreeMap::new());
+            let mut gained = BTreeSet::new();
+            let mut partial = BTreeMap::new();
             for (piece, groups) in arrivals {
                 let here = GroupSet::from_bits(groups).unwrap();
                 if here.is_empty() {

@@ -143,7 +143,9 @@ mod tests {
     ) -> Vec<(u64, u64)> {
         let mut now = Time(1_000);
         let mut pace = Pace::new(Some(rates[0].1), now);
-        let (mut left, mut step, mut next_rate) = (Vec::new(), 0, 1);
+        let mut left = Vec::new();
+        let mut step = 0;
+        let mut next_rate = 1;
         while now.0 < until {
             if let Some((at, rate)) = rates.get(next_rate)
                 && now.0 >= *at
@@ -167,12 +169,15 @@ mod tests {
     fn extremes(left: &[(u64, u64)], from: u64, until: u64) -> (u64, u64) {
         let mut bytes_at = vec![0_u64; usize::try_from(until + 1).unwrap()];
         left.iter().for_each(|(at, bytes)| bytes_at[usize::try_from((*at).min(until)).unwrap()] += bytes);
-        let (from, until) = (usize::try_from(from).unwrap(), usize::try_from(until).unwrap());
+        let from = usize::try_from(from).unwrap();
+        let until = usize::try_from(until).unwrap();
         let mut sum: u64 = bytes_at[from..from + 1000].iter().sum();
-        let (mut least, mut most) = (sum, sum);
+        let mut least = sum;
+        let mut most = sum;
         for end in from + 1000..until {
             sum = sum + bytes_at[end] - bytes_at[end - 1000];
-            (least, most) = (least.min(sum), most.max(sum));
+            least = least.min(sum);
+            most = most.max(sum);
         }
         (least, most)
     }

@@ -54,7 +54,8 @@ mod tests {
         for (round_trip, pieces_per_second, expected) in [(10, 50, 36..43), (100, 50, 36..43), (200, 4, 3..7)]
         {
             let mut window = ReceiveWindow::default();
-            let (mut in_flight, mut line_free_at) = (VecDeque::new(), 0);
+            let mut in_flight = VecDeque::new();
+            let mut line_free_at = 0;
             for now in 0..5000 {
                 while in_flight.front().is_some_and(|at| *at <= now) {
                     in_flight.pop_front();

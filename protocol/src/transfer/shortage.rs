@@ -128,7 +128,8 @@ mod tests {
         let held = set(0..10);
         let mut download = Download::new(PublicKey([1; 32]), BLOB, bytes(), held, None, 7);
         let mut watch = ShortageWatch::new(SHORTAGE_GRACE);
-        let (one, other) = (PublicKey([2; 32]), PublicKey([3; 32]));
+        let one = PublicKey([2; 32]);
+        let other = PublicKey([3; 32]);
         deliver(&mut download, Time(0), one, has(&set((10..100).chain(103..199))));
         assert_eq!(watch.check(Time(0), &download), None, "not at once");
         let shortage = watch.check(Time(0) + SHORTAGE_GRACE, &download).unwrap();

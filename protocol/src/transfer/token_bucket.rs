@@ -70,7 +70,8 @@ mod tests {
         ) {
             let mut now = Time(5);
             let mut bucket = TokenBucket::new(rate, now);
-            let (mut passed, mut last) = (0, 0);
+            let mut passed = 0;
+            let mut last = 0;
             for bytes in sizes {
                 if !bucket.is_open(now) {
                     now = bucket.opens_at();

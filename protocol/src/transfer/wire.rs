@@ -443,7 +443,8 @@ mod tests {
 
         #[test]
         fn trailing_and_missing_bytes_are_refused(ask in asks(), answer in answers(), cut in 1_usize..40) {
-            let (asked, answered) = (ask.encode(), answer.encode());
+            let asked = ask.encode();
+            let answered = answer.encode();
             let longer = |bytes: &[u8]| [bytes, &[0]].concat();
             prop_assert!(Ask::decode(&longer(&asked)).is_err());
             prop_assert!(Answer::decode(&longer(&answered)).is_err());
@@ -475,7 +476,8 @@ mod tests {
 
     #[test]
     fn request_and_referral_encodings_are_stable() {
-        let (blob, peer) = (Digest([0xab; 32]), PublicKey([0xcd; 32]));
+        let blob = Digest([0xab; 32]);
+        let peer = PublicKey([0xcd; 32]);
         let here = GroupSet::NONE.with(1);
         let request = Ask::Request { blob, piece: 258, here, tried: vec![peer], insist: true };
         let expected =
@@ -488,7 +490,8 @@ mod tests {
 
     #[test]
     fn a_complete_node_names_itself_as_lease_holder() {
-        let (blob, me) = (Digest([3; 32]), PublicKey([7; 32]));
+        let blob = Digest([3; 32]);
+        let me = PublicKey([7; 32]);
         let brings = Ask::RequestLease { blob, piece: 5 }.lease_reply_when_complete(me);
         assert_eq!(brings, Some(Ask::LeaseHolder { blob, piece: 5, who: me }));
         assert_eq!(Ask::Cancel { blob, piece: 5 }.lease_reply_when_complete(me), None);
@@ -507,7 +510,8 @@ mod tests {
         assert_eq!(Answer::decode(&refer.encode()), Err(WireError::Bound("peers")));
         for named in [0, PIECES_NAMED_MAX + 1] {
             let some = PartialPiece { piece: 0, here: GroupSet::NONE.with(3) };
-            let (gained, partial) = (vec![0; named / 2], vec![some; named.div_ceil(2)]);
+            let gained = vec![0; named / 2];
+            let partial = vec![some; named.div_ceil(2)];
             let news = Answer::News { blob, gained, partial };
             assert_eq!(Answer::decode(&news.encode()), Err(WireError::Bound("pieces")));
         }

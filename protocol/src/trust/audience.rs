@@ -224,7 +224,8 @@ mod tests {
             one in audience(),
             others in prop::collection::vec(audience(), 1..6),
         ) {
-            let (other, own) = (&others[0], || machines().filter(|labels| one.selects(labels)));
+            let other = &others[0];
+            let own = || machines().filter(|labels| one.selects(labels));
             prop_assert_eq!(other.covers(&one), own().all(|labels| other.selects(&labels)));
             prop_assert_eq!(other.overlaps(&one), own().any(|labels| other.selects(&labels)));
             let both = one.intersection(other);

@@ -123,7 +123,9 @@ impl Census {
             labels.dedup();
             labels
         };
-        let (zones, rings, classes) = (list(|n| &n.zone), list(|n| &n.ring), list(|n| &n.class));
+        let zones = list(|n| &n.zone);
+        let rings = list(|n| &n.ring);
+        let classes = list(|n| &n.class);
         let index = |labels: &[String], label: &String| {
             u16::try_from(labels.binary_search(label).expect("BUG: label was listed")).unwrap_or(u16::MAX)
         };
@@ -178,7 +180,8 @@ impl Census {
         let ids = |is_device: bool| -> Vec<NodeId> {
             self.members.iter().filter(|one| self.is_device(one) == is_device).map(|one| one.node).collect()
         };
-        let (electors, devices): (Vec<NodeId>, _) = (self.electors().collect(), ids(true));
+        let electors: Vec<NodeId> = self.electors().collect();
+        let devices = ids(true);
         Members {
             nodes: self.members.iter().map(|member| member.node).collect(),
             beside_devices: if devices.is_empty() { Vec::new() } else { ids(false) },

@@ -80,8 +80,8 @@ impl Directive {
     /// Sets register and counter so that it replaces the `known` directive with the same subject, or else one that was
     /// lifted. `None` if all are in force.
     pub fn place(self, known: &[Self]) -> Option<Self> {
-        let (held, subject) =
-            (|register: u16| known.iter().find(|one| one.register == register), self.demand.subject());
+        let held = |register: u16| known.iter().find(|one| one.register == register);
+        let subject = self.demand.subject();
         let hash = prefix_u64(&Digest::of(&subject).0);
         let first = u16::try_from(hash % u64::from(DIRECTIVES_MAX)).unwrap_or(0);
         let mut registers = (first..DIRECTIVES_MAX).chain(0..first);

@@ -184,7 +184,8 @@ mod tests {
         assert_eq!(inventory.describe(&machine(100_000).0), Description::default());
 
         machines.values_mut().for_each(|one| one.name = Some("n".repeat(64)));
-        let (nameless, (node, description)) = (Inventory::new(1, 1, &machines), machine(7));
+        let nameless = Inventory::new(1, 1, &machines);
+        let (node, description) = machine(7);
         assert!(nameless.is_valid());
         assert_eq!(nameless.describe(&node), Description { name: None, ..description });
     }

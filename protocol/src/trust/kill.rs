@@ -58,7 +58,8 @@ mod tests {
     use super::*;
 
     fn kill(flag: &str, is_lifted: bool) -> Kill {
-        let (flag, reason) = (flag.to_owned(), String::new());
+        let flag = flag.to_owned();
+        let reason = String::new();
         Kill { register: 0, policy: 1, counter: 0, flag, variant: None, reason, is_lifted }
     }
 
@@ -66,8 +67,8 @@ mod tests {
     fn a_flag_keeps_its_register_and_a_later_order_outranks_an_earlier_one() {
         let first = kill("a", false).place(&[]).unwrap();
         let known = [first.clone()];
-        let (lifted, again) =
-            (kill("a", true).place(&known).unwrap(), kill("a", false).place(&known).unwrap());
+        let lifted = kill("a", true).place(&known).unwrap();
+        let again = kill("a", false).place(&known).unwrap();
         assert_eq!(lifted.register, first.register);
         assert!(first.rank() < lifted.rank() && lifted.rank() < again.rank());
     }

@@ -164,7 +164,8 @@ fn an_agent_can_tell_beforehand_that_a_release_would_conflict() {
             fleet.fixtures.sign(Manifest { note: note.to_owned(), ..manifest(fleet, ring, sequence) });
         fleet.machines[5].node.as_ref().unwrap().would_conflict(&fact.signed)
     };
-    let (known, new) = ("", "built again");
+    let known = "";
+    let new = "built again";
     assert!(conflicts(&fleet, new, "staging", 1) && conflicts(&fleet, new, "", 1));
     assert!(!conflicts(&fleet, known, "staging", 1) && !conflicts(&fleet, new, "staging", 2));
     assert!(!conflicts(&fleet, new, "production", 1));
@@ -272,7 +273,8 @@ fn submit_inventory(fleet: &mut Fleet, inventory: Arc<Inventory>) -> InputVerdic
 #[test]
 fn a_release_for_own_labels_needs_its_inventory_and_follows_later_ones() {
     let mut fleet = fleet();
-    let (first, later) = (inventory(&fleet, 1, &[0, 3]), inventory(&fleet, 2, &[0, 4]));
+    let first = inventory(&fleet, 1, &[0, 3]);
+    let later = inventory(&fleet, 2, &[0, 4]);
     let Statement::Census(census) = &fleet.fixtures.census.statement else { unreachable!() };
     let select = Select { labels: [("gpu".to_owned(), vec!["yes".to_owned()])].into(), ..Select::default() };
     let labelled = Labelled::of(&select, &census.joined(Some(&first)));

@@ -24,7 +24,8 @@ fn two_rollouts_share_a_budget_on_a_lossy_network() {
     for seed in [0, 3] {
         let mut fleet = three_zones(10);
         fleet.seed(seed);
-        (fleet.network.loss_permille, fleet.network.duplicate_permille) = (50 * seed, 100);
+        fleet.network.loss_permille = 50 * seed;
+        fleet.network.duplicate_permille = 100;
         fleet.network.jitter_ms = 40 * seed;
         let rollouts =
             ["web", "base"].map(|name| fleet.publish_manifest(fleet.manifest_of(name, 1, budget(1, 2))));

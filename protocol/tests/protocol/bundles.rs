@@ -97,7 +97,8 @@ fn a_machine_on_which_the_first_part_failed_does_not_take_the_second() {
 fn a_part_that_is_refused_until_the_first_runs_still_goes_in_waves() {
     let mut fleet = fleet(7, 2);
     let [base, web] = parts(&fleet);
-    let (needed, web) = (base.tree, fleet.publish_manifest(web));
+    let needed = base.tree;
+    let web = fleet.publish_manifest(web);
     fleet.needs.insert(web, needed);
     // The third try has just failed, and the next is due in 20 s.
     fleet.advance(Span::seconds(16));

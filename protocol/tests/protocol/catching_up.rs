@@ -30,7 +30,8 @@ fn paired([settings, code]: [Manifest; 2]) -> [Manifest; 2] {
 
 /// Until the last node has confirmed it.
 fn complete(fleet: &mut Fleet, manifest: Manifest) -> RolloutId {
-    let (rollout, last) = (fleet.publish_manifest(manifest), fleet.running().last().unwrap());
+    let rollout = fleet.publish_manifest(manifest);
+    let last = fleet.running().last().unwrap();
     assert!(fleet.run_until(MINUTE.times(5), |fleet| fleet.stage(last, rollout) == Some(Stage::Confirmed)));
     rollout
 }

@@ -33,7 +33,8 @@ impl Fleet {
         let (census, inventory, joined) = self.fixtures.documents(before.version + 1, &members);
         assert_eq!(self.submit(0, census.signed.clone()), InputVerdict::Accepted);
         assert_eq!(self.submit(0, inventory.signed), InputVerdict::Accepted);
-        (self.fixtures.census, self.joined) = (census, Some(joined));
+        self.fixtures.census = census;
+        self.joined = Some(joined);
     }
 
     fn cost_of(&mut self, work: impl FnOnce(&mut Self)) -> usize {
@@ -75,7 +76,8 @@ fn a_device_pays_little_for_a_census_that_keeps_changing_and_writes_nothing_whil
 fn a_device_catches_up_past_the_expiry_and_a_change_of_keys_with_a_clock_that_is_years_off() {
     let mut fleet = Fleet::with_devices(3, 1, |_, _| {});
     fleet.wall_clocks.insert(3, 86_400);
-    let (root, release) = (fleet.fixtures.root.clone(), key("new release key"));
+    let root = fleet.fixtures.root.clone();
+    let release = key("new release key");
     let before = (&fleet.fixtures.policy_fact, &fleet.fixtures.policy);
     let (policy, _) = fleet
         .fixtures

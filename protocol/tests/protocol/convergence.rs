@@ -206,7 +206,8 @@ fn two_halves_converge_after_a_partition_heals() {
     let mut fleet = Fleet::new(6);
     fleet.run_until(MINUTE, Fleet::all_can_sign);
     fleet.partition(&[&[0, 1, 2], &[3, 4, 5]]);
-    let (left, right) = (fleet.publish(0, 1, "1.0"), fleet.publish(3, 2, "2.0"));
+    let left = fleet.publish(0, 1, "1.0");
+    let right = fleet.publish(3, 2, "2.0");
     fleet.advance(MINUTE);
     for (node, rollout) in [(0, left), (3, right)] {
         assert_eq!(fleet.rollout(node, rollout).unwrap().open, 0, "half a fleet opens nothing");
@@ -254,7 +255,8 @@ fn a_multi_page_sync_transfers_facts_in_both_directions() {
     for node in 0..700 {
         let states = [VoteState::Staged, VoteState::Trying];
         for (index, state) in states.into_iter().enumerate() {
-            let (numbers, id) = (HealthNumbers::default(), fixtures.nodes[node].public());
+            let numbers = HealthNumbers::default();
+            let id = fixtures.nodes[node].public();
             let vote = Vote {
                 rollout,
                 node: id,

@@ -61,7 +61,8 @@ impl Fleet {
 
     /// Switches a device off for good as soon as it has switched to the version.
     fn brick(&mut self, version: &str, span: Span) -> usize {
-        let (end, mut bricked) = (self.now + span, 0);
+        let end = self.now + span;
+        let mut bricked = 0;
         let hit = |fleet: &Self| {
             fleet.running().find(|node| fleet.machines[*node].line.is_some() && fleet.runs(*node, version))
         };

@@ -74,7 +74,10 @@ fn missed_requests_are_for_jurors_only_and_back_off_for_dead_nodes() {
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
     let ranked = fleet.rank_order(rollout);
-    let (member, asked, juror, dead) = (ranked[0], ranked[10], ranked[11], ranked[12]);
+    let member = ranked[0];
+    let asked = ranked[10];
+    let juror = ranked[11];
+    let dead = ranked[12];
     fleet.submit(asked, manifest);
     fleet.command(asked, rollout, Instruction::Flow { counter: 1, pause: true });
     fleet.advance(Span::seconds(20));

@@ -51,7 +51,8 @@ fn a_critical_release_does_not_wait_for_a_long_trial() {
         let mut fleet = with_emergency_role(true);
         let slow = fleet.publish_plan(Plan { trial_s: 100, ..plan() });
         assert!(fleet.run_until(MINUTE, |fleet| !fleet.tried(slow).is_empty()));
-        let (start, critical) = (fleet.now, publish_critical(&mut fleet, component, plan()));
+        let start = fleet.now;
+        let critical = publish_critical(&mut fleet, component, plan());
         fleet.await_all(critical, Stage::Confirmed);
         assert!(fleet.now < start + Span::seconds(20), "{component}");
         assert_eq!(fleet.entered(slow, Stage::Reverting).len(), usize::from(component == "web"));

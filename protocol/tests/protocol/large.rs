@@ -22,7 +22,9 @@ fn beacons_of_unknown_jurors_are_fresh_only_once_their_count_rises() {
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
     let ranked = fleet.rank_order(rollout);
-    let (jurors, node, liar) = (ranked[1..].to_vec(), ranked[0], ranked[1]);
+    let jurors = ranked[1..].to_vec();
+    let node = ranked[0];
+    let liar = ranked[1];
     let others: Vec<usize> = (0..65).filter(|other| *other != node).collect();
     fleet.partition(&[&[node], &others]);
     fleet.submit(node, manifest);
@@ -63,10 +65,12 @@ fn a_freshness_request_returns_only_the_jurors_beacon() {
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
     let ranked = fleet.rank_order(rollout);
-    let (juror, node) = (ranked[1], ranked[0]);
+    let juror = ranked[1];
+    let node = ranked[0];
     fleet.submit(juror, manifest);
     fleet.advance(SECOND);
-    let (from, me) = (fleet.machines[node].id, fleet.machines[juror].id);
+    let from = fleet.machines[node].id;
+    let me = fleet.machines[juror].id;
     let ask = |fleet: &mut Fleet, of: NodeId| {
         let frame = Frame::Want { keys: vec![Key::Beacon(of).short()] }.encode();
         let input = Input::Received { from, via: Via::Direct, frame: &frame };
@@ -88,7 +92,8 @@ fn a_freshness_request_returns_only_the_jurors_beacon() {
 
 /// Requests a node's beacon and returns its count. The request itself causes a new beacon to be signed.
 fn beacon_count(fleet: &mut Fleet, node: usize) -> u32 {
-    let (me, from) = (fleet.machines[node].id, fleet.machines[(node + 1) % 65].id);
+    let me = fleet.machines[node].id;
+    let from = fleet.machines[(node + 1) % 65].id;
     let frame = Frame::Want { keys: vec![Key::Beacon(me).short()] }.encode();
     let input = Input::Received { from, via: Via::Direct, frame: &frame };
     let effects = fleet.input(node, input).expect("it runs");

@@ -166,7 +166,8 @@ fn the_t_test_bounds_the_tail_from_above() {
     for (count, degrees, t_thousandths, odds) in
         [(4, 2, 22_327, 1_000), (8, 10, 2_764, 100), (8, 10, 4_144, 1_000), (26, 30, 4_234, 10_000)]
     {
-        let (kept, deviation) = ((degrees + 2) / 2, 100_000_i64);
+        let kept = (degrees + 2) / 2;
+        let deviation = 100_000_i64;
         let shift = deviation * t_thousandths / 1_000 * 1_000 / (kept * 1_000_000_i64 / 2).isqrt();
         let group = |value| Trimmed::of(vec![value; count], false).unwrap();
         let test = t_test(&group(shift), &group(0), 0, i128::from(deviation).pow(2));
@@ -178,7 +179,9 @@ fn the_t_test_bounds_the_tail_from_above() {
 
 /// Feeds a sample every five seconds, and returns the states with their seconds.
 fn states(rule: &Rule, samples: impl Iterator<Item = Sample>) -> Vec<(u64, RuleState)> {
-    let (mut series, mut alarm, mut states) = (Series::default(), Alarm::default(), Vec::new());
+    let mut series = Series::default();
+    let mut alarm = Alarm::default();
+    let mut states = Vec::new();
     for (second, sample) in (5..).step_by(5).zip(samples) {
         let now = Time(second * 1_000);
         series.push(now, sample);

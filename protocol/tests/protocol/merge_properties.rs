@@ -46,7 +46,9 @@ proptest! {
         let side = |wanted: u8| {
             merged(picks.iter().filter(|(_, side)| *side == wanted).map(|(pick, _)| &facts[pick.index(facts.len())]))
         };
-        let (a, b, c) = (side(0), side(1), side(2));
+        let a = side(0);
+        let b = side(1);
+        let c = side(2);
         prop_assert_eq!(contents(&join(&a, &b)), contents(&join(&b, &a)));
         prop_assert_eq!(contents(&join(&join(&a, &b), &c)), contents(&join(&a, &join(&b, &c))));
         prop_assert_eq!(contents(&join(&a, &a)), contents(&a));
@@ -60,7 +62,8 @@ proptest! {
     ) {
         let (_, _, _, facts) = parts();
         let of = |picks: &[Index]| merged(picks.iter().map(|pick| &facts[pick.index(facts.len())]));
-        let (a, b) = (of(&one), of(&other));
+        let a = of(&one);
+        let b = of(&other);
         prop_assert_eq!(a.digest() == b.digest(), contents(&a) == contents(&b));
         let mut c = join(&a, &b);
         let keys: Vec<_> = c.iter().map(|(key, _)| key.clone()).filter(|key| a.get(key).is_none()).collect();
@@ -126,8 +129,10 @@ proptest! {
             !matches!(&f.statement, Statement::Ballot(b) if matches!(b.say, BallotValue::Stop(_)))
                 && !matches!(&f.statement, Statement::Command(c) if c.instruction == Instruction::Stop)
         }).collect();
-        let (a, b) = (merged(&stops), merged(&rest));
-        let (ab, ba) = (join(&a, &b), join(&b, &a));
+        let a = merged(&stops);
+        let b = merged(&rest);
+        let ab = join(&a, &b);
+        let ba = join(&b, &a);
         for registers in [&ab, &ba] {
             let derived = Derived::read(rollout, &roster, registers, false);
             prop_assert!(derived.stop.is_some() && !derived.done(&roster), "{}", seed);
@@ -160,10 +165,13 @@ fn pause_wins_at_equal_counters_and_resume_undoes_neither_stop_nor_promote() {
         |instruction| Arc::new(Fact::read(fixtures.fleet, fixtures.command(rollout, instruction)).unwrap());
     let flow = |counter, pause| order(Instruction::Flow { counter, pause });
     let read = |facts: &[&Arc<Fact>]| Derived::read(rollout, &roster, &merged(facts.iter().copied()), false);
-    let (pause, resume, later) = (flow(1, true), flow(1, false), flow(2, false));
+    let pause = flow(1, true);
+    let resume = flow(1, false);
+    let later = flow(2, false);
     assert!(read(&[&pause, &resume]).paused && read(&[&resume, &pause]).paused);
     assert!(!read(&[&later, &pause]).paused);
-    let (stop, promote) = (order(Instruction::Stop), order(Instruction::Promote(3)));
+    let stop = order(Instruction::Stop);
+    let promote = order(Instruction::Promote(3));
     let all = read(&[&stop, &promote, &later]);
     assert!(all.stop.is_some() && all.open == 3);
 }

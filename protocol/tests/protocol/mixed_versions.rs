@@ -277,7 +277,8 @@ fn a_restored_node_does_not_vote_on_an_extended_release_until_it_syncs_with_newe
     assert_eq!(fleet.submit(others[0], fact), InputVerdict::Accepted);
     let knows = |fleet: &Fleet| fleet.machines[victim].disk.durable.values().any(|kept| *kept == record);
     assert!(fleet.run_until(LONG, knows));
-    let (image, slot) = (fleet.machines[victim].disk.durable.clone(), fleet.machines[victim].slot.clone());
+    let image = fleet.machines[victim].disk.durable.clone();
+    let slot = fleet.machines[victim].slot.clone();
     let voted = |fleet: &Fleet, state| {
         let status = fleet.rollout(victim, rollout).expect("it knows the release");
         status.votes.iter().any(|vote| vote.node == fleet.machines[victim].id && vote.state == state)
@@ -285,7 +286,8 @@ fn a_restored_node_does_not_vote_on_an_extended_release_until_it_syncs_with_newe
     assert!(fleet.run_until(LONG, |fleet| voted(fleet, Some(VoteState::Healthy))));
 
     fleet.crash(victim);
-    (fleet.machines[victim].disk.durable, fleet.machines[victim].slot) = (image, slot);
+    fleet.machines[victim].disk.durable = image;
+    fleet.machines[victim].slot = slot;
     fleet.partition(&[&[], &others]);
     fleet.start(victim);
     assert!(fleet.run_until(LONG, |fleet| fleet.status(victim).signing == Signing::Yes));

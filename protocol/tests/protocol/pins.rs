@@ -18,7 +18,8 @@ use super::fleet::labelled::{MINUTE, MONDAY};
 use super::rings::{fleet, two_rings};
 
 pub(crate) fn pin(machines: Machines, seconds: u64) -> Pin {
-    let (component, reason) = (Some(web()), "an audit".to_owned());
+    let component = Some(web());
+    let reason = "an audit".to_owned();
     Pin {
         register: 0,
         policy: 1,

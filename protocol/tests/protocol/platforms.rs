@@ -13,7 +13,8 @@ use crate::fleet::{FIRST, Fleet};
 
 #[test]
 fn each_machine_runs_its_own_build_and_one_without_any_holds_nobody_up() {
-    let (mut fleet, minute) = (Fleet::bare(5), Span::seconds(60));
+    let mut fleet = Fleet::bare(5);
+    let minute = Span::seconds(60);
     for (machine, platform) in fleet.machines.iter_mut().zip(["amd64", "arm64", "amd64", "arm64", "s390x"]) {
         machine.platform = Some(platform);
     }

@@ -11,7 +11,8 @@ use crate::fleet::labelled::{MINUTE, MONDAY};
 /// Frames delivered in an hour, to all together, and the longest that a running machine was not heard by another.
 fn watch_for_an_hour(fleet: &mut Fleet) -> (usize, u64) {
     fleet.advance(MINUTE.times(15));
-    let (before, mut longest) = (fleet.frames_delivered, 0);
+    let before = fleet.frames_delivered;
+    let mut longest = 0;
     for _ in 0..720 {
         fleet.advance(Span::seconds(5));
         let running: Vec<_> = fleet.running().map(|node| fleet.machines[node].id).collect();

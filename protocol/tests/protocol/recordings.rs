@@ -22,7 +22,8 @@ struct RecordedNode {
 
 impl RecordedNode {
     fn new(fixtures: &Fixtures) -> Self {
-        let (key, components) = (fixtures.nodes[0].clone(), BTreeSet::from([web()]));
+        let key = fixtures.nodes[0].clone();
+        let components = BTreeSet::from([web()]);
         let restored: Vec<Record> =
             [&fixtures.policy_fact, &fixtures.census].map(|fact| Record::Fact(fact.signed.clone())).into();
         let head = Head {
@@ -159,7 +160,8 @@ fn replay_reports_the_first_diverging_input_with_both_effects() {
     let bytes = RecordedNode::release(&fixtures);
     let mut recording = Recording::open(&bytes).expect("a recording");
     let mut changed = opening(recording.head().clone());
-    let (mut inputs, mut expected) = (0, None);
+    let mut inputs = 0;
+    let mut expected = None;
     while let Some(block) = recording.next_block().expect("known blocks") {
         let block = match block {
             Block::Effects(mut effects)

@@ -40,7 +40,8 @@ fn answer_check(fleet: &mut Fleet, rollout: RolloutId, passed: bool) {
 fn production_waits_for_check_soak_and_approval_across_a_restart() {
     let mut fleet = fleet(7, 3);
     let mut plan = with_check();
-    (plan.rings[0].soak_s, plan.rings[1].approve) = (30, true);
+    plan.rings[0].soak_s = 30;
+    plan.rings[1].approve = true;
     let rollout = fleet.publish_plan(plan);
     answer_check(&mut fleet, rollout, true);
     fleet.await_hold(rollout, Hold::Soak);
@@ -115,7 +116,8 @@ fn a_ring_that_went_well_does_not_hide_failures_in_the_next() {
 fn a_machine_that_is_moved_to_production_waits_for_its_approval() {
     let mut fleet = fleet(6, 3);
     let mut plan = two_rings();
-    (plan.rings[1].approve, plan.schedule.start) = (true, Some(MONDAY + 10));
+    plan.rings[1].approve = true;
+    plan.schedule.start = Some(MONDAY + 10);
     let rollout = fleet.publish_plan(plan);
     let moved = fleet.rank_order(rollout)[0];
     let Statement::Census(census) = &fleet.fixtures.census.statement else { unreachable!() };

@@ -38,7 +38,10 @@ fn fleet(count: usize) -> Fleet {
 fn publish(fleet: &mut Fleet, fields: &str, change: impl FnOnce(&mut Manifest)) -> RolloutId {
     let mut manifest = fleet.fixtures.manifest(1, NEW);
     let plan = &mut manifest.plan;
-    (plan.judge, plan.rules, plan.trial_s, plan.bake_s) = (2, vec![rule(fields)], 8, 7);
+    plan.judge = 2;
+    plan.rules = vec![rule(fields)];
+    plan.trial_s = 8;
+    plan.bake_s = 7;
     plan.ladder = vec![Rung::Nodes(1), Rung::Nodes(4), Rung::Permille(1000)];
     change(&mut manifest);
     let (rollout, fact) = fleet.sign(manifest);
@@ -170,7 +173,8 @@ fn a_metric_that_disappears_never_passes() {
 fn a_restart_does_not_make_a_vanished_metric_look_as_if_it_never_was() {
     let mut fleet = fleet(3);
     let rollout = publish(&mut fleet, &format!("{LIMIT}, optional = true"), |_| {});
-    let (canary, queue) = (fleet.rank_order(rollout)[0], |_, is_new: bool| (!is_new).then_some(20));
+    let canary = fleet.rank_order(rollout)[0];
+    let queue = |_, is_new: bool| (!is_new).then_some(20);
     assert!(run(&mut fleet, 20, queue, |fleet| runs_new(fleet, canary)));
     fleet.crash(canary);
     fleet.start(canary);
@@ -275,7 +279,8 @@ fn ordinary_releases_wait_while_the_budget_is_used_up() {
         let mut fleet = fleet(4);
         let objective = Some(Objective { target, over_s: 3_600, wait: true });
         let rollout = publish(&mut fleet, LIMIT, |manifest| {
-            (manifest.plan.objective, manifest.kind) = (objective, kind);
+            manifest.plan.objective = objective;
+            manifest.kind = kind;
         });
         assert_eq!(run(&mut fleet, 150, |_, _| Some(20), |fleet| exposed(fleet) > 0), !waits);
         let status = status(&fleet, rollout);
@@ -287,7 +292,8 @@ fn ordinary_releases_wait_while_the_budget_is_used_up() {
 fn an_objective_holds_without_any_rule() {
     let mut fleet = fleet(4);
     let rollout = publish(&mut fleet, LIMIT, |Manifest { plan, .. }| {
-        (plan.rules, plan.without) = (Vec::new(), vec!["all".to_owned()]);
+        plan.rules = Vec::new();
+        plan.without = vec!["all".to_owned()];
         plan.objective = Some(Objective { target: 999_000, over_s: 3_600, wait: true });
     });
     fleet.advance(Span::seconds(2));
@@ -299,8 +305,9 @@ fn an_objective_holds_without_any_rule() {
 fn an_urgent_rollback_passes_its_limits_and_still_raises_the_alarm() {
     let mut fleet = fleet(4);
     let rollout = publish(&mut fleet, r#"metric = "queue", above = 100, for = "2s""#, |manifest| {
-        (manifest.rolls_back, manifest.plan.bake_s, manifest.plan.ladder) =
-            (true, 0, vec![Rung::Permille(1000)]);
+        manifest.rolls_back = true;
+        manifest.plan.bake_s = 0;
+        manifest.plan.ladder = vec![Rung::Permille(1000)];
     });
     assert!(run(
         &mut fleet,
@@ -344,7 +351,9 @@ fn vote(
     beat: u32,
     readings: Readings,
 ) -> Fact {
-    let (numbers, note, readings) = (Default::default(), String::new(), Some(Box::new(readings)));
+    let numbers = Default::default();
+    let note = String::new();
+    let readings = Some(Box::new(readings));
     let vote = Vote {
         rollout,
         node: fleet.machines[node].id,
@@ -389,7 +398,9 @@ fn votes_with_numbers_stay_within_a_kibibyte_a_minute() {
     let fleet = Fleet::bare(1);
     for own in [0, 3, 17] {
         let mut manifest = fleet.fixtures.manifest(1, NEW);
-        (manifest.plan.judge, manifest.plan.trial_s, manifest.plan.bake_s) = (2, 300, 600);
+        manifest.plan.judge = 2;
+        manifest.plan.trial_s = 300;
+        manifest.plan.bake_s = 600;
         manifest.plan.rules = vec![rule(COMPARE); own];
         let reading = |has_before: bool| Reading {
             state: RuleState::NotKnown(Missing::TooSlow),

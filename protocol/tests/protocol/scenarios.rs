@@ -65,7 +65,8 @@ impl ScenarioRunner {
         let began = fleet.now;
         assert!(fleet.run_until(TIMEOUT, Fleet::all_can_sign));
         fleet.advance(Span::seconds(5));
-        let (rollouts, once) = (BTreeMap::new(), BTreeMap::new());
+        let rollouts = BTreeMap::new();
+        let once = BTreeMap::new();
         Self { fleet, began, events_printed: 0, once, rollouts, newest: None, counter: 0 }
     }
 

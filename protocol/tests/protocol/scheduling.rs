@@ -96,7 +96,8 @@ fn a_replaced_member_of_a_large_fleet_waits_for_a_wave_with_capacity() {
     let (rollout, fact, first) = loop {
         number += 1;
         let mut manifest = fleet.fixtures.manifest(1, &format!("1.{number}"));
-        (manifest.plan.stage_s, manifest.plan.trial_s) = (10, 60);
+        manifest.plan.stage_s = 10;
+        manifest.plan.trial_s = 60;
         let (rollout, fact) = fleet.sign(manifest);
         let first = fleet.rank_order(rollout)[0];
         if (0..64).all(|term| fleet.leader(rollout, term) != first) {
@@ -297,8 +298,9 @@ fn only_a_rollback_is_tried_by_all_jurors_together() {
         fleet.network.exchanges_versions = true;
         fleet.start_all();
         let mut manifest = fleet.fixtures.manifest(1, "1.0");
-        (manifest.rolls_back, manifest.plan.bake_s, manifest.plan.ladder) =
-            (rolls_back, 0, vec![Rung::Permille(1_000)]);
+        manifest.rolls_back = rolls_back;
+        manifest.plan.bake_s = 0;
+        manifest.plan.ladder = vec![Rung::Permille(1_000)];
         let (rollout, signed) = fleet.sign(manifest);
         fleet.submit(0, signed);
         assert_eq!(fleet.run_until(MINUTE, |f| f.all_at(rollout, Stage::Trial)), rolls_back);

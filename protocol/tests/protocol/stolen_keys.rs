@@ -116,7 +116,8 @@ fn removing_a_key_ends_its_rollouts_in_progress() {
 #[test]
 fn a_kill_needs_the_operators_key_outlasts_a_restart_and_ends_with_that_key() {
     let (mut fleet, good) = fleet_with_a_release(4);
-    let (flag, reason) = ("new".to_owned(), String::new());
+    let flag = "new".to_owned();
+    let reason = String::new();
     let kill = Kill { register: 0, policy: 1, counter: 1, flag, variant: None, reason, is_lifted: false };
     let [forged, signed] = [&fleet.fixtures.release, &fleet.fixtures.operator]
         .map(|key| Fact::sign(fleet.fixtures.fleet, Statement::Kill(kill.clone().into()), &[key]).signed);
@@ -155,7 +156,9 @@ fn a_revert_skips_all_releases_of_the_stolen_key() {
     let (mut fleet, good) = fleet_with_a_release(4);
     for (sequence, version) in [(2, "first"), (3, "second")] {
         let mut manifest = fleet.fixtures.manifest(sequence, version);
-        (manifest.plan.bake_s, manifest.plan.hold_s, manifest.plan.revert_spread_s) = (600, 3_600, 20);
+        manifest.plan.bake_s = 600;
+        manifest.plan.hold_s = 3_600;
+        manifest.plan.revert_spread_s = 20;
         let (stolen, fact) = fleet.sign(manifest);
         fleet.submit(0, fact);
         fleet.command(0, stolen, Instruction::Promote(4));

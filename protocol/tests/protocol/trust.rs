@@ -161,7 +161,8 @@ fn a_release_waits_for_the_approvals_that_the_policy_asks_for() {
 fn only_authorised_keys_with_valid_signatures_are_listed_as_signers() {
     let mut fleet = ready(3);
     let fixtures = fleet.fixtures.clone();
-    let (absent, stranger) = (key("absent"), key("stranger"));
+    let absent = key("absent");
+    let stranger = key("stranger");
     let both = Role::new(vec![fixtures.release.public(), absent.public()], 1);
     let first = (&fixtures.policy_fact, &fixtures.policy);
     let (two, _) = fixtures.next_policy(first, &[&fixtures.root], |p| p.roles.release = both);
@@ -318,7 +319,8 @@ fn a_node_with_a_restored_disk_rejoins_without_contradicting_itself() {
     let mut fleet = ready(4);
     let (rollout, fact) = fleet.release(1, "1.0");
     let victim = fleet.rank_order(rollout)[0];
-    let (image, slot) = (fleet.machines[victim].disk.durable.clone(), fleet.machines[victim].slot.clone());
+    let image = fleet.machines[victim].disk.durable.clone();
+    let slot = fleet.machines[victim].slot.clone();
     fleet.crash(victim);
     fleet.start(victim);
     fleet.submit((victim + 1) % 4, fact);

@@ -46,10 +46,12 @@ pub(crate) fn statements(fixtures: &Fixtures) -> Vec<(&'static str, Fact)> {
     };
     let mut defined =
         Manifest { definition: Some("run = './server'".into()), rolls_back: true, ..with_extensions.clone() };
-    (defined.plan.traffic, defined.plan.keep_old_s) = (vec![5, 100], Some(60));
+    defined.plan.traffic = vec![5, 100];
+    defined.plan.keep_old_s = Some(60);
     let mut measured = manifest.clone();
     let plan = &mut measured.plan;
-    (plan.judge, plan.without) = (2, vec!["disk".into()]);
+    plan.judge = 2;
+    plan.without = vec!["disk".into()];
     plan.objective = Some(Objective { target: 999_000, over_s: 86_400, wait: true });
     plan.rules = [
         r#"metric = "latency_p95", compare = true, then = "hold""#,
@@ -153,7 +155,8 @@ pub(crate) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
         found.map(|(_, fact)| fact.signed.clone()).unwrap()
     };
     let entry = Entry { key: 1 << 62 | 5, rank: 6, id: 7 };
-    let (beacon, digest) = (Some(signed("beacon")), Digest::of(b"state"));
+    let beacon = Some(signed("beacon"));
+    let digest = Digest::of(b"state");
     let claim = Claim {
         zone: Some(Place { number: 1, of: 2 }),
         fleet: Some(Place { number: 3, of: 4 }),

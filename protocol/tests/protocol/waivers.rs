@@ -120,7 +120,8 @@ fn a_waiver_lets_a_restarted_machine_sign_in_that_rollout_alone() {
     promote_all(&mut fleet, waived);
     fleet.await_all(waived, Stage::Healthy);
     assert_eq!(fleet.status(1).signing, Signing::Yes);
-    let (id, votes) = (fleet.machines[1].id, fleet.seen(other).votes);
+    let id = fleet.machines[1].id;
+    let votes = fleet.seen(other).votes;
     assert!(votes.iter().any(|vote| vote.node == id && vote.state.is_none()), "{votes:?}");
 }
 
@@ -154,7 +155,8 @@ fn earlier_agents_never_get_a_waiver_and_go_on_waiting() {
 #[test]
 fn a_waiver_that_hides_the_agent_that_it_needs_is_refused() {
     let fleet = fleet_with(1, 1);
-    let (waiver, rollout) = (Waiver { open: 1, absent: 2 }, fleet.fixtures.release(1, "1.0").0);
+    let waiver = Waiver { open: 1, absent: 2 };
+    let rollout = fleet.fixtures.release(1, "1.0").0;
     let body = fleet.fixtures.command(rollout, Instruction::Waive(waiver)).body;
     let (statement, _): (Vec<u8>, _) =
         bincode::decode_from_slice(&body[34..], bincode::config::legacy()).unwrap();

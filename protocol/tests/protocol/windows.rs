@@ -52,7 +52,8 @@ fn a_zone_that_waits_for_its_own_window_holds_nobody_and_still_gets_waves() {
 fn a_ring_that_may_go_at_any_time_waits_only_for_the_start() {
     let mut fleet = super::rings::fleet(7, 3);
     let mut plan = Plan { rings: super::rings::two_rings().rings, ..within(vec![daily(200, 600)]) };
-    (plan.rings[0].any_time, plan.schedule.start) = (true, Some(MONDAY + 30));
+    plan.rings[0].any_time = true;
+    plan.schedule.start = Some(MONDAY + 30);
     let rollout = fleet.publish_plan(plan);
     fleet.advance(MINUTE.times(2));
     assert_eq!(

@@ -50,7 +50,8 @@ fn measure_queue(queue: &mut impl EventQueue) -> (u64, u64) {
     let mut rng = Generator::new(1);
     let source = |rng: &mut Generator| u32::try_from(rng.below(SOURCES)).unwrap_or(0);
     for number in 0..PENDING {
-        let (at, source) = (Moment(rng.below(60_000_000)), source(&mut rng));
+        let at = Moment(rng.below(60_000_000));
+        let source = source(&mut rng);
         queue.put(at, source, [number, 0, 0]);
     }
     let mut order = 0;
@@ -58,7 +59,8 @@ fn measure_queue(queue: &mut impl EventQueue) -> (u64, u64) {
     for number in 0..ITERATIONS {
         let Some((now, what)) = queue.take() else { break };
         order = mix(order ^ now.0 ^ what[0].rotate_left(32));
-        let (at, source) = (now.after_micros(random_delay(&mut rng)), source(&mut rng));
+        let at = now.after_micros(random_delay(&mut rng));
+        let source = source(&mut rng);
         queue.put(at, source, [PENDING + number, 0, 0]);
     }
     (ITERATIONS * 100 / hundredths(started), order)

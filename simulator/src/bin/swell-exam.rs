@@ -96,8 +96,10 @@ fn print_finding(finding: &Finding) {
                 detection.seed, detection.violation.property, detection.violation.what
             );
             if let Some(small) = &finding.smallest {
-                let (nodes, from) = (small.scenario.nodes, detection.scenario.nodes);
-                let (left, faults) = (fault_count(&small.scenario), fault_count(&detection.scenario));
+                let nodes = small.scenario.nodes;
+                let from = detection.scenario.nodes;
+                let left = fault_count(&small.scenario);
+                let faults = fault_count(&detection.scenario);
                 let after = small.elapsed.as_secs();
                 eprintln!(
                     "  {from} machines, {faults} faults; after {after} s: {nodes} machines, {left} faults"

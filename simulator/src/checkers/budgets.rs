@@ -60,7 +60,8 @@ impl Checkers {
             // In a larger fleet nobody hears from all machines.
             let down = if self.electors <= JURY_MAX { self.off.iter().filter(is_down).count() } else { 0 };
             (budgets.len() + down > most).then(|| {
-                let (trying, of) = (budgets.keys().collect::<Vec<_>>(), scope.unwrap_or("the fleet"));
+                let trying = budgets.keys().collect::<Vec<_>>();
+                let of = scope.unwrap_or("the fleet");
                 format!("begins a trial: in {of}, {trying:?} are on trial and {down} down, and the budget is {most}")
             })
         })

@@ -77,7 +77,8 @@ impl Checkers {
 
     fn stored_rollouts(&self, records: &[Record]) -> BTreeMap<RolloutId, StoredRollout> {
         let mut stored: BTreeMap<RolloutId, StoredRollout> = BTreeMap::new();
-        let (mut kept, mut retired) = (BTreeSet::new(), BTreeSet::new());
+        let mut kept = BTreeSet::new();
+        let mut retired = BTreeSet::new();
         for record in records {
             match record {
                 // Manifests, ballots, commands: see the table of `facts::fact`.
@@ -172,8 +173,9 @@ impl Checkers {
         }
         for (rollout, stored) in self.stored_rollouts(records) {
             let state = self.node_rollout(now, machine, rollout);
-            (state.knows_manifest, state.stopped, state.flow) =
-                (stored.manifest, stored.stopped, stored.flow);
+            state.knows_manifest = stored.manifest;
+            state.stopped = stored.stopped;
+            state.flow = stored.flow;
         }
         self.restore_pins(machine, records);
         self.trials.retain(|(of, _), _| *of != machine);

@@ -176,7 +176,8 @@ impl ReleaseModel {
     }
 
     pub(super) fn record_vote(&mut self, now: Moment, vote: &Vote, has_skewed_clock: bool) {
-        let (node, state) = (vote.node, vote.state);
+        let node = vote.node;
+        let state = vote.state;
         let history = self.votes.entry(node).or_default();
         history.skipped |= matches!(vote.effective_state(), VoteState::Skip(_));
         history.baked_early |= has_skewed_clock && vote.is_baked();
@@ -363,13 +364,15 @@ impl ReleaseModel {
         counting: Counting,
         lies: impl Fn(&NodeId) -> bool,
     ) -> MemberCounts {
-        let (open, begun) = (ranks.end, counting == Counting::Begun);
+        let open = ranks.end;
+        let begun = counting == Counting::Begun;
         let passed = |since: Moment, seconds: u64| {
             since <= now && now.milliseconds_since(since) + 10 >= seconds * (1000 - CLOCK_FAST_PERMILLE)
         };
         let silent = u64::from(self.plan.trial_s) + SILENCE.0 / 1000;
         let mut counted = MemberCounts::default();
-        let (mut failed_alone, mut failed_or_good) = (0, 0);
+        let mut failed_alone = 0;
+        let mut failed_or_good = 0;
         let is_counted = |node: &NodeId| !begun || self.begun.contains(node) || lies(node);
         for (rank, node) in
             ranks.map(|rank| (rank, &self.by_rank[rank as usize])).filter(|(_, node)| is_counted(node))

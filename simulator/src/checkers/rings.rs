@@ -64,7 +64,8 @@ impl ReleaseModel {
             return Some(format!("opens {name} without approval"));
         }
         let before = self.ring_before(ring)?;
-        let (plan, is_last) = (&self.plan.rings[before], ring == self.rings.len());
+        let plan = &self.plan.rings[before];
+        let is_last = ring == self.rings.len();
         let soak = u64::from(plan.soak_s) * (1000 - CLOCK_FAST_PERMILLE);
         let soak_began = Moment::milliseconds(now.as_milliseconds().saturating_sub(soak));
         let has_liar = self.rings[before].clone().any(|rank| lies(&self.by_rank[rank as usize]));

@@ -48,8 +48,8 @@ impl Checkers {
         if trial.is_none_or(|(_, boots)| *boots != 1) || self.liars.contains(&machine) {
             return;
         }
-        let (id, is_first_install) =
-            (model.rollout, runs(&model.component).is_none() && model.open() > model.members());
+        let id = model.rollout;
+        let is_first_install = runs(&model.component).is_none() && model.open() > model.members();
         let misplaced =
             self.has_rank_of_other_ring(machine, model).then(|| "has a rank of another ring".to_owned());
         let violations = [
@@ -135,7 +135,9 @@ impl Checkers {
     /// S4: a machine that was replaced while it was away must not activate and overfill the wave.
     fn wave_overrun(&mut self, now: Moment, machine: u32, id: RolloutId) -> Option<(Property, String)> {
         let unknown = self.gone_without_trace(id);
-        let (nodes, liars, started) = (&self.nodes, &self.liars, &self.started);
+        let nodes = &self.nodes;
+        let liars = &self.liars;
+        let started = &self.started;
         let lies = |node: &NodeId| !liars.is_empty() && super::is_liar(nodes, liars, node);
         // A node that vanished during its trial is forgotten once this machine and the jurors that it asks have restarted.
         let last_off = |node: &NodeId| {
@@ -176,9 +178,11 @@ impl Checkers {
             violations.push((Property::S5, "activates a release that it knows to be paused".to_owned()));
         }
         let me = self.nodes[machine as usize];
-        let (contact, seat) = (state.contact.unwrap_or_default(), model.seat(&me));
-        let (fresh, acknowledged, needed) =
-            (contact.beacons.count_except(seat), contact.acknowledged.count_except(seat), model.confirmers());
+        let contact = state.contact.unwrap_or_default();
+        let seat = model.seat(&me);
+        let fresh = contact.beacons.count_except(seat);
+        let acknowledged = contact.acknowledged.count_except(seat);
+        let needed = model.confirmers();
         if fresh < needed {
             let what = format!("activates with fresh beacons from {fresh} jurors; it needs {needed}");
             violations.push((Property::S5, what));

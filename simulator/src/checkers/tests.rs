@@ -81,7 +81,8 @@ impl Fixture {
     }
 
     fn vote(&self, machine: u32, release: usize, state: VoteState, beat: u32) -> SignedFact {
-        let (rollout, node) = (self.releases[release].rollout, self.fleet.nodes[machine as usize]);
+        let rollout = self.releases[release].rollout;
+        let node = self.fleet.nodes[machine as usize];
         let numbers = HealthNumbers::default();
         let vote = Vote {
             rollout,
@@ -227,7 +228,8 @@ fn a_downgrade_violates_s2_but_a_revert_does_not() {
     fixture.open(1);
     fixture.prepare(0, 1);
     fixture.activate(0, Some(0), 1);
-    let (old, is_new) = (fixture.releases[0].tree, fixture.releases[1].tree);
+    let old = fixture.releases[0].tree;
+    let is_new = fixture.releases[1].tree;
     fixture.checkers.check_revert(LATER, 0, &usual_component(), (Some(is_new), Some(old)), true);
     assert_eq!(fixture.violated(), []);
     fixture.prepare(0, 0);
@@ -240,7 +242,8 @@ fn a_downgrade_violates_s2_but_a_revert_does_not() {
 fn proposing_in_another_leaders_term_violates_s3() {
     let mut fixture = Fixture::new();
     for machine in 0..2 {
-        let (leader, rollout) = (fixture.fleet.nodes[machine as usize], fixture.releases[1].rollout);
+        let leader = fixture.fleet.nodes[machine as usize];
+        let rollout = fixture.releases[1].rollout;
         let seat = fixture.releases[1].roster.jury.iter().position(|juror| *juror == leader);
         let term = u32::try_from(seat.expect("BUG: everybody judges")).expect("BUG: few seats") + machine;
         let proposal = fixture.sign(machine, Statement::Propose(Propose { rollout, term, leader, open: 1 }));
@@ -272,7 +275,8 @@ fn activating_after_being_replaced_violates_s4() {
         }
     }
     assert_eq!(fixture.violated(), [], "the first one was silent for longer than the plan allows");
-    let (first, instead) = (fixture.machine_at_rank(1, 0), fixture.machine_at_rank(1, 1));
+    let first = fixture.machine_at_rank(1, 0);
+    let instead = fixture.machine_at_rank(1, 1);
     fixture.prepare(instead, 1);
     fixture.activate(instead, Some(0), 1);
     assert_eq!(fixture.violated(), []);
@@ -383,7 +387,8 @@ fn activating_without_fresh_beacons_or_while_paused_violates_s5() {
 #[test]
 fn dropping_or_missing_a_needed_tree_violates_s6() {
     let mut fixture = Fixture::new();
-    let (old, is_new) = (fixture.releases[0].tree, fixture.releases[1].tree);
+    let old = fixture.releases[0].tree;
+    let is_new = fixture.releases[1].tree;
     fixture.checkers.check_confirm(NOW, 0, &usual_component(), Some(is_new), (is_new, &[is_new, old]));
     fixture.checkers.check_boot(NOW, 0, Some(is_new), &std::iter::once(is_new).collect());
     assert_eq!(fixture.violated(), []);
@@ -422,8 +427,8 @@ fn one_sequence_may_go_to_two_audiences_and_to_no_machine_outside_them() {
 #[test]
 fn opening_or_activating_duplicate_sequences_violates_s8() {
     let mut fixture = Fixture::new();
-    let (one, other) =
-        (fixture.ballot(0, 1, BallotValue::Open(1)), fixture.ballot(0, 3, BallotValue::Open(1)));
+    let one = fixture.ballot(0, 1, BallotValue::Open(1));
+    let other = fixture.ballot(0, 3, BallotValue::Open(1));
     fixture.persist(0, &one);
     fixture.persist(0, &other);
     assert_eq!(fixture.violated(), [Property::S8], "a juror opens both");
@@ -469,8 +474,8 @@ fn reviving_a_retired_rollout_within_one_boot_violates_s9() {
 fn signing_a_lower_rank_violates_s10_but_repeating_does_not() {
     let mut fixture = Fixture::new();
     fixture.open(1);
-    let (one, four) =
-        (fixture.ballot(0, 1, BallotValue::Open(1)), fixture.ballot(0, 1, BallotValue::Open(4)));
+    let one = fixture.ballot(0, 1, BallotValue::Open(1));
+    let four = fixture.ballot(0, 1, BallotValue::Open(4));
     for fact in [&one, &four] {
         fixture.persist(0, fact);
         fixture.send(0, fact);
@@ -485,8 +490,8 @@ fn signing_a_lower_rank_violates_s10_but_repeating_does_not() {
         fixture.send(0, fact);
     }
     assert_eq!(fixture.violated(), [Property::S10]);
-    let (second, first) =
-        (fixture.vote(0, 2, VoteState::Trying, 2), fixture.vote(0, 2, VoteState::Trying, 1));
+    let second = fixture.vote(0, 2, VoteState::Trying, 2);
+    let first = fixture.vote(0, 2, VoteState::Trying, 1);
     for fact in [&second, &first] {
         fixture.persist(0, fact);
         fixture.send(0, fact);
@@ -552,7 +557,8 @@ fn only_stages_with_a_deadline_can_violate_l4() {
 #[test]
 fn too_many_boots_in_a_trial_violate_l4() {
     let mut fixture = Fixture::new();
-    let (third, fourth) = (fixture.trial(1, 3), fixture.trial(1, 4));
+    let third = fixture.trial(1, 3);
+    let fourth = fixture.trial(1, 4);
     fixture.checkers.on_restart(NOW, 0, &[third]);
     assert_eq!(fixture.violated(), []);
     fixture.checkers.on_restart(NOW, 0, &[fourth]);

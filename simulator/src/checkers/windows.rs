@@ -51,8 +51,8 @@ impl WallClocks {
     /// Moments around the right time and around that of the wrong clocks that `count`. A time that may have been
     /// corrected, or have been too nearly right for that, is less exact. They are `step` seconds apart.
     fn times(&self, now: Moment, is_corrected: bool, step: usize, count: impl Fn(u32) -> bool) -> Vec<i64> {
-        let (right, slack) =
-            (self.right(now), TOLERANCE_S + if is_corrected { signed(CLOCK_TOLERANCE_S) } else { 0 });
+        let right = self.right(now);
+        let slack = TOLERANCE_S + if is_corrected { signed(CLOCK_TOLERANCE_S) } else { 0 };
         let errors = self.recent_errors(now).filter(|(of, _)| count(*of)).map(|(_, ahead)| ahead);
         let around = |ahead| (right + ahead - slack..=right + ahead + slack).step_by(step);
         errors.chain([0]).flat_map(around).collect()
@@ -70,7 +70,8 @@ fn is_open(schedule: &Schedule, at: i64, zone: &str) -> bool {
     let local = own.or(schedule.time_zone.as_ref());
     let today = time_in(local).div_euclid(DAY);
     let is_inside = schedule.windows.iter().any(|window| {
-        let (from, to) = (i64::from(window.from_s), i64::from(window.to_s));
+        let from = i64::from(window.from_s);
+        let to = i64::from(window.to_s);
         let length = if to > from { to - from } else { to + DAY - from };
         let time = time_in(window.time_zone.as_ref().or(local)) - A_MONDAY;
         (0..7).any(|day| window.days & (1 << day) != 0 && (time - day * DAY - from).rem_euclid(WEEK) < length)
@@ -156,7 +157,8 @@ impl Checkers {
         id: RolloutId,
         is_first_install: bool,
     ) -> Option<String> {
-        let (model, labels) = (self.releases.get(&id)?, &self.labels[machine as usize]);
+        let model = self.releases.get(&id)?;
+        let labels = &self.labels[machine as usize];
         let times = self.plausible_times(now, machine, model);
         let rings = &model.plan.rings;
         let ring = rings.iter().find(|ring| ring.name == labels.ring).or(rings.last());
@@ -202,7 +204,8 @@ mod tests {
     fn the_core_and_the_checker_agree_on_random_schedules() {
         let mut draw = Generator::new(1);
         let mut below = |most: u64| u32::try_from(draw.below(most)).expect("it is small");
-        let (mut open, today) = (0, u32::try_from(WALL_START / 86_400).expect("it is small"));
+        let mut open = 0;
+        let today = u32::try_from(WALL_START / 86_400).expect("it is small");
         for _ in 0..300 {
             let mut table = |name: &str| {
                 let offsets =

@@ -76,7 +76,8 @@ fn describe(row: &HealthRow) -> String {
         format!("all back {median:.1} s after the rule's time, worst {worst:.1} s")
     }));
     parts.extend(row.bytes.map(|bytes| {
-        let ([signed, now_signed], [sent, now_sent]) = (bytes.signed, bytes.sent);
+        let [signed, now_signed] = bytes.signed;
+        let [sent, now_sent] = bytes.sent;
         format!("a minute: signed {signed} -> {now_signed} B, sent {sent} -> {now_sent} B")
     }));
     parts.extend((row.breached > 0).then(|| format!("{} VIOLATED a property", row.breached)));

@@ -94,13 +94,17 @@ fn write_atomically(path: &Path, text: &str) -> std::io::Result<()> {
 }
 
 fn describe(failing: &Failing) -> String {
-    let (scenario, seed) = (&failing.scenario, failing.seed);
-    let (steps, liars, limit) = (scenario.steps.len(), scenario.liars.len(), scenario.limit_seconds);
+    let scenario = &failing.scenario;
+    let seed = failing.seed;
+    let steps = scenario.steps.len();
+    let liars = scenario.liars.len();
+    let limit = scenario.limit_seconds;
     format!("{} machines, {steps} steps, {liars} liars, {limit} s at most, seed {seed}", scenario.nodes)
 }
 
 fn progress_line(failing: &Failing, progress: &ShrinkProgress) -> String {
-    let (seconds, tenth) = (progress.elapsed.as_secs(), progress.elapsed.subsec_millis() / 100);
+    let seconds = progress.elapsed.as_secs();
+    let tenth = progress.elapsed.subsec_millis() / 100;
     format!("{seconds:>5}.{tenth} s {:>6} played  {}: {}", progress.played, progress.what, describe(failing))
 }
 

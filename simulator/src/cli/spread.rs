@@ -153,7 +153,8 @@ fn describe(plan: &Plan, outcome: &SpreadOutcome, real_ms: u64) -> String {
         let mut copies: Vec<u64> =
             outcome.entered.iter().map(|bytes| bytes * 1000 / plan.bytes.max(1)).collect();
         copies.sort_unstable();
-        let (least, most) = (copies.first().copied().unwrap_or(0), copies.last().copied().unwrap_or(0));
+        let least = copies.first().copied().unwrap_or(0);
+        let most = copies.last().copied().unwrap_or(0);
         text.push_str(&format!(
             "  sites      {} to {} copies entered each\n",
             thousandths(least),

@@ -131,11 +131,14 @@ fn describe_failure(run: &SeedRun, sizes: &RangeInclusive<u32>, extras: swarm::E
 
 fn summary(runs: &[SeedRun], real_ms: u64, first: u64) -> String {
     let sum = |of: fn(&SeedRun) -> u64| runs.iter().map(of).sum::<u64>();
-    let (events, virtual_s) = (sum(|run| run.events), sum(|flight| flight.virtual_ms) / 1000);
+    let events = sum(|run| run.events);
+    let virtual_s = sum(|flight| flight.virtual_ms) / 1000;
     let failed = runs.iter().filter(|run| run.end.exit_code() != 0).count();
     let verdict = if failed == 0 { "every property held".to_owned() } else { format!("{failed} failed") };
     let rate = events.saturating_mul(1000) / real_ms.max(1);
-    let (count, s, tenth) = (runs.len(), real_ms / 1000, real_ms % 1000 / 100);
+    let count = runs.len();
+    let s = real_ms / 1000;
+    let tenth = real_ms % 1000 / 100;
     let impossible = match runs.iter().filter(|run| run.impossible.is_some()).count() {
         0 => String::new(),
         count => format!("\n  {count} of them made it impossible to finish; --json says why"),

@@ -21,7 +21,8 @@ pub(super) fn sessions(
     }
     let mean = DAY_MS * u64::from(options.on_percent) / 100;
     let spread = mean.min(DAY_MS - mean).saturating_sub(SHORTEST_MS);
-    let (hour, length) = (draws.below(DAY_MS), draws.between(mean - spread, mean + spread).max(SHORTEST_MS));
+    let hour = draws.below(DAY_MS);
+    let length = draws.between(mean - spread, mean + spread).max(SHORTEST_MS);
     let mut all: Vec<Range<u64>> = Vec::new();
     // The day before the first may reach into it.
     for day in 0..end / DAY_MS + 2 {

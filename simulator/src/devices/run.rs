@@ -74,7 +74,8 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     pub(super) fn new(options: &'a DeviceOptions) -> Self {
-        let (root, count) = (Generator::new(options.seed), HUBS + options.devices as usize);
+        let root = Generator::new(options.seed);
+        let count = HUBS + options.devices as usize;
         let labels =
             (0..count).map(|index| Group { elector: index < HUBS, ..Group::default_for(0) }).collect();
         let mut fleet = Fleet::with_labels(labels, &BTreeSet::new(), (Calendar::default(), None), &root);
@@ -189,7 +190,8 @@ impl<'a> Run<'a> {
                 self.feed(index, Input::Received { from: self.fleet.nodes[from], via, frame: &bytes });
             }
             Happening::CheckIn { from, bytes } => {
-                let (second, load) = (self.now / 1_000, &mut self.machines[index].load);
+                let second = self.now / 1_000;
+                let load = &mut self.machines[index].load;
                 *load = (second, if load.0 == second { load.1 + 1 } else { 1 });
                 if load.1 > CHECK_INS_PER_SECOND_MAX {
                     self.outcome.check_ins_refused += 1;
@@ -212,7 +214,8 @@ impl<'a> Run<'a> {
         self.machines[index].node =
             Some(Node::reading(config, records, Entropy(self.draws.bytes32()), self.reader.clone()));
         if index >= HUBS {
-            let (metered, every_s) = (self.options.metered, if self.options.metered { 1_800 } else { 300 });
+            let metered = self.options.metered;
+            let every_s = if self.options.metered { 1_800 } else { 300 };
             self.feed(index, Input::Device(Line { every_s, metered, ..Line::default() }));
         }
         self.feed(index, Input::WallClock(Calendar::default().begins + self.now / 1_000));
@@ -220,7 +223,9 @@ impl<'a> Run<'a> {
 
     fn switch_off(&mut self, index: usize) {
         let machine = &mut self.machines[index];
-        (machine.node, machine.armed, machine.boot) = (None, None, machine.boot + 1);
+        machine.node = None;
+        machine.armed = None;
+        machine.boot += 1;
     }
 
     fn feed(&mut self, index: usize, input: Input<'_>) {
@@ -325,7 +330,8 @@ impl<'a> Run<'a> {
             && tree == Some(self.release.tree)
             && !std::mem::replace(&mut self.machines[index].was_reached, true)
         {
-            let (minute, outcome) = (Some(self.minute()), &mut self.outcome);
+            let minute = Some(self.minute());
+            let outcome = &mut self.outcome;
             outcome.reached += 1;
             let before_last = outcome.waves.iter().rev().nth(1).copied().unwrap_or(0);
             outcome.last_wave_minute =

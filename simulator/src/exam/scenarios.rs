@@ -198,7 +198,8 @@ fn command(release: usize, order: Order) -> Act {
 /// An operator pauses as a wave begins and resumes much later.
 fn pause(scenario: &mut Scenario, rng: &mut Generator) {
     let opened = When::Opened { release: 1, ranks: Count::Number(1 + random_below(4, rng)) };
-    let (soon, later) = (rng.between(0, 600), rng.between(10_000, 60_000));
+    let soon = rng.between(0, 600);
+    let later = rng.between(10_000, 60_000);
     scenario.steps.push(Step { when: opened, act: command(1, Order::Resume) });
     scenario.steps.push(Step { when: When::After(soon), act: command(1, Order::Pause) });
     scenario.steps.push(Step { when: When::After(later), act: command(1, Order::Resume) });

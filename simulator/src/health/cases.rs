@@ -54,7 +54,8 @@ fn usual(nodes: u32) -> Scenario {
     probes.iter_mut().for_each(|probe| probe.period_ms = 10_000);
     scenario.plan = Plan { judge: 2, probes, ..Plan::default() };
     scenario.load = LoadSpec { errors: Share(5_000), ..LoadSpec::default() };
-    (scenario.goal, scenario.limit_seconds) = (Goal::Ends(1), 24 * 3600);
+    scenario.goal = Goal::Ends(1);
+    scenario.limit_seconds = 24 * 3600;
     scenario
 }
 
@@ -69,7 +70,8 @@ fn compared(change: impl FnOnce(&mut Scenario)) -> Scenario {
 }
 
 fn slow_zone(scenario: &mut Scenario, slower: u32) {
-    let (who, slower) = (Selector::Zone(1).into(), Share::per_cent(slower));
+    let who = Selector::Zone(1).into();
+    let slower = Share::per_cent(slower);
     let fault = Fault::Degrade { who, slower, errors: Share(0), lasts: 30 * MINUTE };
     scenario.steps.push(Step { when: When::At(20 * MINUTE), act: Act::Fault(fault) });
 }
@@ -98,7 +100,8 @@ pub(super) fn all() -> Vec<Case> {
     add("errors", Figure::Stops, (100, 3), compared(|scenario| scenario.releases[1].worse = errors(1)));
     add("slower", Figure::Stops, (100, 3), compared(|scenario| scenario.releases[1].worse = slower));
     let two_kinds = compared(|scenario| {
-        (scenario.releases[1].worse, scenario.load.slow_machines) = (slower, Share::per_cent(50));
+        scenario.releases[1].worse = slower;
+        scenario.load.slow_machines = Share::per_cent(50);
     });
     add("slower-two-kinds", Figure::Stops, (100, 0), two_kinds);
     for (name, runs, worse) in [
@@ -142,7 +145,8 @@ pub(super) fn all() -> Vec<Case> {
 
     for nodes in [12, NODES] {
         let mut scenario = usual(nodes);
-        (scenario.plan.rules, scenario.plan.beacon_ms) = (compared(|_| {}).plan.rules, 30_000);
+        scenario.plan.rules = compared(|_| {}).plan.rules;
+        scenario.plan.beacon_ms = 30_000;
         add(&format!("bytes-{nodes}"), Figure::Bytes, (0, 1), scenario);
     }
     cases

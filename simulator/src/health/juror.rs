@@ -128,12 +128,15 @@ pub(super) fn play(scenario: &Scenario, seed: u64) -> Verdicts {
     let root = Generator::new(seed);
     let fleet = Fleet::new(scenario.nodes, &root);
     let release = fleet.release(&scenario.releases[1], &scenario.plan, &[]);
-    let (plan, roster) = (&release.plan, &release.roster);
-    let (rules, period) = (plan.all_rules(), plan.report_period().0);
+    let plan = &release.plan;
+    let roster = &release.roster;
+    let rules = plan.all_rules();
+    let period = plan.report_period().0;
     let mut reporters = reporters(scenario, &fleet, &release, &root);
     let mut panel = Panel::new(rules.clone(), plan.report_period(), Time(0));
     let mut verdicts = Verdicts::default();
-    let (mut now, mut good) = (0, 0);
+    let mut now = 0;
+    let mut good = 0;
     for &open in &roster.targets {
         let began = now;
         let baked = began + (u64::from(plan.trial_s) + u64::from(plan.bake_s)) * 1000;
@@ -145,7 +148,8 @@ pub(super) fn play(scenario: &Scenario, seed: u64) -> Verdicts {
                 let group = usize::from(reporter.switched.is_none());
                 for (averages, reading) in averages.iter_mut().zip(&readings.rules) {
                     let (sum, number) = &mut averages.minute[group];
-                    (*sum, *number) = (*sum + reading.value, *number + i64::from(reading.count > 0));
+                    *sum += reading.value;
+                    *number += i64::from(reading.count > 0);
                 }
                 let state = if reporter.switched.is_some() { VoteState::Healthy } else { VoteState::Staged };
                 panel.record(reporter.rank, state, Some(&readings), Time(now));

@@ -93,7 +93,8 @@ fn play_all<T: Send>(runs: u64, options: HealthOptions, play: impl Fn(u64) -> T 
 }
 
 fn row(case: &Case, judge: Judge, exposed: Vec<u64>, stopped: usize) -> HealthRow {
-    let (runs, stopped) = (exposed.len() as u64, stopped as u64);
+    let runs = exposed.len() as u64;
+    let stopped = stopped as u64;
     HealthRow {
         case: case.name.clone(),
         judge,

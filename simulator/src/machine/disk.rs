@@ -104,7 +104,8 @@ impl Disk {
     /// Simulates a power failure. Returns the records that became durable without being acknowledged.
     pub fn crash(&mut self, generator: &mut Generator) -> Vec<Record> {
         self.waiting.clear();
-        let (mode, draw) = (generator.below(3), generator.draw());
+        let mode = generator.below(3);
+        let draw = generator.draw();
         let writes = self.committing.take().filter(|_| !self.rejects_writes()).unwrap_or_default();
         let survive = match mode {
             0 => 0,
@@ -187,7 +188,8 @@ impl Disk {
 
     /// Replaces the disk's contents. Injected faults stay.
     pub fn replace(&mut self, records: impl IntoIterator<Item = (RecordKey, Record)>) {
-        (self.committing, self.undo) = (None, Vec::new());
+        self.committing = None;
+        self.undo = Vec::new();
         self.waiting.clear();
         self.stored = Records::default();
         for (key, record) in records {

@@ -44,7 +44,8 @@ impl Generator {
             return whole(mean + self.normal() * libm::sqrt(mean * (1.0 - chance))).min(trials);
         }
         let mut exactly = libm::exp(trials as f64 * libm::log1p(-chance));
-        let (mut left, mut count) = (self.uniform(), 0);
+        let mut left = self.uniform();
+        let mut count = 0;
         while left > exactly && exactly > 0.0 && count < trials {
             left -= exactly;
             exactly *= (trials - count) as f64 / (count + 1) as f64 * chance / (1.0 - chance);

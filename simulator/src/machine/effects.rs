@@ -47,7 +47,8 @@ impl EffectBuffer {
         let index = usize::try_from(message.id() % SENT_CACHE_SIZE as u64).unwrap_or(0);
         let (id, cached) = &mut self.sent[index];
         if *id != message.id() {
-            (*id, *cached) = (message.id(), None);
+            *id = message.id();
+            *cached = None;
             return message;
         }
         match cached {

@@ -119,8 +119,10 @@ impl Load {
 
     /// Serves one interval.
     pub fn serve(&mut self, interval: &Interval) -> Activity {
-        let (spec, regression) = (self.spec, interval.regression);
-        let (seconds, running) = (interval.length.max(1) as f64 / 1000.0, interval.running as f64);
+        let spec = self.spec;
+        let regression = interval.regression;
+        let seconds = interval.length.max(1) as f64 / 1000.0;
+        let running = interval.running as f64;
         let kept = libm::exp(-seconds / WANDER_SECONDS);
         for level in &mut self.wander {
             let step = spec.spread.fraction() / 2.0 * libm::sqrt(1.0 - kept * kept);
@@ -156,19 +158,24 @@ impl Load {
     fn histogram(&mut self, requests: u64, median_seconds: f64) -> Histogram {
         let mean = median_seconds * libm::exp(LATENCY_SIGMA * LATENCY_SIGMA / 2.0);
         // The shares of all requests and of all their time that lie above the last bound.
-        let (mut above, mut time_above) = (1.0, 1.0);
-        let (mut left, mut sum) = (requests, 0.0);
+        let mut above = 1.0;
+        let mut time_above = 1.0;
+        let mut left = requests;
+        let mut sum = 0.0;
         let mut buckets = Vec::with_capacity(BUCKETS.len() + 1);
         for bound in BUCKETS {
             let mut count = 0;
             if left > 0 {
                 let z = libm::log(median_seconds * 1000.0 / f64::from(bound)) / LATENCY_SIGMA;
-                let (beyond, time_beyond) = (normal_below(z), normal_below(z + LATENCY_SIGMA));
+                let beyond = normal_below(z);
+                let time_beyond = normal_below(z + LATENCY_SIGMA);
                 count = self.rng.binomial(left, (1.0 - beyond / above).max(0.0));
                 if count > 0 {
                     sum += count as f64 * mean * (time_above - time_beyond) / (above - beyond);
                 }
-                (left, above, time_above) = (left - count, beyond, time_beyond);
+                left -= count;
+                above = beyond;
+                time_above = time_beyond;
             }
             buckets.push((Value::from(bound) * ONE / 1000, count));
         }
@@ -240,7 +247,8 @@ impl Activity {
         if interval.regression.loses_metrics && metric.is_from_endpoint() {
             return Sample::Missing(Missing::NotExposed);
         }
-        let (count, rate) = (self.requests, self.requests as f64 / self.seconds);
+        let count = self.requests;
+        let rate = self.requests as f64 / self.seconds;
         Sample::Level(value(match metric {
             Metric::ErrorRatio => return Sample::Share { bad: self.errors, count },
             Metric::Latency(_) | Metric::Exposed { quantile: Some(_), .. } => {

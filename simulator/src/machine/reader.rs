@@ -298,7 +298,8 @@ mod tests {
                 Strict.fact(fleet.id, &own_fact.signed).expect("BUG: the test states well-formed facts");
             assert_eq!((read.id, read.rank, &read.statement), (strict.id, strict.rank, &strict.statement));
         }
-        let (asked, verified) = (reader.verify_counts().requested, reader.verify_counts().verified);
+        let asked = reader.verify_counts().requested;
+        let verified = reader.verify_counts().verified;
         assert_eq!((asked, verified), (190, 0));
         for signed in [ballot(1), ballot(2), forged] {
             let strict = Strict.fact(fleet.id, &signed).expect("BUG: the test states well-formed facts");

@@ -247,7 +247,9 @@ impl Outcome {
             (self.releases.len(), self.releases.iter().filter_map(|one| one.ended_ms).max())
         {
             let count = |how| self.releases.iter().filter(|one| one.ending.as_deref() == Some(how)).count();
-            let (all, done, stopped) = (self.releases.len(), count("done"), count("stopped"));
+            let all = self.releases.len();
+            let done = count("done");
+            let stopped = count("stopped");
             let _ = writeln!(
                 text,
                 "  releases   {all}: {done} done, {stopped} stopped, the last at {}",

@@ -55,7 +55,8 @@ impl Narrator {
 
     pub fn published(&mut self, now: Moment, node: u32, release: &Release) {
         self.publishers.insert(release.rollout, node);
-        let (version, members) = (&release.spec.version, release.roster.count());
+        let version = &release.spec.version;
+        let members = release.roster.count();
         self.log(now, &format!("{version} is published on machine {node} for {members} machines"));
     }
 

@@ -81,7 +81,8 @@ impl Scenario {
     }
 
     fn check_gates(&self, index: usize, release: &ReleaseSpec) -> Result<(), InvalidScenario> {
-        let (part, plan) = (("release", index), self.plan_of(release));
+        let part = ("release", index);
+        let plan = self.plan_of(release);
         let refuse = |word: &str, what: &str| Err(invalid(part, &word, what.to_owned(), None));
         if let Some(own) = &release.plan {
             own.check().or_else(|bad| refuse("plan", &format!("the plan is not valid: {bad}")))?;
@@ -130,7 +131,8 @@ impl Scenario {
     }
 
     fn check_size(&self) -> Result<(), InvalidScenario> {
-        let (nodes, fewest) = (self.nodes, self.nodes_min.max(1));
+        let nodes = self.nodes;
+        let fewest = self.nodes_min.max(1);
         if nodes < fewest || nodes > NODES_MAX {
             let what = format!("the scenario needs {fewest} to {NODES_MAX} machines");
             return Err(invalid(
@@ -261,12 +263,14 @@ impl Scenario {
                 Err(invalid(part, &index, what, Some(last.to_string())))
             }
             Selector::Zone(zone) if zone as usize >= self.zones().len() => {
-                let (count, last) = (self.zones().len(), self.zones().len() - 1);
+                let count = self.zones().len();
+                let last = self.zones().len() - 1;
                 let what = format!("there is no zone {zone}: the {count} are numbered 0 to {last}");
                 Err(invalid(part, &who, what, Some(format!("zone {last}"))))
             }
             Selector::Ring(ring) if ring as usize >= self.rings().len() => {
-                let (count, last) = (self.rings().len(), self.rings().len() - 1);
+                let count = self.rings().len();
+                let last = self.rings().len() - 1;
                 let what = format!("there is no ring {ring}: the {count} are numbered 0 to {last}");
                 Err(invalid(part, &who, what, Some(format!("ring {last}"))))
             }

@@ -128,7 +128,8 @@ fn flash_crowd(draw: &mut Generator, _: &FleetShape) -> Vec<Step> {
 }
 
 fn churn(draw: &mut Generator, _: &FleetShape) -> Vec<Step> {
-    let (every, away) = (draw.between(500, 5_000), draw.between(500, 8_000));
+    let every = draw.between(500, 5_000);
+    let away = draw.between(500, 8_000);
     let lasts = duration(draw, 40_000);
     fault(draw, Fault::Churn { who: Selector::OfFleet(1000).into(), every, away, lasts })
 }
@@ -146,12 +147,14 @@ fn attrition(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     if permille == 0 || positions.is_empty() {
         return Vec::new();
     }
-    let (every, lasts) = (draw.between(2_000, 15_000), duration(draw, 60_000));
+    let every = draw.between(2_000, 15_000);
+    let lasts = duration(draw, 60_000);
     fault(draw, Fault::Attrition { who: Whom(positions), every, permille, lasts })
 }
 
 fn freeze(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
-    let (who, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 30_000));
+    let who = some_nodes(draw, fleet.nodes, 3);
+    let lasts = duration(draw, 30_000);
     fault(draw, Fault::Freeze { who, lasts })
 }
 
@@ -164,8 +167,10 @@ fn crash_point(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
         CrashPoint::AfterSwitch,
     ];
     let point = POINTS[draw.index(POINTS.len())];
-    let (nth, who) = (to_u32(draw.between(1, 8)), some_nodes(draw, fleet.nodes, 3));
-    let (back_after, lasts) = (duration(draw, 10_000), duration(draw, 60_000));
+    let nth = to_u32(draw.between(1, 8));
+    let who = some_nodes(draw, fleet.nodes, 3);
+    let back_after = duration(draw, 10_000);
+    let lasts = duration(draw, 60_000);
     fault(draw, Fault::CrashPoint { who, point, nth, back_after, lasts })
 }
 
@@ -186,7 +191,8 @@ fn cut_zone(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
 }
 
 fn cut_list(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
-    let (from, to) = (some_nodes(draw, fleet.nodes, 4), some_nodes(draw, fleet.nodes, 4));
+    let from = some_nodes(draw, fleet.nodes, 4);
+    let to = some_nodes(draw, fleet.nodes, 4);
     let to = if draw.chance(500) { to } else { Whom::default() };
     cut(draw, from, to, false)
 }
@@ -197,7 +203,8 @@ fn cut_one_way(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
 }
 
 fn clog(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
-    let (who, to) = (some_nodes(draw, fleet.nodes, 4), some_nodes(draw, fleet.nodes, 4));
+    let who = some_nodes(draw, fleet.nodes, 4);
+    let to = some_nodes(draw, fleet.nodes, 4);
     let to = if draw.chance(300) { to } else { Whom::default() };
     let lasts = duration(draw, 30_000);
     fault(draw, Fault::Clog { who, to, lasts })
@@ -229,7 +236,11 @@ fn damage(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     let who = some_nodes(draw, fleet.nodes, 4);
     let damage = to_u32(draw.between(10, 300));
     let lasts = duration(draw, 60_000);
-    let (loss, bursts, duplicates, reordered, delay) = (0, None, 0, 0, 0);
+    let loss = 0;
+    let bursts = None;
+    let duplicates = 0;
+    let reordered = 0;
+    let delay = 0;
     fault(draw, Fault::Weather { who, loss, bursts, duplicates, reordered, damage, delay, lasts })
 }
 
@@ -240,7 +251,8 @@ fn other_version(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
 }
 
 fn eclipse(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
-    let (who, lasts) = (node(draw, fleet.nodes).into(), duration(draw, 60_000));
+    let who = node(draw, fleet.nodes).into();
+    let lasts = duration(draw, 60_000);
     fault(draw, Fault::Eclipse { who, lasts })
 }
 
@@ -251,7 +263,8 @@ fn bad_disk(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
         2 => DiskFault::Slow(to_u32(draw.between(2, 500))),
         _ => DiskFault::Forgets,
     };
-    let (who, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 20_000));
+    let who = some_nodes(draw, fleet.nodes, 3);
+    let lasts = duration(draw, 20_000);
     if how != DiskFault::Forgets {
         return fault(draw, Fault::BadDisk { who, how, lasts });
     }
@@ -280,7 +293,8 @@ fn wall_clock(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     const TEN_YEARS: u64 = 10 * 365 * 24 * 3600 * 1000;
     let by = draw.between(1_000, TEN_YEARS);
     let how = if draw.chance(500) { ClockFault::WallAhead(by) } else { ClockFault::WallBehind(by) };
-    let (who, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 60_000));
+    let who = some_nodes(draw, fleet.nodes, 3);
+    let lasts = duration(draw, 60_000);
     fault(draw, Fault::BadClock { who, how, lasts })
 }
 
@@ -290,7 +304,8 @@ fn monotonic_clock(draw: &mut Generator, fleet: &FleetShape) -> Vec<Step> {
     let drift = i32::try_from(draw.below(100_000)).unwrap_or(0) - 50_000;
     let leap = draw.between(100, 60_000);
     let leaps = draw.chance(500);
-    let (some, lasts) = (some_nodes(draw, fleet.nodes, 3), duration(draw, 60_000));
+    let some = some_nodes(draw, fleet.nodes, 3);
+    let lasts = duration(draw, 60_000);
     if !leaps {
         return fault(draw, Fault::BadClock { who: some, how: ClockFault::Drift(drift), lasts });
     }

@@ -112,7 +112,8 @@ fn add_schedule(scenario: &mut Scenario, mut draw: Generator) {
         schedule.blackout.push(Days { first: today, last: today });
         second = DAY - between(&mut draw, 20, 200);
     } else {
-        let (mut from_s, mut to_s) = (0, NOON);
+        let mut from_s = 0;
+        let mut to_s = NOON;
         for _ in 0..2 {
             to_s += between(&mut draw, 1, 60);
             schedule.windows.push(Window { days: Window::EVERY_DAY, from_s, to_s, time_zone: None });
@@ -126,7 +127,8 @@ fn add_schedule(scenario: &mut Scenario, mut draw: Generator) {
     scenario.calendar.begins = WALL_START + u64::from(second);
     schedule.start = draw.chance(200).then(|| scenario.calendar.begins + draw.between(10, 100));
     for zone in scenario.zones().into_iter().filter(|_| draw.chance(300)).collect::<Vec<_>>() {
-        let (name, offset) = (format!("time-of-{zone}"), between(&mut draw, 0, 120).cast_signed() - 60);
+        let name = format!("time-of-{zone}");
+        let offset = between(&mut draw, 0, 120).cast_signed() - 60;
         schedule.zone_times.push((zone, name.clone()));
         schedule.time_zones.push(TimeZone { name, offsets: vec![(0, offset)] });
     }
@@ -143,9 +145,12 @@ fn add_budgets(scenario: &mut Scenario, mut draw: Generator) {
             Rung::Nodes(between(&mut draw, least, most * least))
         }
     };
-    let (zone, fleet, which) = (size(2), size(3), draw.below(3));
+    let zone = size(2);
+    let fleet = size(3);
+    let which = draw.below(3);
     let budgets = &mut scenario.plan.unavailable;
-    (budgets.zone, budgets.fleet) = ((which != 0).then_some(zone), (which != 1).then_some(fleet));
+    budgets.zone = (which != 0).then_some(zone);
+    budgets.fleet = (which != 1).then_some(fleet);
 }
 
 /// The main release becomes the first part. The last may be bad.
@@ -171,7 +176,8 @@ fn add_lanes(scenario: &mut Scenario, mut draw: Generator) {
     let lane = [Lane::Critical, Lane::Critical, Lane::High, Lane::Low][draw.index(4)];
     let mut plan = Plan { lane, ..scenario.plan.clone() };
     if draw.chance(500) {
-        (plan.rings, plan.ladder) = (Vec::new(), vec![Rung::Nodes(1), Rung::Permille(1000)]);
+        plan.rings = Vec::new();
+        plan.ladder = vec![Rung::Nodes(1), Rung::Permille(1000)];
     }
     if draw.chance(300) {
         let plan = Some(Plan { lane: Lane::Critical, ..plan.clone() });
@@ -199,7 +205,8 @@ fn add_pins(scenario: &mut Scenario, mut draw: Generator) {
         let is_lasting = matches!(who, Selector::Node(_)) && draw.chance(300);
         let longest = if draw.chance(150) { 1_000 } else { 150 };
         let lasts = if is_lasting { u64::from(DAY) } else { draw.between(10, longest) };
-        let (pin, from) = (PinSpec { who, release, keeps, lasts }, draw.between(1_000, 40_000));
+        let pin = PinSpec { who, release, keeps, lasts };
+        let from = draw.between(1_000, 40_000);
         at(scenario, from, Act::Pin(pin));
         if is_lasting {
             // It may be alone in its ring, or one of too few to say that the release runs.

@@ -67,7 +67,8 @@ fn error_message(what: &str, nearest: Option<&str>) -> String {
 impl Dimension {
     /// Parses a quantity and returns it as a whole number of `grain`. A bare number is refused.
     fn read(&self, text: &str, grain: u64) -> Result<u64, String> {
-        let (name, example) = (self.name, self.example);
+        let name = self.name;
+        let example = self.example;
         if let Some(positive) = text.strip_prefix('-') {
             return Err(error_message(&format!("a {name} cannot be negative"), Some(positive)));
         }

@@ -100,11 +100,17 @@ fn step(milliseconds: u64, act: Act) -> Step {
 }
 
 fn links(mut draw: Generator) -> LinkSpec {
-    let (lossy, loss) = (draw.chance(500), to_u32(draw.below(150)));
-    let (latency_max_micros, jitter_micros) = (draw.between(1_000, 300_000), draw.between(0, 50_000));
-    let (bursting, begin, end) = (draw.chance(200), draw.between(1, 20), draw.between(50, 300));
-    let (damaging, damage) = (draw.chance(150), to_u32(draw.between(1, 50)));
-    let (reordering, reordered) = (draw.chance(300), to_u32(draw.below(300)));
+    let lossy = draw.chance(500);
+    let loss = to_u32(draw.below(150));
+    let latency_max_micros = draw.between(1_000, 300_000);
+    let jitter_micros = draw.between(0, 50_000);
+    let bursting = draw.chance(200);
+    let begin = draw.between(1, 20);
+    let end = draw.between(50, 300);
+    let damaging = draw.chance(150);
+    let damage = to_u32(draw.between(1, 50));
+    let reordering = draw.chance(300);
+    let reordered = to_u32(draw.below(300));
     LinkSpec {
         loss_permille: if lossy { loss } else { 0 },
         latency_max_micros,
@@ -118,15 +124,18 @@ fn links(mut draw: Generator) -> LinkSpec {
 
 /// Sometimes splits the fleet into two distant regions, or adds small machines behind routers.
 fn lay_out(scenario: &mut Scenario, mut draw: Generator) {
-    let (far, near) = (Distance(draw.between(20_000, 200_000)), Distance(0));
-    let (apart, small) = (draw.chance(300), draw.chance(300));
+    let far = Distance(draw.between(20_000, 200_000));
+    let near = Distance(0);
+    let apart = draw.chance(300);
+    let small = draw.chance(300);
     let reach = if draw.chance(500) { Reach::Zone } else { Reach::Nobody };
     let up = draw.between(20_000, 2_000_000);
     if !apart && !small {
         return;
     }
     let group = |nodes, zone: &str, class: &str| {
-        let (zone, class) = (zone.to_owned(), class.to_owned());
+        let zone = zone.to_owned();
+        let class = class.to_owned();
         Group { nodes, zone, class, ..Group::default_for(0) }
     };
     let second = if small { EDGE } else { "server" };
@@ -171,7 +180,8 @@ fn random_plan(mut draw: Generator, gossip: bool) -> Plan {
 
 fn health(mut draw: Generator, scenario: &Scenario) -> HealthModel {
     let plan = &scenario.plan;
-    let (trial, bake) = (u64::from(plan.trial_s) * 1000, u64::from(plan.bake_s) * 1000);
+    let trial = u64::from(plan.trial_s) * 1000;
+    let bake = u64::from(plan.bake_s) * 1000;
     match draw.below(20) {
         0 | 1 => HealthModel::FailsAfter(draw.between(0, trial - 1_000)),
         // Two probes must fail, and the vote must arrive, before the bake is over.
@@ -242,7 +252,9 @@ fn add_successor(scenario: &mut Scenario, mut draw: Generator) {
 /// main release, or be unhealthy.
 fn add_component(scenario: &mut Scenario, mut draw: Generator) {
     let at = draw.between(1_000, 3 * PUBLISHED_MILLISECONDS);
-    let (trial_s, required, bad) = (to_u32(draw.between(1, 90)), draw.chance(300), draw.chance(300));
+    let trial_s = to_u32(draw.between(1, 90));
+    let required = draw.chance(300);
+    let bad = draw.chance(300);
     let index = scenario.releases.len();
     let health =
         if bad && !required { HealthModel::FailsAfter(draw.between(0, 10_000)) } else { HealthModel::Good };
@@ -265,7 +277,8 @@ fn add_component(scenario: &mut Scenario, mut draw: Generator) {
 /// Publishes a release with a higher sequence but too few valid signatures.
 fn add_thief(scenario: &mut Scenario, mut draw: Generator) {
     let mut forged = release("9.9.9", 9);
-    (forged.signed, forged.thief) = (false, families::thief(&mut draw));
+    forged.signed = false;
+    forged.thief = families::thief(&mut draw);
     let on = Selector::Node(to_u32(draw.below(u64::from(scenario.nodes))));
     let at = draw.between(PUBLISHED_MILLISECONDS + 500, 60_000);
     scenario.steps.push(step(at, Act::Publish { release: scenario.releases.len(), on }));

@@ -34,7 +34,8 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
         warm_up: draw.between(0, 500),
         ..LoadSpec::default()
     };
-    let (mut draw, plan) = (root.split("enough", 0), &mut scenario.plan);
+    let mut draw = root.split("enough", 0);
+    let plan = &mut scenario.plan;
     if draw.chance(300) {
         let requests = between(&mut draw, 20, 500);
         let after_s = between(&mut draw, 1, plan.trial_s);
@@ -94,7 +95,8 @@ fn add_plan(scenario: &mut Scenario, mut draw: Generator) {
         [(Metric::ErrorRatio, ONE / 10), (Metric::Latency(950), 4 * ONE), (Metric::Memory, ONE * 9 / 10)]
     {
         let then = if draw.chance(700) { Action::Stop } else { Action::Hold };
-        let (for_s, optional) = (between(&mut draw, 0, plan.trial_s), draw.chance(300));
+        let for_s = between(&mut draw, 0, plan.trial_s);
+        let optional = draw.chance(300);
         plan.rules.push(Rule { metric, test: Test::Above(limit), for_s, then, optional });
     }
     if draw.chance(600) && plan.can_compare(scenario.nodes, true) {

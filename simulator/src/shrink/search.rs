@@ -30,7 +30,8 @@ impl<'a> Search<'a> {
     /// The index of the first failing candidate. Later ones run speculatively, but the lowest index wins, so thread
     /// timing does not affect the result.
     pub(super) fn first_failing(&self, candidates: &[&Failing]) -> Option<usize> {
-        let (next, found) = (AtomicUsize::new(0), AtomicUsize::new(usize::MAX));
+        let next = AtomicUsize::new(0);
+        let found = AtomicUsize::new(usize::MAX);
         std::thread::scope(|scope| {
             for _ in 0..self.threads.min(candidates.len()) {
                 scope.spawn(|| {

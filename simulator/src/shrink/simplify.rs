@@ -20,7 +20,9 @@ fn try_defaults(shrinker: &mut Shrinker<'_>) {
     alike.scenario.groups.clear();
     shrinker.try_candidates(vec![ShrinkCandidate { failing: alike, what: "machines all alike".to_owned() }]);
     let mut all = shrinker.best.clone();
-    (all.scenario.links, all.scenario.plan, all.scenario.gossip) = (LinkSpec::default(), plan(), true);
+    all.scenario.links = LinkSpec::default();
+    all.scenario.plan = plan();
+    all.scenario.gossip = true;
     let usual = all.scenario.clone();
     if shrinker
         .try_candidates(vec![ShrinkCandidate { failing: all, what: "default links and plan".to_owned() }])

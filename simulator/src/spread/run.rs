@@ -157,13 +157,15 @@ impl<'a> SpreadRun<'a> {
 
     /// Starts a machine's download from its linked peers and some site members.
     pub(super) fn start_download(&mut self, node: u32) {
-        let (hashes, me) = (self.hashes.clone(), self.topology.node_id(node));
+        let hashes = self.hashes.clone();
+        let me = self.topology.node_id(node);
         let machine = &mut self.machines[node as usize];
         if machine.held.is_full() {
             return;
         }
         let seed = mix(self.plan.seed ^ mix(u64::from(node) << 32 | u64::from(machine.boot)));
-        let (blob, bytes) = (hashes.blob(), hashes.bytes());
+        let blob = hashes.blob();
+        let bytes = hashes.bytes();
         // A returning machine has the piece hashes on disk with its pieces.
         let hashes = (machine.held.held() > 0).then_some(hashes);
         let mut download = Download::new(me, blob, bytes, machine.held.clone(), hashes, seed);
@@ -428,7 +430,8 @@ impl<'a> SpreadRun<'a> {
         }
         let groups: Vec<u8> = serve.share.groups.iter().collect();
         for (number, group) in (1..).zip(&groups) {
-            let (is_first, is_last) = (number == 1 && !serve.share.has_values, number == groups.len());
+            let is_first = number == 1 && !serve.share.has_values;
+            let is_last = number == groups.len();
             self.enqueue(node, to, StreamFrame::Payload { serve, group: Some(*group), is_first, is_last });
         }
         if !serve.share.completes {

@@ -45,10 +45,12 @@ fn about_one_copy_enters_a_site_that_is_known_by_its_label() {
 #[test]
 #[ignore = "long"]
 fn sites_cost_little_time_in_a_partial_mesh() {
-    let (mut sites_micros, mut blind_micros) = (0, 0);
+    let mut sites_micros = 0;
+    let mut blind_micros = 0;
     for seed in 1..=3 {
         let plan = Plan { nodes: 54, sites: 6, bytes: 1 << 20, seed, ..small() };
-        let (sites, blind) = (outcome(&plan), outcome(&Plan { sites: 0, ..plan.clone() }));
+        let sites = outcome(&plan);
+        let blind = outcome(&Plan { sites: 0, ..plan.clone() });
         assert!(sites.copies_permille(plan.bytes) <= 1_100, "{sites:?}");
         sites_micros += sites.micros;
         blind_micros += blind.micros;

@@ -47,7 +47,8 @@ impl Topology {
         }
         let mut keys = root.split("names", 0);
         let names = (0..=plan.nodes).map(|index| make_node_id(index, keys.draw())).collect();
-        let (latency, inside) = (plan.latency_micros, plan.inside_micros);
+        let latency = plan.latency_micros;
+        let inside = plan.inside_micros;
         let salt = root.split("latency", 0).draw();
         Self { node_ids: names, links, sites: plan.sites, latency, site_latency: inside, salt }
     }

@@ -150,7 +150,8 @@ impl SimUplink {
                 stream.is_scheduled = false;
                 continue;
             }
-            let (mut bytes, mut ended) = (0, Vec::new());
+            let mut bytes = 0;
+            let mut ended = Vec::new();
             while bytes < BURST_BYTES
                 && let Some(queued) = stream.frames.front_mut()
             {

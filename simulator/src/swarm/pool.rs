@@ -11,11 +11,15 @@ pub(crate) fn run_parallel<T: Send>(
     work: impl Fn(u64) -> T + Sync,
     mut on_result: impl FnMut(u64, T) -> bool,
 ) {
-    let (next, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let next = AtomicU64::new(0);
+    let stop = AtomicBool::new(false);
     let (send, receive) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
-            let (send, next, stop, work) = (send.clone(), &next, &stop, &work);
+            let send = send.clone();
+            let next = &next;
+            let stop = &stop;
+            let work = &work;
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let number = next.fetch_add(1, Ordering::Relaxed);

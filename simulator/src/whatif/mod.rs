@@ -223,7 +223,8 @@ fn play(question: &Question, situation: Situation, seed: u64) -> SituationRun {
 fn scenario_for(question: &Question, situation: Situation) -> Scenario {
     let plan = &question.plan;
     let nodes = question.groups.iter().map(|group| group.nodes).sum();
-    let (trial, bake) = (u64::from(plan.shortest_trial_s()) * 1000, u64::from(plan.bake_s) * 1000);
+    let trial = u64::from(plan.shortest_trial_s()) * 1000;
+    let bake = u64::from(plan.bake_s) * 1000;
     let health = match situation {
         Situation::Good | Situation::GoodOnARoughDay | Situation::Slower | Situation::MoreErrors => {
             HealthModel::Good

@@ -62,12 +62,16 @@ pub fn durations(rehearsal: &Rehearsal, on_finish: &mut dyn FnMut()) -> Result<D
         return Err(Unplayable::Expired);
     }
     rehearsal.plan.check()?;
-    let (mut plan, mut groups) = (rehearsal.plan.clone(), groups_of(&rehearsal.members));
+    let mut plan = rehearsal.plan.clone();
+    let mut groups = groups_of(&rehearsal.members);
     leave_out_own_metrics(&mut plan);
     if groups.iter().all(|group| !group.elector) {
         groups.iter_mut().for_each(|group| group.elector = true);
     }
-    let (load, delta_bytes, slower, errors) = (LoadSpec::default(), None, None, None);
+    let load = LoadSpec::default();
+    let delta_bytes = None;
+    let slower = None;
+    let errors = None;
     let question =
         Question { plan, groups, start, expires, bytes, delta_bytes, load, slower, errors, seeds, threads };
     let mut runs: Vec<SituationRun> = Vec::new();

@@ -120,7 +120,8 @@ fn rehearsal(plan: &str) -> Rehearsal {
     };
     let plan = format!("trial = \"10 s\"\nbake = \"10 s\"\nrings = [\"staging\", \"production\"]\n{plan}");
     let start = moment("2026-12-04T15:58:00Z").expect("a moment");
-    let (plan, members) = (toml::from_str(&plan).expect("a plan"), (0..7).map(member).collect());
+    let plan = toml::from_str(&plan).expect("a plan");
+    let members = (0..7).map(member).collect();
     Rehearsal { plan, members, start, expires: start + 30 * 86_400, bytes: 1_000_000, seeds: 2, threads: 2 }
 }
 
@@ -191,8 +192,10 @@ fn good_releases_stopped(nodes: u32, requests: u32, proxy: bool, seeds: u64) -> 
         let mut question = under_load(plan, nodes, requests, Share(3_000));
         question.load.proxy = proxy;
         let is_stopped = |seed: &u64| {
-            let (mut scenario, mut draw) = (scenario_for(&question, Situation::Good), Generator::new(*seed));
-            let (who, errors) = (Selector::OfFleet(1000).into(), Share::per_cent(50));
+            let mut scenario = scenario_for(&question, Situation::Good);
+            let mut draw = Generator::new(*seed);
+            let who = Selector::OfFleet(1000).into();
+            let errors = Share::per_cent(50);
             let lasts = [2, 5, 10, 20, 45, 90, 180].map(|seconds| seconds * 1000)[(seed % 7) as usize];
             let act = Act::Fault(Fault::Degrade { who, slower: Share(0), errors, lasts });
             scenario.steps.push(Step { when: When::At(PUBLISH_AT_MS + draw.between(0, 600_000)), act });

@@ -67,7 +67,8 @@ impl World {
     }
 
     fn gate_before_ending(&self, release: &Release) -> Option<Impossible> {
-        let (roster, version) = (&release.roster, release.spec.version.clone());
+        let roster = &release.roster;
+        let version = release.spec.version.clone();
         let open = self.opened.get(&release.rollout).copied().unwrap_or(0).min(roster.count());
         let machines = |ranks: Range<u32>| {
             let all = ranks.filter_map(|rank| self.fleet.index_of(roster.members[rank as usize]));

@@ -192,7 +192,8 @@ impl World {
         }
         let parts = parts.clone();
         let wanted = self.rarest_first(node, &work, &parts, &in_flight);
-        let (mut capacity, mut busy) = (FLOWS_MAX.saturating_sub(in_flight.len()), false);
+        let mut capacity = FLOWS_MAX.saturating_sub(in_flight.len());
+        let mut busy = false;
         for part in wanted {
             if capacity == 0 {
                 break;
@@ -206,7 +207,8 @@ impl World {
                     self.note_takeover(node, holder, rollout, part);
                     if let Some(fetch) = self.machines[node as usize].fetching.get_mut(&rollout) {
                         fetch.flows.insert(flow, part);
-                        (fetch.busy_tries, fetch.tries) = (0, 0);
+                        fetch.busy_tries = 0;
+                        fetch.tries = 0;
                     }
                 }
                 SourceChoice::Busy => busy = true,
@@ -297,7 +299,8 @@ impl World {
             // The agent ranks peers by observed speed, so pick the largest share of an uplink.
             let share = self.links.rates(holder).0 / (sends as u64 + 1);
             if sends < SENDS_MAX && share >= fastest {
-                (answer, fastest) = (SourceChoice::From(holder, share), share);
+                answer = SourceChoice::From(holder, share);
+                fastest = share;
             } else if matches!(answer, SourceChoice::Nobody) {
                 answer = SourceChoice::Busy;
             }
@@ -401,7 +404,8 @@ impl World {
         parts.add_received(part, bytes);
         if parts.remaining_bytes(part) == 0 {
             parts.mark_complete(part);
-            let (bytes, count) = (parts.bytes(), parts.count());
+            let bytes = parts.bytes();
+            let count = parts.count();
             let none = || vec![PartHolders::default(); count as usize];
             self.transfers.holders.entry((rollout, bytes)).or_insert_with(none)[part as usize].add(node);
         }
@@ -432,7 +436,8 @@ impl World {
     fn abort_flow(&mut self, id: FlowId) {
         let Some(flow) = self.transfers.flows.end(self.now, id) else { return };
         self.reschedule_flows();
-        let (node, PartId { rollout, part }) = (flow.to, flow.payload);
+        let node = flow.to;
+        let PartId { rollout, part } = flow.payload;
         self.count_transfer(flow.from, node, rollout, flow.transferred_bytes());
         let machine = &mut self.machines[node as usize];
         for slots in machine.slots.values_mut() {

@@ -176,7 +176,8 @@ impl<T> Flows<T> {
 
     /// Recomputes the rates on `from`'s uplink and `to`'s downlink.
     fn rebalance(&mut self, now: Moment, from: u32, to: u32) {
-        let (ups, downs) = (&self.by_machine[from as usize].up, &self.by_machine[to as usize].down);
+        let ups = &self.by_machine[from as usize].up;
+        let downs = &self.by_machine[to as usize].down;
         for id in ups.iter().chain(downs) {
             let Some(flow) = self.slots.get_mut(slot_of(*id)).and_then(|slot| slot.flow.as_mut()) else {
                 continue;

@@ -28,7 +28,8 @@ impl World {
         let Some(ring_index) = (0..).zip(&release.plan.rings).find(|(_, one)| one.name == ring) else {
             return;
         };
-        let (rollout, instruction) = (release.rollout, Instruction::Approve(ring_index.0));
+        let rollout = release.rollout;
+        let instruction = Instruction::Approve(ring_index.0);
         let what = format!("{}: an operator approves {ring}", release.spec.version);
         self.narrator.log(self.now, &what);
         self.recorder.marked(self.now, OPERATOR, None, &what);
@@ -52,7 +53,8 @@ impl World {
             (Keep::Skip, Some((order, version))) => Keeps::Skip { order, version },
             _ => Keeps::Running,
         };
-        let (now, policy) = (self.wall_time(), self.fleet.policy_version());
+        let now = self.wall_time();
+        let policy = self.fleet.policy_version();
         let (until, what) = match spec.lasts {
             0 => (0, format!("an operator lifts the pin on {}", spec.whom())),
             lasts => (now.saturating_add(lasts), format!("an operator pins {} for {lasts} s", spec.whom())),
@@ -60,7 +62,9 @@ impl World {
         self.narrator.log(self.now, &what);
         self.recorder.marked(self.now, OPERATOR, None, &what);
         for machines in all {
-            let (component, keeps, reason) = (component.clone(), keeps.clone(), "simulated".to_owned());
+            let component = component.clone();
+            let keeps = keeps.clone();
+            let reason = "simulated".to_owned();
             let pin = Pin { register: 0, policy, counter: 0, machines, component, keeps, reason, until };
             let Some(pin) = pin.place(&self.pins, now) else { continue };
             self.pins.retain(|other| other.register != pin.register);
@@ -70,7 +74,9 @@ impl World {
     }
 
     pub(super) fn kill_flag(&mut self, on: u32) {
-        let (flag, reason, policy) = ("simulated".to_owned(), String::new(), self.fleet.policy_version());
+        let flag = "simulated".to_owned();
+        let reason = String::new();
+        let policy = self.fleet.policy_version();
         let counter = self.kill.map_or(1, |kill| kill.counter + 1);
         let kill = Kill { register: 0, policy, counter, flag, variant: None, reason, is_lifted: false };
         self.narrator.log(self.now, "an operator kills a flag");
@@ -110,7 +116,8 @@ impl World {
             (CheckModel::Hangs, _) => (model, timeout),
             (_, takes) => (model, takes.min(timeout)),
         };
-        let (boot, check) = (machine.boot, Box::new((rollout, model)));
+        let boot = machine.boot;
+        let check = Box::new((rollout, model));
         self.push(self.now.after_milliseconds(takes), node, SimEvent::Checked { node, boot, check });
     }
 

@@ -36,7 +36,8 @@ impl World {
         if !machine.staging.remove(&work.rollout) {
             return;
         }
-        let (refuses, full) = (machine.disk.rejects_writes(), machine.disk.is_full());
+        let refuses = machine.disk.rejects_writes();
+        let full = machine.disk.is_full();
         let slots = machine.slots_of(&work.component);
         let outcome = if full {
             Err(DriverError::NoSpace("no space left on device".to_owned()))
@@ -61,7 +62,8 @@ impl World {
 
     pub(super) fn revert(&mut self, node: u32, component: ComponentName, tree: Option<Digest>) {
         let slots = self.machines[node as usize].slots_of(&component);
-        let (current, here) = (slots.active, tree.is_none_or(|tree| slots.trees.contains(&tree)));
+        let current = slots.active;
+        let here = tree.is_none_or(|tree| slots.trees.contains(&tree));
         self.checkers.check_revert(self.now, node, &component, (current, tree), here);
         if let Some(current) = current.filter(|_| current != tree) {
             let slots = &self.machines[node as usize].slots;
@@ -92,7 +94,8 @@ impl World {
         }
         let dead = tree.filter(|tree| self.health_model(*tree) == HealthModel::FailsAtBoot);
         let slots = self.machines[node as usize].slots_of(&component);
-        let (before, changed) = (slots.active, slots.active != tree);
+        let before = slots.active;
+        let changed = slots.active != tree;
         let outcome = if let Some(tree) = dead.filter(|tree| slots.trees.contains(tree)) {
             // The machine has run it, if only for a moment.
             self.ran.entry(tree).or_default().insert(node);
@@ -178,7 +181,8 @@ impl World {
         let Some(tree) = self.machines[node as usize].slots_of(component).active else { return };
         let health = self.health_model(tree);
         let machine = &self.machines[node as usize];
-        let (spoiled, since) = (machine.state_corrupted, machine.running_since.get(component).copied());
+        let spoiled = machine.state_corrupted;
+        let since = machine.running_since.get(component).copied();
         let running = self.now.milliseconds_since(since.unwrap_or(self.now));
         let Some(probing) = self.machines[node as usize].probing.get_mut(component) else { return };
         if probing.serial != *serial {

@@ -169,7 +169,8 @@ impl World {
         let reaching = |least: usize| reach_counts.iter().filter(|count| **count >= least).count();
         let most = reach_counts.iter().copied().filter(|least| reaching(*least) >= *least).max().unwrap_or(0);
         if ending.is_none() && most < quorum.quorum as usize {
-            let (of, quorum) = (jurors.len(), quorum.quorum as usize);
+            let of = jurors.len();
+            let quorum = quorum.quorum as usize;
             return Some(Impossible::TooFewElectors { there: most, of, quorum });
         }
         if let Some(machine) = running.iter().copied().find(|node| others(*node) < needed) {
@@ -198,7 +199,8 @@ impl World {
 
     /// Reports a release, or a piece of it, that none of these machines has.
     pub(super) fn missing_data(&self, release: &Release, nodes: &[u32]) -> Option<Impossible> {
-        let (rollout, version) = (release.rollout, release.spec.version.clone());
+        let rollout = release.rollout;
+        let version = release.spec.version.clone();
         let slots = |node: &u32| self.machines[*node as usize].slots.get(&release.spec.component);
         if nodes.iter().filter_map(slots).any(|slots| slots.serves(rollout, release.tree)) {
             return None;
@@ -219,7 +221,8 @@ impl World {
 
     /// Whether jurors wait for the error budget, and the load will not free it within the run.
     fn is_budget_beyond_reach(&self, release: &Release) -> bool {
-        let (load, limit) = (&self.scenario.load, self.scenario.limit_seconds);
+        let load = &self.scenario.load;
+        let limit = self.scenario.limit_seconds;
         let is_overdrawn = |objective: Objective| {
             let past = load.past_errors.filter(|_| u64::from(objective.over_s) >= limit);
             // Machines differ, so a fleet may fail somewhat more than a typical one.

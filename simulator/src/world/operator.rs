@@ -79,7 +79,8 @@ impl World {
         let is_fit =
             |node: &u32| self.machines[*node as usize].is_on() && (*node == wanted || !self.withholds(*node));
         let node = others.find(is_fit).or_else(|| self.first_running(wanted)).unwrap_or(wanted);
-        let (rollout, fact) = (self.releases[release].rollout, self.releases[release].fact.clone());
+        let rollout = self.releases[release].rollout;
+        let fact = self.releases[release].fact.clone();
         self.narrator.published(self.now, node, &self.releases[release]);
         let version = &self.releases[release].spec.version;
         let message = format_args!("{version} is published on machine {node}");

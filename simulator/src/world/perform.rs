@@ -223,7 +223,8 @@ impl World {
             return self.counters.kinds.count(EventKind::Lost);
         }
         self.fingerprint.mix(frame.id() ^ u64::from(from));
-        let (sender, from) = (from, self.fleet.nodes[from as usize]);
+        let sender = from;
+        let from = self.fleet.nodes[from as usize];
         let read = self.translate_version(to, frame);
         let frame = read.as_ref().unwrap_or(frame);
         self.checkers.on_receive(to, from, frame);

@@ -234,7 +234,8 @@ impl<T> Queue<T> {
 
     fn insert(&mut self, entry: QueueEntry<T>) {
         let bucket = entry.at.0 >> BUCKET_BITS;
-        let (coarse, present) = (bucket >> WHEEL_BITS, self.bucket >> WHEEL_BITS);
+        let coarse = bucket >> WHEEL_BITS;
+        let present = self.bucket >> WHEEL_BITS;
         if bucket <= self.bucket {
             self.late.push(Reverse(entry));
         } else if coarse == present {

@@ -123,13 +123,15 @@ impl World {
     pub(super) fn scale(&mut self, release: usize, count: Count) {
         let spec = &self.releases[release].spec;
         let replicas = u16::try_from(count.of(self.scenario.nodes)).unwrap_or(u16::MAX);
-        let (group, component) = (GroupId::of(&spec.component, &spec.select), spec.component.clone());
+        let group = GroupId::of(&spec.component, &spec.select);
+        let component = spec.component.clone();
         let what = format!("an operator wants {replicas} replicas of {component}");
         self.direct(Demand::Scale { group, component, replicas }, false, &what);
     }
 
     fn direct(&mut self, demand: Demand, is_lifted: bool, what: &str) {
-        let (policy, reason) = (self.fleet.policy_version(), String::new());
+        let policy = self.fleet.policy_version();
+        let reason = String::new();
         let directive = Directive { register: 0, policy, counter: 0, demand, is_lifted, reason };
         let Some(directive) = directive.place(&self.replicas.directives) else { return };
         self.narrator.log(self.now, what);
@@ -140,7 +142,8 @@ impl World {
     }
 
     pub(super) fn limit_replica(&mut self, node: u32, component: &ComponentName, until: Time) {
-        let (now, at) = (self.now, self.machines[node as usize].clock.reaches(until.0.min(1 << 40)));
+        let now = self.now;
+        let at = self.machines[node as usize].clock.reaches(until.0.min(1 << 40));
         let Some(placed) = self.replicas.components.get_mut(component) else { return };
         if placed.kill_at.insert(node, at).is_some_and(|before| before <= now) {
             placed.processes.remove(&node);
@@ -149,9 +152,11 @@ impl World {
 
     /// S15, S16 and L8, when a machine is about to run `tree`.
     pub(super) fn start_replica(&mut self, node: u32, component: &ComponentName, tree: Digest) {
-        let (now, seat) = (self.now, self.machines[node as usize].seat(component));
+        let now = self.now;
+        let seat = self.machines[node as usize].seat(component);
         let Some(placed) = self.replicas.components.get(component) else { return };
-        let (is_new, mut violations) = (!placed.runs(node, now), Vec::new());
+        let is_new = !placed.runs(node, now);
+        let mut violations = Vec::new();
         let seat = placed.processes.get(&node).filter(|_| !is_new).map_or(seat, |process| process.seat);
         // A start after the time of the kill is refused.
         let is_refused = placed.kill_at.get(&node).is_some_and(|at| *at <= now);
@@ -302,7 +307,8 @@ impl World {
         if !self.replicas.are_used() || !self.liars.is_empty() || !self.scenario.gossip {
             return None;
         }
-        let (now, grantors) = (self.now, self.fleet.grantors());
+        let now = self.now;
+        let grantors = self.fleet.grantors();
         let is_up = |node: u32| {
             let machine = &self.machines[node as usize];
             machine.is_on() && self.must_settle(node) && !machine.disk.rejects_writes()
@@ -315,7 +321,8 @@ impl World {
         };
         let machines: Vec<u32> = (0..self.scenario.nodes).filter(counts).collect();
         self.placed_releases().find_map(|(release, placed)| {
-            let (name, wanted) = (&release.spec.component, self.wanted(release, placed));
+            let name = &release.spec.component;
+            let wanted = self.wanted(release, placed);
             let (holders, others): (Vec<u32>, Vec<u32>) =
                 machines.iter().partition(|node| placed.runs(**node, now));
             let fits = |node: &&u32| {

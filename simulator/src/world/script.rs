@@ -242,7 +242,8 @@ impl World {
             Goal::Stops(_) => Expect::Stops,
             Goal::Ends(_) => Expect::Ends,
         };
-        let (mut violations, mut unclear) = (Vec::new(), None);
+        let mut violations = Vec::new();
+        let mut unclear = None;
         if let Some(ending) = self.ending().filter(|ending| !is_met(of_goal, *ending)) {
             let what = format!("the release ended {ending:?}; the scenario expects {:?}", self.scenario.goal);
             if ending == Ending::Stopped && self.checkers.stayed_unclear(self.goal().rollout) {
@@ -304,7 +305,8 @@ impl World {
             return;
         }
         let release = self.outstanding().next().unwrap_or_else(|| self.goal());
-        let (unsettled, rollout) = (self.unsettled(release), release.rollout);
+        let unsettled = self.unsettled(release);
+        let rollout = release.rollout;
         // The first ones are often alike.
         let why: Vec<String> = unsettled
             .iter()

@@ -127,7 +127,8 @@ impl World {
 
     /// Machines whose state does not match this ending.
     fn unsettled_for<'a>(&'a self, release: &'a Release, ending: Ending) -> impl Iterator<Item = u32> + 'a {
-        let (wanted, has_audiences) = (self.expected(release, ending), self.has_audiences(release));
+        let wanted = self.expected(release, ending);
+        let has_audiences = self.has_audiences(release);
         self.machines
             .iter()
             .filter(|machine| !machine.awaits_power_on && self.must_settle(machine.index))

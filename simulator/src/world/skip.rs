@@ -67,7 +67,8 @@ impl World {
 
     /// Seconds until shortly before the next window of a machine that lacks the release, if nothing else is under way.
     fn until_window(&self) -> Option<u64> {
-        let (goal, now) = (self.goal(), self.wall_time());
+        let goal = self.goal();
+        let now = self.wall_time();
         let margin = MARGIN_PERIODS * goal.roster.juror_period(&goal.plan).0.div_ceil(1000);
         let soak = goal.plan.rings.iter().map(|ring| ring.soak_s).max().unwrap_or(0);
         let timers = u64::from(goal.plan.bake_s) + u64::from(soak) + margin;

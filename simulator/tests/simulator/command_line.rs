@@ -95,7 +95,8 @@ fn a_seeds_scenario_can_be_exported_as_toml() {
 fn shrink_writes_a_smaller_scenario_that_still_fails() {
     let folder = std::env::temp_dir().join(format!("swell-sim-shrink-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("BUG: the temporary folder can be written");
-    let (scenario, small) = (folder.join("impossible.toml"), folder.join("small.toml"));
+    let scenario = folder.join("impossible.toml");
+    let small = folder.join("small.toml");
     let text = stdout(&swell_sim(&["replay", "2", "--nodes", "4..4", "--toml"]));
     let impossible = text.replace("goal = { completes", "goal = { stops");
     assert_ne!(text, impossible, "seed 2 has a good release");
@@ -127,7 +128,8 @@ fn what_if_evaluates_a_plan_and_rejects_an_invalid_one() {
         std::fs::write(&path, text).expect("BUG: the temporary folder can be written");
         path.display().to_string()
     };
-    let (roster, plan) = (put("roster.json", &roster), put("plan.toml", plan));
+    let roster = put("roster.json", &roster);
+    let plan = put("plan.toml", plan);
     let asked = swell_sim(&["what-if", "--plan", &plan, "--fleet", &roster, "--seeds", "1", "--json"]);
     let object: serde_json::Value = serde_json::from_str(&stdout(&asked)).expect("one object");
     assert_eq!(asked.status.code(), Some(0), "{object}");
@@ -142,7 +144,8 @@ fn what_if_evaluates_a_plan_and_rejects_an_invalid_one() {
 
 /// A recording of an agent that receives two invalid frames. `omit_effects` drops the effects of the second.
 fn recording(omit_effects: bool) -> Vec<u8> {
-    let (key, fleet) = (KeyPair::from_seed(&[3; 32]), FleetId(Digest([1; 32])));
+    let key = KeyPair::from_seed(&[3; 32]);
+    let fleet = FleetId(Digest([1; 32]));
     let head = Head {
         fleet,
         node: key.public(),

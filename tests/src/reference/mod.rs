@@ -47,7 +47,8 @@ impl Page {
 
     fn render_from(&self, types: &Types) -> Result<String, String> {
         let mut tables = keys::tables(self, types)?;
-        let (mut lines, mut heading) = (Vec::new(), "");
+        let mut lines = Vec::new();
+        let mut heading = "";
         for line in self.prose.lines() {
             if line.starts_with("##") {
                 heading = line.trim_start_matches('#').trim();

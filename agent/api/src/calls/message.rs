@@ -124,7 +124,9 @@ async fn read_part(from: &mut (impl AsyncRead + Unpin), share: &mut Share) -> io
 
 /// An estimate that needs no memory itself.
 fn parsed_size(json: &[u8]) -> usize {
-    let (mut values, mut is_text, mut is_escaped) = (0_usize, false, false);
+    let mut values = 0_usize;
+    let mut is_text = false;
+    let mut is_escaped = false;
     for byte in json {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -152,7 +154,8 @@ pub fn fill_batch(
     names: &[Digest],
     mut read: impl FnMut(&Digest) -> io::Result<Vec<u8>>,
 ) -> io::Result<(Vec<u8>, usize)> {
-    let (mut batch, mut count) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut count = 0;
     while let Some(name) = names.get(count).filter(|_| count < BATCH_ITEMS && batch.len() < BATCH_BYTES) {
         let item = match read(name) {
             // The next batch reports it. Another node may have what follows.
@@ -187,7 +190,8 @@ mod tests {
     async fn a_message_is_refused_if_its_bytes_or_its_values_have_no_room() {
         let budget = Budget::new(100_000, 1_000);
         let take = async |json: Value, bytes: usize| {
-            let (message, mut share) = (encode(&json, &vec![0; bytes]).unwrap(), budget.share());
+            let message = encode(&json, &vec![0; bytes]).unwrap();
+            let mut share = budget.share();
             let mut rest = &message[..];
             let outcome = read::<Value>(&mut rest, &mut share).await;
             assert!(rest.is_empty(), "the sender gets rid of all");

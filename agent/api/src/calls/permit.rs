@@ -122,10 +122,8 @@ mod tests {
     #[test]
     fn a_permit_works_once_on_its_machine_for_its_caller() {
         let [own, caller, other] = [1, 2, 3].map(|seed| KeyPair::from_seed(&[seed; 32]).public());
-        let (challenges, order) = (
-            Challenges::default(),
-            Order::Logs { component: ComponentName::new("web").unwrap(), lines: 1, follow: false },
-        );
+        let challenges = Challenges::default();
+        let order = Order::Logs { component: ComponentName::new("web").unwrap(), lines: 1, follow: false };
         let permit = Signed::by(
             &Permit { node: own, challenge: challenges.issue(caller).unwrap(), order },
             &[&KeyPair::from_seed(&[4; 32])],

@@ -42,7 +42,8 @@ impl Client {
             .extend_pairs([("from", &which.from), ("to", &which.to), ("path", &which.path)])
             .finish();
         if query.len() > LINE_MAX / 2 {
-            let (kind, todo) = (ClientErrorKind::BadInput, "see `swell component history`");
+            let kind = ClientErrorKind::BadInput;
+            let todo = "see `swell component history`";
             return Err(ClientError::new(kind, "cannot compare the versions", "a name is too long", todo));
         }
         let path = format!("/v1/components/{component}/diff?{query}&stat={}", which.stat);

@@ -128,7 +128,8 @@ pub(super) fn act(
     label: &str,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
-    let (component, audience) = (&target.component, target.audience.select());
+    let component = &target.component;
+    let audience = target.audience.select();
     if target.machine.is_empty() {
         if !audience.is_everybody() {
             let why = "without --machine it is about this machine alone";
@@ -144,7 +145,8 @@ pub(super) fn act(
     let daemon = context.daemon()?;
     let agent = daemon.fleet_status(context.screen)?;
     let (machines, effects) = choose((&target.machine, &audience), (component, action), &agent, context)?;
-    let (keys, mut outcomes) = (context.keys(RoleName::Operator)?, Vec::new());
+    let keys = context.keys(RoleName::Operator)?;
+    let mut outcomes = Vec::new();
     orders::announce(&effects, target.yes, context)?;
     for (index, machine) in machines.iter().enumerate() {
         // Somebody may have stopped it while the earlier machines took their turns.

@@ -55,9 +55,11 @@ pub(super) fn run(args: CleanArgs, context: &Context) -> Result<CommandOutput, C
     let age_ms = age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX));
     let what = CleanRequest { component, dry_run, versions, age_ms, bytes };
     let report: CleanReport = if let Some(machine) = machine {
-        let (daemon, keys) = (context.daemon()?, context.keys(RoleName::Operator)?);
+        let daemon = context.daemon()?;
+        let keys = context.keys(RoleName::Operator)?;
         let machine = orders::find_member(&machine, &daemon.status()?.node, context)?;
-        let (order, what) = (Order::Clean { request: what }, format!("cannot clean {machine}"));
+        let order = Order::Clean { request: what };
+        let what = format!("cannot clean {machine}");
         let call = orders::explained_command(&daemon, &machine, (order, &reason.reason), &what, &keys)?;
         let _spinner = spinner("cleaning", context.screen);
         daemon.call(machine.node, call).map_err(|error| CliError::of_call(&what, &error))?
@@ -78,7 +80,8 @@ fn render(report: &CleanReport, screen: Screen) -> String {
         let _ = writeln!(text, "error   {}", screen.bad(error));
     }
     let removed = report.versions.iter().filter(|one| one.removed).count() as u64;
-    let (versions, freed) = (count(removed, "version"), bytes(report.freed_bytes));
+    let versions = count(removed, "version");
+    let freed = bytes(report.freed_bytes);
     let _ = match (removed, report.dry_run) {
         (0, _) => writeln!(text, "nothing to remove"),
         (_, true) => writeln!(text, "would remove {versions} and free {freed}"),

@@ -43,7 +43,8 @@ pub(super) fn run(args: DiffArgs, context: &Context) -> Result<CommandOutput, Cl
 
 fn render(VersionDiff { from, to, diff }: &VersionDiff, screen: Screen) -> String {
     let Diff { added, removed, changed, unchanged, changes } = diff;
-    let (old, new) = (literal(&from.name()), literal(&to.name()));
+    let old = literal(&from.name());
+    let new = literal(&to.name());
     let mut text = format!(
         "{old} ({}) -> {new} ({}): {added} added, {removed} removed, {changed} changed, {unchanged} unchanged\n",
         bytes(from.bytes),

@@ -70,7 +70,8 @@ fn instances(all: &[ComponentView], screen: Screen) -> String {
             InstanceState::GaveUp => "given up",
             InstanceState::Stopped => "stopped",
         };
-        let (name, pid) = (view.component.to_string(), one.pid.map_or("-".to_owned(), |pid| pid.to_string()));
+        let name = view.component.to_string();
+        let pid = one.pid.map_or("-".to_owned(), |pid| pid.to_string());
         rows.push([
             name,
             state.to_owned(),

@@ -52,7 +52,8 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
         Some(text) => orders::find_member(text, &status, context)?,
         None => args.choose(&status, context)?,
     };
-    let (what, is_json) = (format!("cannot run the task {} on {machine}", args.task), context.screen.json);
+    let what = format!("cannot run the task {} on {machine}", args.task);
+    let is_json = context.screen.json;
     let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
     let call = orders::explained_command(
         &daemon,
@@ -93,7 +94,8 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
 impl TaskArgs {
     /// Never among several environments.
     fn choose(&self, status: &Status, context: &Context) -> Result<Named, CliError> {
-        let (what, select) = (format!("cannot run the task {}", self.task), self.audience.select());
+        let what = format!("cannot run the task {}", self.task);
+        let select = self.audience.select();
         let releases = audiences::done(status, &self.component, &select);
         let mut members: Vec<_> =
             status.members.iter().filter(|member| select.selects(&member.enrolment)).collect();

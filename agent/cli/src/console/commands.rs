@@ -63,7 +63,8 @@ impl CommandQueue {
             OperatorCommand::Approve(_) => approval::parts(status, claimed)?,
             _ => vec![claimed],
         };
-        let (client, claimed) = (self.client.clone(), Vec::from_iter(claimed.into_iter().cloned()));
+        let client = self.client.clone();
+        let claimed = Vec::from_iter(claimed.into_iter().cloned());
         let look_up = async move {
             match try_join_all(claimed.iter().map(|one| CommandTarget::look_up(&client, one, own.as_ref())))
                 .await

@@ -107,7 +107,8 @@ impl Feed {
             Err(_) => return Ok(Err(Disconnect::timed_out())),
         };
         if status.started_unix_ms != self.started_unix_ms {
-            (self.started_unix_ms, self.after) = (status.started_unix_ms, 0);
+            self.started_unix_ms = status.started_unix_ms;
+            self.after = 0;
         }
         // A small fleet is slow only while the agent waits for a machine, and must be shown soon then.
         let most = if status.node.members.len() <= JURY_MAX { SMALL_FLEET_TIME_MAX } else { Duration::MAX };

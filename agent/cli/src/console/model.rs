@@ -335,7 +335,8 @@ impl Model {
             self.notify("There is no rollout to send a command for.", true);
             return Action::None;
         };
-        let (rollout, paused) = (selected.rollout, selected.paused);
+        let rollout = selected.rollout;
+        let paused = selected.paused;
         let name = format!("{} {}", selected.component, selected.version);
         if selected.ending.is_some() {
             self.notify(&format!("{name} has ended and accepts no commands."), true);

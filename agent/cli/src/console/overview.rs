@@ -75,7 +75,8 @@ impl Overview {
             if agent.node.placement.groups.iter().any(|group| group.component == *one.component) {
                 operations.push(Operation::new(Verb::Drain).on(&wording.names.argument(&one.node())));
             }
-            let (name, version) = (wording.machine(&one.node()), one.version.unwrap_or("-").to_owned());
+            let name = wording.machine(&one.node());
+            let version = one.version.unwrap_or("-").to_owned();
             let machine = Machine { name, standing: one.standing, version, operations };
             grouped
                 .entry((one.component.clone(), environment_of(agent, one).to_owned()))

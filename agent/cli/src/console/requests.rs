@@ -55,7 +55,8 @@ impl Requests {
 async fn answer(client: Client, runner: Option<Arc<dyn Runner>>, request: Request) -> Answer {
     let (Request::Preview(operation) | Request::Perform(operation) | Request::Logs(operation)) =
         request.clone();
-    let (label, mut notice) = (operation.label(), None);
+    let label = operation.label();
+    let mut notice = None;
     let text = |title: String, text: String| Dialogue::Text { title, text, scroll: 0 };
     let dialogue = match (runner, request) {
         (None, _) => text(label, "This console only shows.".to_owned()),
@@ -76,7 +77,8 @@ async fn answer(client: Client, runner: Option<Arc<dyn Runner>>, request: Reques
                 .logs(client, &operation, &LogQuery { lines: LOG_LINES, ..LogQuery::default() })
                 .collect()
                 .await;
-            let (mut lines, mut notes) = (Vec::new(), Vec::new());
+            let mut lines = Vec::new();
+            let mut notes = Vec::new();
             for one in news {
                 match one {
                     LogNews::Line(machine, line) => {

@@ -351,7 +351,9 @@ fn a_ring_is_approved_after_its_evidence_was_shown() {
     use groundswell_release::sample::{pin, ringed};
 
     let mut web = RolloutStatus { hold: Hold::Approval, ..ringed() };
-    (web.gates.lane, web.gates.pins, web.gates.rings[0].soak_left_ms) = (Lane::Critical, vec![1], None);
+    web.gates.lane = Lane::Critical;
+    web.gates.pins = vec![1];
+    web.gates.rings[0].soak_left_ms = None;
     let rollout = web.rollout;
     let mut status = groundswell_release::sample::status(vec![web]);
     status.pins = vec![pin(1, Machines::One(status.node))];
@@ -369,7 +371,8 @@ fn a_ring_is_approved_after_its_evidence_was_shown() {
 
 #[test]
 fn trouble_comes_first_and_its_remedy_needs_a_y() {
-    let (mut model, mut agent) = (Model::new(false, explain), health::fleet());
+    let mut model = Model::new(false, explain);
+    let mut agent = health::fleet();
     health::fail(&mut agent, 2);
     model.set_status(agent);
     assert_snapshot("overview-80x24", &render(&model, 80, 24));

@@ -32,7 +32,9 @@ impl Changes {
             }
             all
         }
-        let (old, new, mut changes) = (files(old), files(new), Self::default());
+        let old = files(old);
+        let new = files(new);
+        let mut changes = Self::default();
         for (path, entries) in &new {
             match old.get(path) {
                 None => changes.added.push((*path).to_owned()),

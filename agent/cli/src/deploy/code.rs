@@ -100,20 +100,20 @@ impl Parts<'_> {
         mut trees: Vec<PlatformTree>,
         adjust: impl FnOnce(Digest, &mut BuildArgs, &mut Vec<String>) -> Result<(), CliError>,
     ) -> Result<Option<&mut Part>, CliError> {
-        let (session, progress) = (self.session, ProgressDisplay::new(self.session.context.screen));
+        let session = self.session;
+        let progress = ProgressDisplay::new(self.session.context.screen);
         let scan = |tree: &PlatformTree| {
             scan_tree(&tree.path, &|at| report_progress(&progress, at))
                 .map_err(|problem| session.reword(problem.into()))
         };
         let mut new = trees.iter().map(scan).collect::<Result<Vec<Tree>, _>>()?;
         if new.len() > 1 && new.iter().all(|one| *one == new[0]) && !trees[0].path.join(FOLDER).exists() {
-            (trees[0].platform, new) = (String::new(), vec![new.swap_remove(0)]);
+            trees[0].platform = String::new();
+            new = vec![new.swap_remove(0)];
             trees.truncate(1);
         }
-        let (digest, before) = (
-            |tree: &Tree| Digest(*tree.digest().as_bytes()),
-            session.predecessors(component, &self.audience),
-        );
+        let digest = |tree: &Tree| Digest(*tree.digest().as_bytes());
+        let before = session.predecessors(component, &self.audience);
         let has_all = |other: &Manifest| {
             trees.iter().zip(&new).all(|(tree, new)| match tree.platform.as_str() {
                 "" => other.trees().any(|own| own == digest(new)),
@@ -128,7 +128,8 @@ impl Parts<'_> {
             ..self.build_args(component, String::new(), &trees[0].path, &before)
         };
         adjust(digest(&new[0]), &mut args, &mut self.warnings)?;
-        let (mut changes, mut new_bytes) = (None, None);
+        let mut changes = None;
+        let mut new_bytes = None;
         for (tree, new) in trees.iter().zip(&new) {
             let old = before.in_force.first().and_then(|one| before.holders.open_for(one, &tree.platform));
             let old = old.filter(|old| !old.is_encrypted());
@@ -139,8 +140,8 @@ impl Parts<'_> {
             if old.tree == *new || beside_others < alone / SHARED_DIVISOR {
                 continue;
             }
-            let (path, show) =
-                (session.new_tree(), |done| progress.set_bytes("fetching the version before", done, None));
+            let path = session.new_tree();
+            let show = |done| progress.set_bytes("fetching the version before", done, None);
             match old.write(&path, Some((&tree.path, new)), &cached(&old), &show) {
                 Ok(()) => args.from_by_platform.push(PlatformTree { platform: tree.platform.clone(), path }),
                 Err(error) => self.warnings.push(format!("it has no delta from the version before: {error}")),
@@ -148,7 +149,8 @@ impl Parts<'_> {
         }
         drop(progress);
         let part = self.build(&args, &before)?;
-        (part.changes, part.new_bytes) = (changes, new_bytes);
+        part.changes = changes;
+        part.new_bytes = new_bytes;
         Ok(Some(part))
     }
 

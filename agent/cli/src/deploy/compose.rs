@@ -175,7 +175,8 @@ fn add_new(
     (project, audiences): (&Compose, &Audiences<'_>),
     fleet: &Fleet<'_>,
 ) -> Result<(), CliError> {
-    let (session, tools) = (parts.session, Tools::new(parts.session.context.screen));
+    let session = parts.session;
+    let tools = Tools::new(parts.session.context.screen);
     let images = Images::new(&tools, session.context.screen)?;
     let mut fetched: BTreeMap<(String, Vec<String>), Fetched> = BTreeMap::new();
     let mut all = Vec::new();

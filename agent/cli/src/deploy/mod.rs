@@ -199,12 +199,14 @@ impl DeployArgs {
         environment: &str,
     ) -> Result<(), CliError> {
         let (release, builds) = parts.done_in(name, environment)?;
-        let (progress, manifest) = (ProgressDisplay::new(parts.session.context.screen), &release.manifest);
+        let progress = ProgressDisplay::new(parts.session.context.screen);
+        let manifest = &release.manifest;
         let mut trees = Vec::new();
         for (platform, files) in builds {
-            let (path, show) = (parts.session.new_tree(), |done| {
+            let path = parts.session.new_tree();
+            let show = |done| {
                 progress.set_bytes("fetching its files", done, Some(files.tree.bytes()));
-            });
+            };
             files.write(&path, None, &code::cached(&files), &show).map_err(|error| {
                 Problem::local(
                     UNDEPLOYED,
@@ -219,7 +221,8 @@ impl DeployArgs {
         parts.refuse_taken_port(name, &definition)?;
         self.add_settings(parts, &definition)?;
         let added = parts.add_code(name, trees, |digest, build, _| {
-            (build.release_version, build.kind) = (manifest.version.clone(), Some(manifest.kind));
+            build.release_version = manifest.version.clone();
+            build.kind = Some(manifest.kind);
             build.no_definition = manifest.definition.is_none();
             build.note = self.fleet.note.clone().unwrap_or_else(|| manifest.note.clone());
             let other = || {
@@ -246,7 +249,8 @@ impl DeployArgs {
                 parts.warnings.push(format!("the settings in {path} stay here: they go with it once its definition has config = [\"{name}\"]"));
                 continue;
             }
-            let (count, version) = (parts.built.len(), version_of(&settings));
+            let count = parts.built.len();
+            let version = version_of(&settings);
             parts.add_settings(&settings, |build| build.secrets_key = self.secrets_key.clone())?;
             let is_tried =
                 session.node.rollouts.iter().any(|one| one.component == name && one.version == version);

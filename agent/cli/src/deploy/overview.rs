@@ -59,7 +59,9 @@ pub(super) struct ReleaseReport<'a> {
 }
 
 pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, parts: &Parts<'_>) -> String {
-    let (session, screen, mut text) = (parts.session, parts.session.context.screen, String::new());
+    let session = parts.session;
+    let screen = parts.session.context.screen;
+    let mut text = String::new();
     let all: Vec<&Manifest> = set.manifests().collect();
     let services: Vec<&Manifest> =
         all.iter().copied().filter(|one| one.kind != ComponentKind::Config).collect();

@@ -247,7 +247,9 @@ impl<'a> Parts<'a> {
         settings: &Settings,
         adjust: impl FnOnce(&mut BuildArgs),
     ) -> Result<(), CliError> {
-        let (session, component, version) = (self.session, settings.component()?, version_of(settings));
+        let session = self.session;
+        let component = settings.component()?;
+        let version = version_of(settings);
         let before = session.predecessors(&component, &self.audience);
         if self.is_there(&component, &before, |other| other.version == version) {
             return Ok(());
@@ -271,8 +273,8 @@ impl<'a> Parts<'a> {
         component: &ComponentName,
         environment: &str,
     ) -> Result<(PastRelease, Vec<(String, ReleasedFiles<'a>)>), CliError> {
-        let (session, there) =
-            (self.session, Select { rings: vec![environment.to_owned()], ..self.audience.clone() });
+        let session = self.session;
+        let there = Select { rings: vec![environment.to_owned()], ..self.audience.clone() };
         let refuse = |why: String, todo: &str| CliError::new(Code::Refused, UNDEPLOYED, why, todo);
         let present = audiences::present(&session.node, component, &there);
         let rollout = match &present[..] {

@@ -40,15 +40,18 @@ pub struct RemoveArgs {
 }
 
 pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliError> {
-    let (session, name) = (&Session::open(&args.fleet, Path::new("."), false, context)?, &args.component);
+    let session = &Session::open(&args.fleet, Path::new("."), false, context)?;
+    let name = &args.component;
     if !session.node.rollouts.iter().any(|one| one.component == *name) {
-        let (what, why) = (format!("cannot remove {name}"), "the fleet has no release of it");
+        let what = format!("cannot remove {name}");
+        let why = "the fleet has no release of it";
         return Err(CliError::new(Code::NotFound, what, why, "see `swell status`"));
     }
     let mut parts = Parts::new(session, &args.fleet, session.audience(&args.fleet, name)?);
     let before = session.predecessors(name, &parts.audience);
     args.check(session, &before.in_force, &parts.audience)?;
-    let (tree, how) = (session.new_tree(), if args.purge { "purge" } else { "keep_state" });
+    let tree = session.new_tree();
+    let how = if args.purge { "purge" } else { "keep_state" };
     // Machines tell versions apart by their files, and each removal must purge.
     let text = format!("# {}\nremoved = \"{how}\"\n", unix_ms());
     std::fs::create_dir(&tree)

@@ -32,7 +32,8 @@ use crate::settings::publish::Published;
 /// `name` is that of the project.
 pub(super) fn ship(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliError> {
     let Parts { session, args, built, .. } = parts;
-    let (context, screen) = (&session.context, session.context.screen);
+    let context = &session.context;
+    let screen = session.context.screen;
     let mut report = Report {
         state: State::Unchanged,
         releases: Vec::new(),
@@ -59,7 +60,8 @@ pub(super) fn ship(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliError> 
             .bundle
         }
     };
-    let (status, mut refusals) = (session.daemon.status()?, Vec::new());
+    let status = session.daemon.status()?;
+    let mut refusals = Vec::new();
     for release in set.releases() {
         report.warnings.extend(check_release(
             release,
@@ -155,7 +157,8 @@ fn conclude(
 
 /// Returns the signatures of a release that lacks some.
 fn sign_all(set: &mut ReleaseSet, session: &Session) -> Result<Option<SignatureReview>, CliError> {
-    let (keys, mut lacking) = (session.context.release_keys(session.fleet.newest_policy())?, None);
+    let keys = session.context.release_keys(session.fleet.newest_policy())?;
+    let mut lacking = None;
     for release in set.releases_mut() {
         let signatures = sign(release, &session.fleet, &keys)?.signatures;
         lacking = lacking.or((!signatures.is_enough()).then_some(signatures));
@@ -195,7 +198,8 @@ fn hand_over(
 }
 
 fn publish(set: &ReleaseSet, session: &Session) -> Result<(), CliError> {
-    let (mut daemon, progress) = (session.context.daemon()?, ProgressDisplay::new(session.context.screen));
+    let mut daemon = session.context.daemon()?;
+    let progress = ProgressDisplay::new(session.context.screen);
     publish_set(set, &mut daemon, None, &|done, total| progress.set_bytes("sending", done, Some(total)))
         .map_err(|error| match error.code {
             Code::Unreachable => CliError {

@@ -64,7 +64,8 @@ fn check_troubles(all: &mut Findings, agent: &AgentStatus, wording: &Wording) {
 }
 
 fn check_quorum(all: &mut Findings, agent: &AgentStatus, wording: &Wording) {
-    let (status, quorum) = (&agent.node, agent.node.quorum);
+    let status = &agent.node;
+    let quorum = agent.node.quorum;
     if !hears_all(status) {
         let what = "this agent does not hear all machines that may vote";
         return all.add(
@@ -104,7 +105,8 @@ fn check_quorum(all: &mut Findings, agent: &AgentStatus, wording: &Wording) {
 }
 
 fn check_expiry(all: &mut Findings, agent: &AgentStatus, wording: &Wording) {
-    let (end, now) = (agent.node.policy_expires, wording.now);
+    let end = agent.node.policy_expires;
+    let now = wording.now;
     let what = format!("the policy {} {}", if end <= now { "expired" } else { "expires" }, when(end, now));
     match end.saturating_sub(now) / DAY {
         0..7 => all.add("expiry", Level::Problem, what, "`swell fleet rotate`, with the root key"),
@@ -170,10 +172,8 @@ fn check_clocks(all: &mut Findings, agent: &AgentStatus, wording: &Wording) {
     for (ahead_ms, node) in
         clocks.iter().filter(|(ms, _)| ms.abs_diff(median) > CLOCK_TOLERANCE_MS).take(FINDINGS_MAX)
     {
-        let (off, direction) = (
-            span(ahead_ms.abs_diff(median) / 1000 * 1000),
-            if *ahead_ms > median { "ahead of" } else { "behind" },
-        );
+        let off = span(ahead_ms.abs_diff(median) / 1000 * 1000);
+        let direction = if *ahead_ms > median { "ahead of" } else { "behind" };
         let what = format!("the clock of {} is {off} {direction} the others", wording.machine(node));
         all.add(
             "clocks",

@@ -34,7 +34,8 @@ pub(super) fn check(
     backup: Option<&Path>,
     context: &Context,
 ) -> Result<(), CliError> {
-    let (directory, sync) = (&context.directory, format!("`swell fleet sync{}`", context.directory_option()));
+    let directory = &context.directory;
+    let sync = format!("`swell fleet sync{}`", context.directory_option());
     let own = match directory.read_bundle() {
         Ok(own) => own,
         Err(problem) if backup.is_some() => return Err(problem.into()),
@@ -141,7 +142,8 @@ fn check_backup(
     backup: Option<&Path>,
     context: &Context,
 ) -> Result<(), Problem> {
-    let (file, folder) = (context.directory.path().join(BACKED_UP_FILE), context.directory.keys_path());
+    let file = context.directory.path().join(BACKED_UP_FILE);
+    let folder = context.directory.keys_path();
     let mut seen: BTreeMap<PublicKey, u64> = read_json(&file).ok().flatten().unwrap_or_default();
     if let Some(backup) = backup {
         // People name the copy of the whole fleet directory too.

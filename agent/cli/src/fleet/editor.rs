@@ -58,7 +58,8 @@ impl Editor {
 
     pub(super) fn open(directory: FleetDirectory, daemon: Daemon) -> Result<Self, CliError> {
         let lock = directory.lock();
-        let (mut bundle, status) = (directory.read_bundle()?, daemon.status()?);
+        let mut bundle = directory.read_bundle()?;
+        let status = daemon.status()?;
         let refuse = |why, todo| Err(CliError::new(Code::Refused, "cannot use this agent", why, todo));
         if status.node.fleet != bundle.fleet() {
             return Err(other_fleet());

@@ -93,7 +93,8 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
         let has_it =
             |one: &&Enrolment| names.name(&one.node).is_some_and(|other| other.eq_ignore_ascii_case(name));
         if named.len() > 1 || nodes.iter().filter(has_it).any(|one| one.node != named[0].node) {
-            let (what, todo) = (format!("cannot use the name {name}"), "give each machine a name of its own");
+            let what = format!("cannot use the name {name}");
+            let todo = "give each machine a name of its own";
             return Err(CliError::new(Code::Usage, what, "several machines would have it", todo));
         }
         details = format!("{} is now called {name}\n", names.describe(&named[0].node));

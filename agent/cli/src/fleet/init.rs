@@ -77,7 +77,8 @@ struct InitReport {
 }
 
 pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (directory, screen) = (&context.directory, context.screen);
+    let directory = &context.directory;
+    let screen = context.screen;
     if context.has_named_keys() {
         let todo = "say how many to make with --keys ROLE=N, or add a public key with --add ROLE=KEY";
         return Err(

@@ -71,7 +71,8 @@ impl LockArgs {
         if let Some(path) = &self.new_passphrase_file {
             return Ok(Some(read_passphrase(path)?));
         }
-        let (what, todo) = ("nothing was changed", "name a file with --new-passphrase-file, or use --remove");
+        let what = "nothing was changed";
+        let todo = "name a file with --new-passphrase-file, or use --remove";
         if !prompt::is_interactive() {
             return Err(usage_error(what, "there is no terminal to ask for the new passphrase", todo));
         }

@@ -46,7 +46,8 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     let bundle = handover::newest(&daemon, own.clone())?;
     bundle.write(&directory.bundle_path())?;
     handover::submit(&daemon, &bundle)?;
-    let (policy, census) = (bundle.newest_policy().version, bundle.census().map(|census| census.version));
+    let policy = bundle.newest_policy().version;
+    let census = bundle.census().map(|census| census.version);
     let mut advice = notes::of_census(&own, &bundle);
     advice.extend(is_first.then(|| {
         format!("it is the agent's word that your fleet has the id {}: compare that", bundle.fleet().0)

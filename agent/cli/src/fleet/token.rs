@@ -74,7 +74,8 @@ impl Terms {
                 "name fewer, or one DNS name for many",
             ));
         }
-        let (secret, recovery) = (keys::generate()?, directory.recovery_key_path());
+        let secret = keys::generate()?;
+        let recovery = directory.recovery_key_path();
         let recovery_key = (recovery.exists() && !guest)
             .then(|| keys::read_file(&recovery))
             .transpose()?
@@ -95,7 +96,8 @@ impl Terms {
 
 pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
-    let (bundle, keys) = (directory.read_bundle()?, context.keys(RoleName::Enrol)?);
+    let bundle = directory.read_bundle()?;
+    let keys = context.keys(RoleName::Enrol)?;
     let expires = unix_seconds().saturating_add(args.expires.as_secs());
     let token = args.terms.sign(directory, &bundle, &keys, expires, (args.guest, args.device))?;
     if !context.screen.json {

@@ -112,8 +112,8 @@ pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<E
 }
 
 fn estimate_of(daemon: &Daemon, rollout: RolloutId) -> Option<Estimate> {
-    let (fleet, facts) =
-        (daemon.bundle().ok()?, daemon.request(async |client| client.release(rollout).await).ok()?);
+    let fleet = daemon.bundle().ok()?;
+    let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
     estimate_for(&facts.into_iter().find_map(|fact| PastRelease::of(fact, &fleet))?.manifest, &fleet)
 }
 
@@ -126,7 +126,9 @@ pub(crate) fn follow(
 ) -> Result<Followed, CliError> {
     let mut progress =
         Progress::new(rollouts.last().and_then(|last| estimate_of(&daemon, *last)), context.screen);
-    let (mut names, mut seen_at, mut held_since) = (None, Instant::now(), None);
+    let mut names = None;
+    let mut seen_at = Instant::now();
+    let mut held_since = None;
     loop {
         let status = daemon.status().map(|status| status.node);
         let find = |id: &RolloutId| status.as_ref().ok()?.rollouts.iter().find(|one| one.rollout == *id);
@@ -305,10 +307,8 @@ impl Followed {
             return;
         };
         let read = || -> Result<Vec<String>, CliError> {
-            let (key, order) = (
-                orders::reader_key(daemon, context)?,
-                Order::LastLines { component: self.component.clone() },
-            );
+            let key = orders::reader_key(daemon, context)?;
+            let order = Order::LastLines { component: self.component.clone() };
             let call = orders::permit(daemon, machine, order, &[&key], "")?;
             daemon.call(machine.node, call).map_err(|error| CliError::of_call("", &error))
         };
@@ -355,11 +355,10 @@ impl Followed {
     }
 
     fn describe(&self, context: &Context) -> String {
-        let (screen, id) = (context.screen, self.rollout.0.short());
-        let (name, why) = (
-            screen.strong(&format!("{} {}", self.component, self.version)),
-            literal(self.why.as_deref().unwrap_or_default()),
-        );
+        let screen = context.screen;
+        let id = self.rollout.0.short();
+        let name = screen.strong(&format!("{} {}", self.component, self.version));
+        let why = literal(self.why.as_deref().unwrap_or_default());
         let time =
             if self.seconds > 0 { format!(" after {}", span(self.seconds * 1000)) } else { String::new() };
         let mut text = match self.outcome {

@@ -91,7 +91,8 @@ impl Progress {
         let left = self.time_left(last);
         for part in parts {
             let of = if parts.len() > 1 { format!("{}: ", part.component) } else { String::new() };
-            let (open, is_small) = (machines_reached(part), part.members <= MACHINES_NAMED_MAX);
+            let open = machines_reached(part);
+            let is_small = part.members <= MACHINES_NAMED_MAX;
             if self.open.insert(part.rollout, open).unwrap_or(0) < open && !is_small {
                 self.say(&format!("{of}open on {open} of {} machines{left}", part.members));
             }
@@ -166,7 +167,8 @@ impl Progress {
             self.hold.filter(|(hold, ..)| *hold == held.hold).unwrap_or((held.hold, Instant::now(), false));
         let is_due = since.elapsed() >= HELD_NOTE_AFTER;
         if is_due && !is_said {
-            let (state, id) = (describe_waiting_after_name(held), held.rollout.0.short());
+            let state = describe_waiting_after_name(held);
+            let id = held.rollout.0.short();
             self.say(&format!(
                 "it {state}; `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
             ));
@@ -179,8 +181,8 @@ impl Progress {
         let over = self.steps.iter().filter(|step| **step <= passed(rollout)).count();
         let (before, since) = *self.step.get_or_insert((over, Instant::now()));
         if over > before {
-            (self.step_time, self.step) =
-                (since.elapsed() / u32::try_from(over - before).unwrap_or(1), Some((over, Instant::now())));
+            self.step_time = since.elapsed() / u32::try_from(over - before).unwrap_or(1);
+            self.step = Some((over, Instant::now()));
         }
         let whole = self.step_time * u32::try_from(self.steps.len() - over).unwrap_or(0);
         match whole.saturating_sub(self.step.map_or(Duration::ZERO, |(_, since)| since.elapsed())).as_secs() {

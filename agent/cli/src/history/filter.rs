@@ -45,10 +45,8 @@ fn parse_period(text: &str) -> Result<Period, String> {
         let parts: Vec<i16> =
             text.split(['-', '/', '.']).map(|part| part.parse().ok()).collect::<Option<_>>()?;
         let part = |index: usize| parts.get(index).map_or(Some(1), |part| i8::try_from(*part).ok());
-        let (first, length) = (
-            Date::new(parts[0], part(1)?, part(2)?).ok()?,
-            *[1.year(), 1.month(), 1.day()].get(parts.len() - 1)?,
-        );
+        let first = Date::new(parts[0], part(1)?, part(2)?).ok()?;
+        let length = *[1.year(), 1.month(), 1.day()].get(parts.len() - 1)?;
         Some(Period(seconds(first.into())?, seconds(first.checked_add(length).ok()?.into())? - 1))
     };
     let moment = || match text.parse::<Timestamp>() {

@@ -67,8 +67,11 @@ impl Log {
         mut take: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         self.file.rewind()?;
-        let (progress, bytes) = (ProgressDisplay::new(self.screen), self.file.metadata()?.len());
-        let (mut from, mut text, mut done) = (BufReader::new(&self.file), Vec::new(), 0);
+        let progress = ProgressDisplay::new(self.screen);
+        let bytes = self.file.metadata()?.len();
+        let mut from = BufReader::new(&self.file);
+        let mut text = Vec::new();
+        let mut done = 0;
         while line::next(&mut from, &mut text)? {
             take(&text)?;
             done += text.len() as u64;
@@ -79,8 +82,11 @@ impl Log {
 
     /// Each entry without its document, and its line. Verifies nothing, and warns of lines that it skips.
     pub(crate) fn each(&mut self, mut take: impl FnMut(Entry, &[u8]) -> io::Result<()>) -> io::Result<()> {
-        let (mut has_entries, mut skipped, mut why) = (false, 0_u64, "");
-        let (mut number, mut has_gaps) = (0, false);
+        let mut has_entries = false;
+        let mut skipped = 0_u64;
+        let mut why = "";
+        let mut number = 0;
+        let mut has_gaps = false;
         self.lines("reading", |text| match Line::read(text) {
             Ok(line) => {
                 has_entries = true;
@@ -88,7 +94,8 @@ impl Log {
                 take(Entry { document: None, ..line.entry }, text)
             }
             Err(found) => {
-                (skipped, why) = (skipped + 1, if why.is_empty() { found } else { why });
+                skipped += 1;
+                why = if why.is_empty() { found } else { why };
                 Ok(())
             }
         })?;

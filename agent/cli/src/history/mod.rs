@@ -253,7 +253,8 @@ pub(crate) fn run(args: &HistoryArgs, context: &Context) -> Result<ExitCode, Cli
 }
 
 fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (mut latest, mut all) = (VecDeque::new(), 0);
+    let mut latest = VecDeque::new();
+    let mut all = 0;
     args.log(context)?.entries(|entry| {
         if args.filter.takes(&entry) {
             all += 1;
@@ -295,7 +296,8 @@ fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError
 }
 
 fn verdict(verification: &Verification, source: &str, context: &Context) -> String {
-    let (screen, names) = (context.screen, context.names());
+    let screen = context.screen;
+    let names = context.names();
     let Verification { entries, documents, head, machines, fault, notes, .. } = verification;
     let mut text = match fault {
         Some(fault) => format!("{} line {}: {}\n", screen.bad("NOT INTACT"), fault.line, fault.why),
@@ -327,7 +329,8 @@ fn report(
         )
         .into());
     }
-    let (mut log, mut entries) = (args.log(context)?, Vec::new());
+    let mut log = args.log(context)?;
+    let mut entries = Vec::new();
     let (verification, bundle, source) = args.verify(trust, &mut log, context)?;
     let is_wanted = |entry: &Entry| {
         args.filter.takes(entry)

@@ -107,8 +107,8 @@ fn file_name(machine: &Named) -> String {
 }
 
 async fn read(client: &Client, node: NodeId, call: &Call) -> io::Result<String> {
-    let (mut answers, mut text) =
-        (Caller::send(client, node, message::encode(call, &[])?).await?, String::new());
+    let mut answers = Caller::send(client, node, message::encode(call, &[])?).await?;
+    let mut text = String::new();
     while let (Some(lines), _) = message::read_answer::<Option<Vec<LogLine>>>(&mut answers).await? {
         for line in lines {
             let time = line.unix_ms.map(|ms| utc(ms / 1000) + " ").unwrap_or_default();

@@ -93,7 +93,8 @@ impl Archive {
 pub(crate) fn run(args: &IncidentArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
     let snapshot = daemon.request(async |client| Snapshot::take(client).await)?;
-    let (status, wording) = (&snapshot.agent.node, context.wording(&snapshot.agent.node));
+    let status = &snapshot.agent.node;
+    let wording = context.wording(&snapshot.agent.node);
     args.which.check_unique(&snapshot.records)?;
     let (record, votes, explanation, numbers) =
         match args.which.find(status, || Ok(snapshot.records.to_vec()))? {
@@ -191,7 +192,8 @@ fn summary(
     explanation: &str,
     wording: &Wording,
 ) -> String {
-    let (agent, before) = (&snapshot.agent, before(snapshot, record).map_or("not known", |one| &one.version));
+    let agent = &snapshot.agent;
+    let before = before(snapshot, record).map_or("not known", |one| &one.version);
     let mut text = format!(
         "{} {} in the fleet {}\n\nrollout  {}\nsigned   {}\nnote     {}\nbefore   {before}\nmade     {} from the view of {}\n\n{explanation}\n\n\
          rollout.html   the rollout's page, with charts\n\
@@ -270,7 +272,8 @@ fn vote_sheet(votes: &[VoteStatus], steps: &[Step], wording: &Wording) -> io::Re
 
 /// Names the files that differ, and not their content, which may hold secrets.
 fn versions(daemon: &Daemon, snapshot: &Snapshot, record: &RolloutRecord) -> serde_json::Value {
-    let (status, before) = (&snapshot.agent.node, before(snapshot, record));
+    let status = &snapshot.agent.node;
+    let before = before(snapshot, record);
     let describe = |one: &RolloutRecord| json!({ "version": one.version, "rollout": one.rollout, "order": one.order, "signed_by": one.signed_by, "note": one.note });
     let changes = before.map(|before| {
         let request = DiffRequest {
@@ -282,7 +285,8 @@ fn versions(daemon: &Daemon, snapshot: &Snapshot, record: &RolloutRecord) -> ser
         let compared = daemon.run(async |client| client.diff(&record.component, &request).await);
         compared.map_or_else(|error| json!({ "not_known": error.why }), |compared| json!(compared.diff))
     });
-    let (names, prefix) = (release_names(status, &snapshot.records), format!("{} ", record.component));
+    let names = release_names(status, &snapshot.records);
+    let prefix = format!("{} ", record.component);
     let mut running: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for member in &status.members {
         let versions =

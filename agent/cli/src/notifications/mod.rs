@@ -86,7 +86,8 @@ fn render(receivers: &[ReceiverView], now: u64, screen: Screen) -> String {
             .unwrap_or_default();
         let _ = writeln!(text, "\n{}  {problem}", screen.strong(&one.name));
         for message in &one.messages {
-            let (time, title) = (when(message.unix_ms / 1000, now), literal(&message.title));
+            let time = when(message.unix_ms / 1000, now);
+            let title = literal(&message.title);
             let _ = writeln!(text, "  {title} ({time}) waits for {}", message.why);
         }
     }
@@ -105,7 +106,9 @@ fn test(daemon: &Daemon, name: Option<&str>, screen: Screen) -> Result<CommandOu
         };
         return Err(CliError::new(Code::NotFound, "no such receiver", why, NONE));
     }
-    let (progress, mut text, mut results) = (ProgressDisplay::new(screen), String::new(), Vec::new());
+    let progress = ProgressDisplay::new(screen);
+    let mut text = String::new();
+    let mut results = Vec::new();
     for (done, name) in (0..).zip(&chosen) {
         progress.step(name, done, chosen.len() as u64);
         let problem =

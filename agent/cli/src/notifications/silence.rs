@@ -56,15 +56,15 @@ fn parse_length(text: &str) -> Result<Duration, String> {
 pub(super) fn run(args: &SilenceArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
     let agent = daemon.status()?;
-    let (status, wording) = (&agent.node, context.wording(&agent.node));
+    let status = &agent.node;
+    let wording = context.wording(&agent.node);
     let machine = args.machine.as_ref().filter(|text| !means_all(std::slice::from_ref(text)));
     let node =
         machine.map(|text| find_member(text, status, context)).transpose()?.map(|machine| machine.node);
-    let (component, until) = (args.component.as_ref(), wording.now + args.length.as_secs());
-    let (silence, all) = (
-        Silence { component, node, until, reason: &args.reason.reason },
-        silences::in_force(status, wording.now),
-    );
+    let component = args.component.as_ref();
+    let until = wording.now + args.length.as_secs();
+    let silence = Silence { component, node, until, reason: &args.reason.reason };
+    let all = silences::in_force(status, wording.now);
     if args.lift && !all.iter().any(|one| (one.component, one.node) == (component, node)) {
         let subjects: Vec<String> = all.iter().map(|one| one.subject(&wording)).collect();
         let todo = if all.is_empty() {

@@ -27,7 +27,9 @@ pub(super) fn of(
     context: &Context,
 ) -> Result<Preview, CliError> {
     let mistake = |why: String| CliError::new(Code::Usage, NOTHING, why, "go back, and correct it");
-    let (status, wording, value) = (&agent.node, context.wording(&agent.node), operation.value.trim());
+    let status = &agent.node;
+    let wording = context.wording(&agent.node);
+    let value = operation.value.trim();
     let component = || ComponentName::new(&operation.component).map_err(|error| mistake(error.to_string()));
     let machine = || find_member(&operation.machines, status, context).map(|machine| machine.node);
     let number = || match value.parse() {
@@ -35,10 +37,8 @@ pub(super) fn of(
         number => number.map(Some).map_err(|_| mistake(format!("{value:?} is neither a number nor `auto`"))),
     };
     let rings = Vec::from_iter(Some(operation.environment.clone()).filter(|ring| !ring.is_empty()));
-    let (audience, only) = (Select { rings, ..Select::default() }, |line: String| Effects {
-        lines: vec![line],
-        has_downtime: false,
-    });
+    let audience = Select { rings, ..Select::default() };
+    let only = |line: String| Effects { lines: vec![line], has_downtime: false };
     let effects = match operation.verb {
         Verb::Restart | Verb::Start => {
             let action = if operation.verb == Verb::Start { Action::Start } else { Action::Restart };
@@ -81,8 +81,10 @@ pub(super) fn of(
 
 /// `process` is its dry run. The version that it finds is the one that is signed later.
 pub(super) async fn of_rollback(process: Process) -> Result<Preview, Problem> {
-    let (operation, mut lines) = (process.operation.clone(), process.start());
-    let (mut output, mut errors) = (String::new(), Vec::new());
+    let operation = process.operation.clone();
+    let mut lines = process.start();
+    let mut output = String::new();
+    let mut errors = Vec::new();
     while let Some(line) = lines.next().await {
         match line {
             Line::Output(text) => output += &text,

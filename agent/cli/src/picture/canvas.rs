@@ -63,7 +63,8 @@ impl Canvas {
 
     /// `title` becomes the tooltip.
     pub(crate) fn dot(&mut self, class: &str, (x, top): (f64, f64), radius: f64, title: &str) {
-        let (y, title) = (f64::from(self.y) + top, escaped(title));
+        let y = f64::from(self.y) + top;
+        let title = escaped(title);
         let _ = writeln!(
             self.body,
             "<circle class='{class}' cx='{x:.1}' cy='{y:.1}' r='{radius}'><title>{title}</title></circle>"

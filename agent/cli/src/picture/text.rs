@@ -15,7 +15,8 @@ fn width(text: &str) -> f64 {
 
 /// At most `most` lines of `ems` times the font's size. Breaks at spaces if it can; what is left over becomes `…`.
 pub(crate) fn wrap(text: &str, ems: f64, most: usize) -> Vec<String> {
-    let (mut lines, mut rest) = (Vec::<String>::new(), text.trim());
+    let mut lines = Vec::<String>::new();
+    let mut rest = text.trim();
     while !rest.is_empty() && lines.len() < most {
         let mut used = 0.0;
         let beyond = rest.char_indices().find(|(at, letter)| {

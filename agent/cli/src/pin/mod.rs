@@ -142,7 +142,8 @@ pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Cl
     if let (Some(component), Some(version)) = (&wanted.component, args.at.as_ref().or(args.skip.as_ref())) {
         releases = releases_of(component, &daemon, &status, &signer.bundle)?;
         let manifest = &scope::find_release(version, component, &releases)?.manifest;
-        let (order, version) = (manifest.order, manifest.version.clone());
+        let order = manifest.order;
+        let version = manifest.version.clone();
         wanted.keeps =
             if args.at.is_some() { Keeps::AtMost { order, version } } else { Keeps::Skip { order, version } };
     }

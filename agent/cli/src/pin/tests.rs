@@ -9,7 +9,8 @@ use groundswell_release::sample::pin;
 
 #[test]
 fn a_pin_may_be_renewed_but_another_is_replaced_only_on_request() {
-    let (mut status, wording) = (status(Vec::new()), Wording::sample());
+    let mut status = status(Vec::new());
+    let wording = Wording::sample();
     status.pins = vec![pin(9, Machines::All)];
     let old = status.pins[0].pin.clone();
     let place = |wanted: Pin, replaces| {
@@ -24,7 +25,8 @@ fn a_pin_may_be_renewed_but_another_is_replaced_only_on_request() {
 
 #[test]
 fn a_clock_that_is_ahead_takes_no_register_in_force() {
-    let (mut status, wording) = (status(Vec::new()), Wording { now: u64::MAX / 2, ..Wording::sample() });
+    let mut status = status(Vec::new());
+    let wording = Wording { now: u64::MAX / 2, ..Wording::sample() };
     let wanted = pin(0, Machines::All).pin;
     let first = submit::place(&wanted, false, &status, &wording).unwrap().register;
     status.pins = vec![pin(first, Machines::One(node(1)))];
@@ -33,7 +35,8 @@ fn a_clock_that_is_ahead_takes_no_register_in_force() {
 
 #[test]
 fn a_pin_that_was_changed_meanwhile_is_not_lifted() {
-    let (mut status, wording) = (status(Vec::new()), Wording::sample());
+    let mut status = status(Vec::new());
+    let wording = Wording::sample();
     status.pins = vec![pin(9, Machines::All)];
     let old = status.pins[0].pin.clone();
     assert_eq!(lift(&old, 1, &status, &wording), Ok(Some(Pin { counter: 2, until: 0, ..old.clone() })));
@@ -52,7 +55,8 @@ fn trials_urgent_releases_old_agents_and_silent_members_are_warned_of() {
     assert_eq!(warnings(&status, Machines::One(node(1))), "");
     status.rollouts[0].gates.lane = Lane::Critical;
     status.members[2].agent = Some(AgentVersion::FIRST);
-    (status.members[3].linked, status.members[3].silent_ms) = (false, None);
+    status.members[3].linked = false;
+    status.members[3].silent_ms = None;
     let text = warnings(&status, Machines::All);
     for part in [
         "has begun on 00000000",

@@ -71,7 +71,8 @@ fn already_running(
         }
     }
     let warning = |(id, nodes): (RolloutId, Vec<NodeId>)| {
-        let (component, version) = (&blocked[&id].manifest.component, &blocked[&id].manifest.version);
+        let component = &blocked[&id].manifest.component;
+        let version = &blocked[&id].manifest.version;
         let back = match &pin.keeps {
             Keeps::AtMost { version, .. } => format!("swell rollback {component} {version}"),
             _ => format!("swell rollback {component}"),

@@ -19,7 +19,8 @@ pub(super) fn make(
     new_tree: NewTree<'_>,
     images: &Images<'_>,
 ) -> Result<Made, CliError> {
-    let (definition, folder) = (&project.definition, project.folder.as_path());
+    let definition = &project.definition;
+    let folder = project.folder.as_path();
     let (Some(source), Some(container)) = (definition.image(), definition.container()) else {
         return Ok(Made::default());
     };
@@ -44,7 +45,8 @@ pub(super) fn make(
     let mut text: DocumentMut = project.text.parse().map_err(|error| {
         CliError::new(Code::BadInput, UNBUILT, format!("{error}"), "correct the definition")
     })?;
-    let (of_image, mut warnings) = (image.config().defaults.clone(), std::mem::take(&mut image.warnings));
+    let of_image = image.config().defaults.clone();
+    let mut warnings = std::mem::take(&mut image.warnings);
     text["image"] = image.name.as_str().into();
     if container.completes == Completes::Never {
         warnings.extend(defaults::add_ports(

@@ -67,7 +67,8 @@ pub(super) fn is_env_file(path: &Path) -> bool {
 impl Copying<'_> {
     /// What is named in `files` goes whatever git says, since a build's output is usually ignored.
     fn copy(&mut self, path: &Path, asks_git: bool) -> Result<(), Problem> {
-        let (from, to) = (self.project.join(path), self.tree.join(path));
+        let from = self.project.join(path);
+        let to = self.tree.join(path);
         let failed = |error: io::Error| Problem::reading(&from, &error);
         let kind = from.symlink_metadata().map_err(failed)?.file_type();
         if !kind.is_dir() && to.symlink_metadata().is_ok() {
@@ -84,8 +85,8 @@ impl Copying<'_> {
         self.own.enter(path).and_then(|()| self.git.enter(&self.below_top.join(path))).map_err(failed)?;
         for entry in fs::read_dir(&from).map_err(failed)? {
             let entry = entry.map_err(failed)?;
-            let (inner, is_folder) =
-                (path.join(entry.file_name()), entry.file_type().map_err(failed)?.is_dir());
+            let inner = path.join(entry.file_name());
+            let is_folder = entry.file_type().map_err(failed)?.is_dir();
             if !self.own.is_wanted(&inner, is_folder) {
                 if asks_git && self.git.names(&self.below_top.join(&inner), is_folder) {
                     continue;
@@ -101,7 +102,8 @@ impl Copying<'_> {
     }
 
     fn is_no_part(&self, path: &Path) -> bool {
-        let (whole, name) = (self.project.join(path), path.file_name().unwrap_or_default());
+        let whole = self.project.join(path);
+        let name = path.file_name().unwrap_or_default();
         let definition = || Definition::parse(&read_text(&whole.join(DEFINITION_FILE)).ok()?).ok();
         LEFTOVERS.iter().any(|leftover| name == *leftover)
             || name == "node_modules" && self.installs_modules
@@ -149,7 +151,8 @@ pub(super) fn walk(
 ) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let (path, found) = (entry.path(), entry.metadata()?);
+        let path = entry.path();
+        let found = entry.metadata()?;
         each(&path, &found)?;
         if found.is_dir() {
             walk(&path, each)?;
@@ -200,7 +203,8 @@ mod tests {
             .unwrap();
         }
         let copied = |build: &str| {
-            let (tree, mut found) = (tempfile::tempdir().unwrap(), Vec::new());
+            let tree = tempfile::tempdir().unwrap();
+            let mut found = Vec::new();
             copy(&top.path().join("app"), &toml::from_str(build).unwrap(), tree.path()).unwrap();
             walk(tree.path(), &mut |path, _| {
                 found.push(path.strip_prefix(tree.path()).unwrap().display().to_string());

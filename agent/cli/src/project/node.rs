@@ -31,10 +31,8 @@ pub(super) fn install(
         return Err(missing_on_machines("node"));
     };
     let known = PROCESSORS.iter().find(|(name, ..)| *name == platform.processor);
-    let (cpu, libc) = (
-        known.map_or(platform.processor.as_str(), |known| known.1),
-        platform.glibc.map_or("musl", |_| "glibc"),
-    );
+    let cpu = known.map_or(platform.processor.as_str(), |known| known.1);
+    let libc = platform.glibc.map_or("musl", |_| "glibc");
     let is_locked = ["package-lock.json", "npm-shrinkwrap.json"].iter().any(|name| tree.join(name).exists());
     let npm = |words: &[&str], packages: &[String]| {
         let mut npm = Tools::command("npm", tree);

@@ -30,7 +30,8 @@ pub(super) fn install(
     tools: &Tools,
 ) -> Result<Vec<String>, CliError> {
     let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-    let (packages, mut warnings) = (tree.join(PYTHON_PACKAGES), Vec::new());
+    let packages = tree.join(PYTHON_PACKAGES);
+    let mut warnings = Vec::new();
     let own = requirements(project, scratch.path(), tools)?;
     // By themselves, since pip wants hashes for all packages or for none.
     let lists = [own, add.iter().map(OsString::from).collect()];
@@ -109,8 +110,8 @@ impl Pip<'_> {
 
     fn install_wheels(&self, wanted: &[OsString], more: &[OsString]) -> Result<(), CliError> {
         let Platform { processor, python, .. } = self.platform;
-        let (python, mut pip) =
-            (python.as_deref().unwrap_or_default(), Tools::command("python3", self.project));
+        let python = python.as_deref().unwrap_or_default();
+        let mut pip = Tools::command("python3", self.project);
         // -I would drop the user's own pip, so only the project's modules are kept from shadowing its imports.
         pip.args([
             "-c",

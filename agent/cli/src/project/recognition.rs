@@ -59,7 +59,8 @@ pub(super) fn read_toml(folder: &Path, name: &str) -> toml::Table {
 
 /// Paths and texts, those near the top first.
 fn sources(top: &Path, endings: &[&str]) -> Vec<(String, String)> {
-    let (mut found, mut folders) = (Vec::new(), vec![String::new()]);
+    let mut found = Vec::new();
+    let mut folders = vec![String::new()];
     for _ in 0..DEPTH_MAX {
         let entries = std::mem::take(&mut folders).into_iter().flat_map(|folder| {
             let names = std::fs::read_dir(top.join(&folder)).into_iter().flatten().flatten();
@@ -169,7 +170,8 @@ fn with_procfile(folder: &Path, found: Option<Recognised>) -> Option<Recognised>
     let mut found = found.unwrap_or_default();
     // The name of a compiled program is up to the build, which is ours.
     if !found.run.first().is_some_and(|program| program.starts_with("./")) {
-        (found.run, found.serve) = (shell(line), None);
+        found.run = shell(line);
+        found.serve = None;
         found.build.retain(|(key, value)| {
             *key != "add" || value[0].as_str().is_some_and(|server| line.contains(server))
         });
@@ -216,11 +218,12 @@ fn python(folder: &Path) -> Option<Recognised> {
         };
         let in_root = if root.is_empty() { String::new() } else { format!("{in_root} {root}") };
         let target = if is_async { target.trim_end_matches("()") } else { target };
-        (found.what, found.run) =
-            (format!("{framework} under {name}"), words(&format!("{name} {line} {in_root} {target}")));
+        found.what = format!("{framework} under {name}");
+        found.run = words(&format!("{name} {line} {in_root} {target}"));
         server = Some((name, framework.to_lowercase()));
     } else if let Some(script) = script {
-        (found.what, found.run) = ("a Python program".to_owned(), words(&format!("python3 {script}")));
+        found.what = "a Python program".to_owned();
+        found.run = words(&format!("python3 {script}"));
         check_port(&sources, &mut found);
     }
     if serde_json::from_str(&read(folder, "package.json"))
@@ -325,8 +328,8 @@ fn check_port(sources: &[(String, String)], found: &mut Recognised) {
 
 fn node(folder: &Path) -> Option<Recognised> {
     let package: serde_json::Value = serde_json::from_str(&read(folder, "package.json")).ok()?;
-    let (script, sources) =
-        (|name: &str| package["scripts"][name].as_str(), sources(folder, &[".js", ".mjs", ".cjs", ".ts"]));
+    let script = |name: &str| package["scripts"][name].as_str();
+    let sources = sources(folder, &[".js", ".mjs", ".cjs", ".ts"]);
     let uses =
         |name: &str| ["dependencies", "devDependencies"].iter().any(|list| !package[list][name].is_null());
     let install =

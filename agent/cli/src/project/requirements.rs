@@ -13,7 +13,8 @@ use crate::failure::{CliError, Code};
 
 /// As arguments of pip.
 pub(super) fn requirements(project: &Path, scratch: &Path, tools: &Tools) -> Result<Vec<OsString>, CliError> {
-    let (has, file) = (|name: &str| project.join(name).is_file(), scratch.join("requirements.txt"));
+    let has = |name: &str| project.join(name).is_file();
+    let file = scratch.join("requirements.txt");
     if has("requirements.txt") {
         return Ok(vec!["-r".into(), "requirements.txt".into()]);
     }

@@ -57,7 +57,8 @@ impl Tools {
 
     /// Returns how it failed, if it did.
     fn watch(&self, label: &str, command: &mut Command) -> io::Result<Option<String>> {
-        let (progress, began) = (spinner(label, self.screen), Instant::now());
+        let progress = spinner(label, self.screen);
+        let began = Instant::now();
         let (output, input) = io::pipe()?;
         let mut child = command.stdout(input.try_clone()?).stderr(input).spawn()?;
         // The command holds the pipe open until these are replaced.
@@ -66,7 +67,8 @@ impl Tools {
         std::thread::spawn(move || {
             BufReader::new(output).split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        let (mut last, announces) = (VecDeque::new(), progress.is_none() && !self.screen.json);
+        let mut last = VecDeque::new();
+        let announces = progress.is_none() && !self.screen.json;
         let status = loop {
             if announces
                 && began.elapsed() >= ANNOUNCE_AFTER

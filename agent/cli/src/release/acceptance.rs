@@ -56,8 +56,8 @@ pub(crate) fn check(
     let name = &manifest.component;
     let reasons =
         refusals.iter().map(|(why, machines)| format!("on {} {why}", describe_members(machines, names)));
-    let (refusing, all) =
-        (refusals.values().map(Vec::len).sum::<usize>(), audiences::members(node, &manifest.select).count());
+    let refusing = refusals.values().map(Vec::len).sum::<usize>();
+    let all = audiences::members(node, &manifest.select).count();
     if refusing > 0 && refusing == asked.len() && !force {
         let which = if refusing == all { "no machine" } else { "no machine that was asked" };
         let why = format!("{which} would take {name}: {}", reasons.collect::<Vec<_>>().join("; "));

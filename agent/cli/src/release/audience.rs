@@ -178,7 +178,8 @@ mod tests {
     #[test]
     fn a_sequence_is_shared_only_by_separate_audiences_among_current_agents() {
         let mut node = sample::status(vec![done(2, ring("staging"))]);
-        let (id, production) = (sample::rollout("other", 1).rollout, manifest(2, ring("production")));
+        let id = sample::rollout("other", 1).rollout;
+        let production = manifest(2, ring("production"));
         assert_eq!(twin(&node, id, &production), None);
         assert_eq!(describe_older_agents(&node, &production, &Admitted::default()), None);
         assert!(twin(&node, id, &manifest(2, Select::default())).is_some());

@@ -118,7 +118,8 @@ pub(crate) fn build_release(
 ) -> Result<Built, CliError> {
     let written = args.plan.as_deref().map(super::plan::read_file).transpose()?;
     let fleet = super::documents(&context.directory, daemon)?;
-    let (mut node, mut warnings) = (None, Vec::new());
+    let mut node = None;
+    let mut warnings = Vec::new();
     let definition = read_definition(args, written.as_ref().map(|file| &file.plan), &mut warnings)?;
     let defined = definition.as_ref().map(|source| &source.definition);
     warnings.extend(defined.iter().flat_map(|definition| definition.warnings()).map(str::to_owned));
@@ -169,7 +170,8 @@ pub(crate) fn build_release(
     }
     let mut left_out = leave_out;
     left_out.extend(agents.iter().flat_map(|agents| &agents.older));
-    let (component, census) = (&args.component, fleet.census().map(|census| &**census));
+    let component = &args.component;
+    let census = fleet.census().map(|census| &**census);
     let wanted = Wanted { component, audience: &select, definition: defined, census, left_out: &left_out };
     let placement = replicas::members::choose(&wanted, (daemon, node.as_ref()), &mut warnings, context)?;
     let audience = (&fleet, &select, &left_out[..], placement.as_ref());
@@ -181,7 +183,8 @@ pub(crate) fn build_release(
     let before = Predecessors::find((&args.component, &select), &fleet, surroundings.holders(), &args.from);
     warnings.extend(before.higher_version(&args.release_version));
     let precautions = precautions::take(args, (definition.as_ref(), &plan), &before, &mut warnings)?;
-    let (mut trees, mut scratch) = (args.trees.clone(), Vec::new());
+    let mut trees = args.trees.clone();
+    let mut scratch = Vec::new();
     for tree in &mut trees {
         let sealed = sealed::prepare(
             (args, &tree.path),
@@ -224,7 +227,8 @@ pub(crate) fn build_release(
     drop(progress);
     losses::note(&built.release, &precautions.losses)?;
     warnings.extend(built.deltas.iter().filter_map(|delta| {
-        let (from, why) = (delta.from.display(), delta.why_quick.as_ref()?);
+        let from = delta.from.display();
+        let why = delta.why_quick.as_ref()?;
         Some(format!("{QUICKER_DELTA} from {from} was not made, so a quicker one was tried: {why}"))
     }));
     let manifest = built.release.manifest().as_ref();
@@ -266,7 +270,8 @@ fn choose_plan(
     (fleet, select, left_out, placement): (&FleetBundle, &Select, &[NodeId], Option<&Placement>),
     warnings: &mut Vec<String>,
 ) -> Result<(Plan, u64), CliError> {
-    let (policy, now) = (fleet.newest_policy(), unix_seconds());
+    let policy = fleet.newest_policy();
+    let now = unix_seconds();
     // A release for nobody is refused when it is built.
     let for_nobody = Ok((Plan::default(), now));
     let Some(census) = fleet.census() else { return for_nobody };
@@ -293,14 +298,16 @@ fn choose_plan(
         plan.judge = plan_file::measured_plan().judge;
     }
     plan.allow_refusals = (plan.allow_refusals || args.allow_refusals) && plan.is_judged_by_old();
-    let (trial_s, revert_spread_s) = (plan.trial_s, plan.revert_spread_s);
+    let trial_s = plan.trial_s;
+    let revert_spread_s = plan.revert_spread_s;
     if let Some(lane) = args.lane {
         limits::check_lane(policy, lane, "cannot build the release")?;
         lanes::move_to(&mut plan, lane, policy, count);
     }
     if definition.is_some_and(|definition| definition.installs.needs_reboot()) {
         // No emergency makes a machine boot faster.
-        (plan.trial_s, plan.revert_spread_s) = (plan.trial_s.max(trial_s), revert_spread_s);
+        plan.trial_s = plan.trial_s.max(trial_s);
+        plan.revert_spread_s = revert_spread_s;
         plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
         warnings.extend(plan_file::boot_warnings(&plan));
     }
@@ -417,8 +424,8 @@ pub(crate) fn check_jury(
 fn min_agent_for_trees(trees: &[PlatformTree]) -> Result<AgentVersion, CliError> {
     let platforms: std::collections::BTreeSet<_> = trees.iter().map(|tree| tree.platform.as_str()).collect();
     if trees.len() > 1 && (platforms.len() < trees.len() || platforms.contains("")) {
-        let (why, todo) =
-            ("several trees must each be for another platform", "write --tree amd64=DIR --tree arm64=DIR");
+        let why = "several trees must each be for another platform";
+        let todo = "write --tree amd64=DIR --tree arm64=DIR";
         return Err(CliError::new(Code::Usage, "cannot build the release", why, todo));
     }
     let of_platforms = if platforms.contains("") { AgentVersion::FIRST } else { AgentVersion::DEPLOY };
@@ -466,7 +473,8 @@ fn build_output(
     context: &Context,
 ) -> CommandOutput {
     let screen = context.screen;
-    let (out, agents) = (built.release.path(), agents.as_ref());
+    let out = built.release.path();
+    let agents = agents.as_ref();
     let manifest = built.release.manifest();
     let answer = BuildReport {
         directory: out.to_owned(),

@@ -74,7 +74,8 @@ pub(crate) struct PartReport {
 impl PartReport {
     pub(crate) fn of(release: &ReleaseDirectory) -> Self {
         let manifest = release.manifest();
-        let (component, version) = (manifest.component.clone(), manifest.version.clone());
+        let component = manifest.component.clone();
+        let version = manifest.version.clone();
         Self { component, version, sequence: manifest.order.sequence, rollout: release.rollout() }
     }
 }

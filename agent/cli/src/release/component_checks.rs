@@ -80,7 +80,8 @@ impl<'a> UnknownComponent<'a> {
     }
 
     fn refuse(&self, what: &str, todo: String) -> CliError {
-        let (component, near) = (self.component, self.near.as_deref().unwrap_or("another one"));
+        let component = self.component;
+        let near = self.near.as_deref().unwrap_or("another one");
         let why =
             format!("no machine that the agent knows of has a component {component}; did you mean {near}?");
         CliError::new(Code::Refused, what, why, todo)

@@ -105,7 +105,9 @@ pub(super) fn run(args: &ExportArgs, context: &Context) -> Result<CommandOutput,
         .iter()
         .map(|rollout| args.choose(*rollout, &local, agent, &fleet, context))
         .collect::<Result<Vec<_>, _>>()?;
-    let (holders, mut listed, mut parts) = (Holders { local: &local, agent }, BTreeSet::new(), Vec::new());
+    let holders = Holders { local: &local, agent };
+    let mut listed = BTreeSet::new();
+    let mut parts = Vec::new();
     for Chosen { release, .. } in &chosen {
         let source = holders.blobs(release, release.manifest.tree);
         let mut blobs = args.blobs_of(release, &source)?;
@@ -120,13 +122,14 @@ pub(super) fn run(args: &ExportArgs, context: &Context) -> Result<CommandOutput,
     let path =
         args.path(&of_first.max_by_key(|one| one.release.manifest.order).unwrap_or(&chosen[0]).release);
     if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
-        let (what, why) =
-            (format!("cannot write {}", path.display()), format!("there is no folder {}", folder.display()));
+        let what = format!("cannot write {}", path.display());
+        let why = format!("there is no folder {}", folder.display());
         return Err(CliError::new(Code::BadInput, what, why, "make the folder, or mount the stick"));
     }
     let mut writer = Writer::begin(&path, &Head::new(fleet.fleet(), facts, rollouts.clone(), &blobs))?;
-    let (progress, total, mut done) =
-        (ProgressDisplay::new(context.screen), blobs.iter().map(|(_, bytes)| bytes).sum(), 0);
+    let progress = ProgressDisplay::new(context.screen);
+    let total = blobs.iter().map(|(_, bytes)| bytes).sum();
+    let mut done = 0;
     for (release, source, blobs) in &parts {
         let is_small = |(_, bytes): &(Digest, u64)| *bytes <= BATCHED_BYTES_MAX as u64;
         for batch in blobs
@@ -200,7 +203,9 @@ fn find(name: &str, status: &Status, may_be_unfinished: bool) -> Result<Vec<Roll
 }
 
 fn copy(path: &Path, digest: Digest, writer: &mut Writer) -> Result<(), Problem> {
-    let (mut file, mut hasher, mut buffer) = (open_regular(path)?, blake3::Hasher::new(), vec![0; 1 << 20]);
+    let mut file = open_regular(path)?;
+    let mut hasher = blake3::Hasher::new();
+    let mut buffer = vec![0; 1 << 20];
     while let read @ 1.. = file.read(&mut buffer).map_err(|error| Problem::reading(path, &error))? {
         hasher.update(&buffer[..read]);
         writer.add(&buffer[..read])?;
@@ -337,7 +342,8 @@ fn approve(
         });
     let members = pinned.map_or(0, |census| release.manifest.members(&census).count());
     let done = Instruction::Promote(u32::try_from(members + 1).unwrap_or(u32::MAX));
-    let (policy, keys) = (fleet.newest_policy(), context.keys(RoleName::Operator)?);
+    let policy = fleet.newest_policy();
+    let keys = context.keys(RoleName::Operator)?;
     let signers = choose_signers(policy, RoleName::Operator, &keys, "cannot approve the release")?;
     let statement = command::statement(release.rollout, done, "approved for an export", policy.version);
     Ok(keys::sign_statement(fleet.fleet(), statement, &signers)?.signed)

@@ -61,8 +61,10 @@ struct Entry {
 }
 
 pub(super) fn run(args: &ImportArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (path, daemon) = (&args.file, context.machine_daemon()?);
-    let (exported, status) = (Exported::open(path)?, daemon.status()?.node);
+    let path = &args.file;
+    let daemon = context.machine_daemon()?;
+    let exported = Exported::open(path)?;
+    let status = daemon.status()?.node;
     let refuse = |why: String, todo: &str| {
         CliError::new(Code::Refused, format!("cannot import {}", path.display()), why, todo)
     };
@@ -78,9 +80,10 @@ pub(super) fn run(args: &ImportArgs, context: &Context) -> Result<CommandOutput,
         .call::<groundswell_api::calls::Platform>(status.node, groundswell_api::calls::Call::Platform)
         .ok()
         .and_then(|own| own.name);
-    let (in_file, platform) =
-        (exported.head.blobs().map(|(digest, _)| digest).collect(), platform.unwrap_or_else(platforms::own));
-    let (mut entries, mut facts) = (Vec::new(), exported.head.facts.clone());
+    let in_file = exported.head.blobs().map(|(digest, _)| digest).collect();
+    let platform = platform.unwrap_or_else(platforms::own);
+    let mut entries = Vec::new();
+    let mut facts = exported.head.facts.clone();
     for rollout in &exported.head.rollouts {
         let manifest = manifest_of(*rollout, &exported)
             .map_err(|why| refuse(why, "update this agent first, or export it again"))?;
@@ -209,14 +212,17 @@ fn upload(exported: &Exported, path: &Path, daemon: &Daemon, screen: Screen) -> 
         Some((digest, std::mem::replace(end, *end + bytes), bytes))
     });
     let wanted: Vec<(Digest, u64, u64)> = placed.filter(|(digest, ..)| missing.contains(digest)).collect();
-    let (total, progress) = (wanted.iter().map(|(.., bytes)| bytes).sum(), ProgressDisplay::new(screen));
+    let total = wanted.iter().map(|(.., bytes)| bytes).sum();
+    let progress = ProgressDisplay::new(screen);
     let unreadable = |error: std::io::Error| {
         damaged(
             path,
             format!("it cannot be read to its end ({error}); what has arrived is kept for the next try"),
         )
     };
-    let (mut batch, mut sent, mut done) = (Vec::new(), 0, 0);
+    let mut batch = Vec::new();
+    let mut sent = 0;
+    let mut done = 0;
     for (number, (digest, offset, bytes)) in (1..).zip(wanted.iter().copied()) {
         let is_damaged = || damaged(path, format!("it is damaged after byte {offset}"));
         if let Some(size) = usize::try_from(bytes).ok().filter(|size| *size <= BATCHED_BYTES_MAX) {

@@ -124,7 +124,8 @@ mod tests {
         let after = |bad, manifest: &Manifest| {
             let mut node = sample::status(Vec::new());
             let budget = Some(Budget::of(objective, &[Served { over_s: 3_600, bad, total: 10_000 }], 0));
-            let (trend, level) = (Trend::Steady, AlertLevel::Warning);
+            let trend = Trend::Steady;
+            let level = AlertLevel::Warning;
             node.components = vec![sample::component("web", "1.0")];
             node.components[0].condition =
                 Some(Condition { score: 0, trend, level, rules: Vec::new(), values: Vec::new(), budget });

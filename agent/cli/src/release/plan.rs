@@ -86,9 +86,12 @@ fn print_template(args: &PlanArgs, context: &Context) -> Result<CommandOutput, C
 }
 
 fn check(path: &Path, args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (file, known, now) = (read_file(path)?, KnownFleet::find(args, context)?, unix_seconds());
+    let file = read_file(path)?;
+    let known = KnownFleet::find(args, context)?;
+    let now = unix_seconds();
     let open = "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
-    let (plan, fleet) = (&file.plan, known.as_ref().map(|known| &known.fleet));
+    let plan = &file.plan;
+    let fleet = known.as_ref().map(|known| &known.fleet);
     let fitting = || fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now);
     let expires = args.expires_days.map_or_else(fitting, clock::in_days);
     let mut warnings = match &known {

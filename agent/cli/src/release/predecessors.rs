@@ -154,8 +154,9 @@ pub(super) fn check_losses(
 
 /// Its signatures do not matter here.
 fn as_past(release: &ReleaseDirectory) -> PastRelease {
-    let (rollout, manifest, signed) =
-        (release.rollout(), release.manifest().clone(), release.signed().clone());
+    let rollout = release.rollout();
+    let manifest = release.manifest().clone();
+    let signed = release.signed().clone();
     PastRelease { rollout, manifest, signed, withdrawn: false, completed: false, has_files: true }
 }
 
@@ -186,7 +187,8 @@ fn of_agent(component: &ComponentName, fleet: &FleetBundle, holders: Holders<'_>
 fn choose(known: &[Known], census: &Census, select: &Select) -> (Vec<PastRelease>, Vec<PastRelease>) {
     let chosen = census.members.iter().filter(|member| select.includes(census, member));
     let kinds: BTreeMap<_, &Member> = chosen.map(|one| ((one.zone, one.ring, one.class), one)).collect();
-    let (mut in_force, mut lately) = (BTreeSet::new(), BTreeSet::new());
+    let mut in_force = BTreeSet::new();
+    let mut lately = BTreeSet::new();
     for member in kinds.values() {
         let mut has_one = false;
         let for_it =

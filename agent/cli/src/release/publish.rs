@@ -93,7 +93,8 @@ pub(crate) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput
     let set = ReleaseSet::open(&args.release)?;
     reject_single_part(&set, args.force)?;
     let mut daemon = context.daemon()?;
-    let (status, fleet) = (daemon.status()?, daemon.bundle()?);
+    let status = daemon.status()?;
+    let fleet = daemon.bundle()?;
     let check = |release| check_release(release, &status, &fleet, args.force, &context.names());
     let mut warnings = set.releases().iter().map(check).collect::<Result<Vec<_>, _>>()?;
     let surroundings = Surroundings::new(&fleet, Some((&daemon, &status.node))).beside(set.path());
@@ -120,7 +121,8 @@ pub(crate) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput
     if !news.is_empty() {
         audience::watch_for_twin(&daemon, &news)?;
     }
-    let (mut text, mut reports) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut reports = Vec::new();
     for ((release, published), warnings) in set.releases().iter().zip(summaries).zip(warnings) {
         let manifest = release.manifest();
         text += &format!(
@@ -184,7 +186,8 @@ fn reject_single_part(set: &ReleaseSet, force: bool) -> Result<(), CliError> {
 
 /// An agent that is too old for a release could not forward it.
 fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), CliError> {
-    let (manifest, agent) = (release.manifest(), agent.parse::<AgentVersion>().unwrap_or_default());
+    let manifest = release.manifest();
+    let agent = agent.parse::<AgentVersion>().unwrap_or_default();
     let needs = Statement::Manifest(manifest.clone()).needs();
     if agent >= needs {
         return Ok(());

@@ -236,7 +236,9 @@ impl ReleasedFiles<'_> {
 
     /// Up to `bytes` from `offset` on.
     pub(crate) fn read_part(&self, path: &str, offset: u64, bytes: u64) -> Option<Vec<u8>> {
-        let (mut wanted, mut at, mut skipped) = (Vec::new(), 0, 0);
+        let mut wanted = Vec::new();
+        let mut at = 0;
+        let mut skipped = 0;
         for chunk in self.chunks(path)? {
             let end = at + u64::from(chunk.bytes);
             if end <= offset {

@@ -62,7 +62,8 @@ pub(super) fn prepare(
 ) -> Result<Option<Scratch>, CliError> {
     // A release for nobody is refused when it is built.
     let Some(census) = fleet.census() else { return Ok(None) };
-    let (directory, progress) = (&context.directory, ProgressDisplay::new(context.screen));
+    let directory = &context.directory;
+    let progress = ProgressDisplay::new(context.screen);
     // Those who get secrets must not be an agent's word alone.
     let own_documents = || directory.read_bundle().map(drop);
     let scratch = || Scratch::beside(out);
@@ -77,7 +78,8 @@ pub(super) fn prepare(
         )?);
         if folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
             own_documents()?;
-            let (source, done) = (args.secrets_key.needed(context)?, Cell::new(0));
+            let source = args.secrets_key.needed(context)?;
+            let done = Cell::new(0);
             let of_secrets = folder.files().filter(|(_, name, _)| secrets::name_of(name).is_some());
             let total: usize = of_secrets
                 .filter_map(|(overlay, ..)| Some(overlay.audience(select)?.members(census).count()))
@@ -114,10 +116,12 @@ pub(super) fn prepare(
             DataKey::generate()?
         }
     };
-    let (kept, about) = (Some(source.wrap(&key)?), serde_json::Value::Null);
+    let kept = Some(source.wrap(&key)?);
+    let about = serde_json::Value::Null;
     let header =
         Header { fleet: fleet.fleet(), census: census.version, audience, key_id: key.id(), kept, about };
-    let (encrypted, plain) = (scratch()?, prepared.as_ref().map_or(tree, Scratch::path));
+    let encrypted = scratch()?;
+    let plain = prepared.as_ref().map_or(tree, Scratch::path);
     encrypt(plain, Encryption { key: &key, header, census, definition }, encrypted.path(), &|at| {
         report_progress(&progress, at);
     })?;

@@ -125,7 +125,8 @@ impl<'a> Surroundings<'a> {
         if checked.iter().any(|one| self.lowers_version(one)) {
             left.extend(self.rollouts().map(|rollout| rollout.component.clone()));
         }
-        let (mut known, mut seen) = (checked.clone(), BTreeSet::new());
+        let mut known = checked.clone();
+        let mut seen = BTreeSet::new();
         while let Some(component) = left.pop() {
             if seen.insert(component.clone()) {
                 let mut releases = self.releases_of(&component, audience);

@@ -102,7 +102,8 @@ impl Destination {
             ssh.stdout = None;
             return Err(self.failure(ssh.wait().ok().and_then(|status| status.code())));
         }
-        let ((tunnel, connections), runtime) = (mpsc::channel(1), single_threaded("talk to the agent")?);
+        let (tunnel, connections) = mpsc::channel(1);
+        let runtime = single_threaded("talk to the agent")?;
         // The client reports the end of the tunnel.
         std::thread::spawn(move || {
             let _ = runtime.block_on(carry(&mut ssh, connections));

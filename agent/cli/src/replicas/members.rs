@@ -143,7 +143,9 @@ struct Survey<'a> {
 impl<'a> Survey<'a> {
     fn new(wanted: &'a Wanted<'a>, rules: &'a Replicas, census: &'a Census, status: &'a Status) -> Self {
         let id = GroupId::of(wanted.component, wanted.audience);
-        let (mut eligible, mut ineligible, mut all) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+        let mut eligible = Vec::new();
+        let mut ineligible = BTreeMap::new();
+        let mut all = BTreeSet::new();
         let audience = census.members.iter().filter(|member| wanted.audience.includes(census, member));
         for member in audience.filter(|member| !wanted.left_out.contains(&member.node)) {
             all.insert(member.node);
@@ -203,7 +205,8 @@ impl<'a> Survey<'a> {
 
     /// The machines that run it and can go on. Without replicas so far, the best of those that run it.
     fn keeping(&self, offers: &mut BTreeMap<NodeId, Offer>) -> Vec<NodeId> {
-        let (component, eligible) = (self.wanted.component, BTreeSet::from_iter(&self.eligible));
+        let component = self.wanted.component;
+        let eligible = BTreeSet::from_iter(&self.eligible);
         let fits = |(node, group): &(&NodeId, &&GroupStatus)| {
             let has_room = offers.get(node).is_none_or(|offer| {
                 let mut offer = offer.clone();
@@ -256,7 +259,8 @@ impl<'a> Survey<'a> {
 
     /// What follows from the release, and its list of machines does not show.
     fn surprises(&self, members: &[NodeId]) -> Vec<String> {
-        let (component, wanted) = (self.wanted.component, self.count());
+        let component = self.wanted.component;
+        let wanted = self.count();
         let is_known = |name: &ComponentName| self.status.rollouts.iter().any(|one| one.component == *name);
         let unknown = self.rules.apart.iter().filter(|name| !is_known(name));
         let mut all: Vec<String> = unknown

@@ -55,7 +55,8 @@ pub(crate) struct GroupArgs {
 
 impl GroupArgs {
     pub(crate) fn find<'a>(&self, status: &'a Status, what: &str) -> Result<&'a GroupStatus, CliError> {
-        let (all, audience) = (&status.placement.groups, self.audience.select());
+        let all = &status.placement.groups;
+        let audience = self.audience.select();
         let own: Vec<&GroupStatus> = all.iter().filter(|group| group.component == self.component).collect();
         let exact = own.iter().find(|group| group.audience.is_same_as(&audience) && !audience.is_everybody());
         let within: Vec<_> = own.iter().filter(|group| audience.covers(&group.audience)).collect();
@@ -82,7 +83,8 @@ impl GroupArgs {
 
 /// The agent's status, once a grantor has said where all replicas are.
 pub(crate) fn informed_status(daemon: &Daemon, what: &str, context: &Context) -> Result<Status, CliError> {
-    let (began, _spinner) = (Instant::now(), spinner("asking where the replicas are", context.screen));
+    let began = Instant::now();
+    let _spinner = spinner("asking where the replicas are", context.screen);
     loop {
         let status = daemon.status()?.node;
         let Some(group) =
@@ -162,7 +164,9 @@ pub(crate) fn wait_for(
     context: &Context,
     awaited: impl Fn(&GroupStatus) -> bool,
 ) -> Result<Status, CliError> {
-    let (began, mut well_at, _spinner) = (Instant::now(), Instant::now(), spinner(label, context.screen));
+    let began = Instant::now();
+    let mut well_at = Instant::now();
+    let _spinner = spinner(label, context.screen);
     loop {
         let status = daemon.status()?.node;
         let is_known = status.placement.told_by.is_some();

@@ -67,7 +67,8 @@ struct Moving<'a> {
 }
 
 pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (daemon, what) = (&context.daemon()?, format!("{} was not moved", args.group.component));
+    let daemon = &context.daemon()?;
+    let what = format!("{} was not moved", args.group.component);
     let status = informed_status(daemon, &what, context)?;
     let group = args.group.find(&status, &what)?;
     let (from, mut machines) = source(args, group, &status, &what, context)?;
@@ -75,7 +76,8 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
         Moving { daemon, context, group, from, to: orders::find_member(&args.to, &status, context)?, what };
     moving.check_target(&status)?;
     let Moving { from, to, what, .. } = &moving;
-    let (recovery, known) = (args.recovery.key(context), moving.newest_copy()?);
+    let recovery = args.recovery.key(context);
+    let known = moving.newest_copy()?;
     known.iter().try_for_each(|found| recovery.secret(&found.copy.head).map(drop))?;
     let is_up = daemon.call::<Vec<CopyView>>(from.node, Call::State).is_ok();
     let question = match &known {
@@ -175,7 +177,9 @@ fn source(
 
 impl Moving<'_> {
     fn check_target(&self, status: &Status) -> Result<(), CliError> {
-        let (bundle, group, doubted) = (self.daemon.bundle()?, self.group, BTreeSet::new());
+        let bundle = self.daemon.bundle()?;
+        let group = self.group;
+        let doubted = BTreeSet::new();
         let Some(census) = bundle.census() else { return Ok(()) };
         let choice = Choice {
             group: group.id,

@@ -58,7 +58,8 @@ struct Move {
 
 pub(crate) fn run(args: &RebalanceArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let (status, bundle) = (informed_status(&daemon, WHAT, context)?, daemon.bundle()?);
+    let status = informed_status(&daemon, WHAT, context)?;
+    let bundle = daemon.bundle()?;
     for component in &args.components {
         let own = super::GroupArgs { component: component.clone(), audience: Default::default() };
         if status.placement.groups.iter().all(|group| group.component != *component) {
@@ -78,7 +79,8 @@ pub(crate) fn run(args: &RebalanceArgs, context: &Context) -> Result<CommandOutp
         .partition(|group| group.is_settled());
     let mut offers = offers_of(&daemon, &machines_to_ask(&status, &groups));
     let mut moves = bundle.census().map(|census| plan(census, &groups, &mut offers)).unwrap_or_default();
-    let (wording, mut text) = (context.wording(&status), String::new());
+    let wording = context.wording(&status);
+    let mut text = String::new();
     for one in &mut moves {
         if !args.dry_run {
             one.to = carry_out(one, &daemon, context)?;
@@ -115,17 +117,20 @@ fn machines_to_ask(status: &Status, groups: &[&GroupStatus]) -> Vec<NodeId> {
 }
 
 fn is_clearly_better(new: Merit, old: Merit) -> bool {
-    let (classes, gain) = ((new.1, new.2).cmp(&(old.1, old.2)), new.3 - old.3);
+    let classes = (new.1, new.2).cmp(&(old.1, old.2));
+    let gain = new.3 - old.3;
     classes.is_gt() || classes.is_eq() && gain >= GAIN_MIN
 }
 
 /// No replica moves twice.
 fn plan(census: &Census, groups: &[&GroupStatus], offers: &mut BTreeMap<NodeId, Offer>) -> Vec<Move> {
-    let (mut moves, doubted) = (Vec::new(), BTreeSet::new());
+    let mut moves = Vec::new();
+    let doubted = BTreeSet::new();
     // These would keep replicas from machines that have just joined.
     offers.values_mut().for_each(|offer| (offer.uptime_s, offer.staged) = (0, Vec::new()));
     for group in groups {
-        let (component, rules) = (&group.component, &group.rules);
+        let component = &group.component;
+        let rules = &group.rules;
         let choice = Choice { group: group.id, component, replicas: rules, census, doubted: &doubted };
         let is_for = |node: &NodeId| {
             census.member(node).is_some_and(|member| {

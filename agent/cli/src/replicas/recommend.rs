@@ -33,8 +33,8 @@ pub(crate) fn run(args: &RecommendArgs, context: &Context) -> Result<CommandOutp
         CliError::new(Code::Waiting, WHAT, why, "ask again when they have run for two minutes")
     })?;
     let Recommendation { observed_s, cpu_milli, memory_mib, .. } = *found;
-    let (needs, cores) =
-        (&group.rules.needs, |milli: u64| thousandths(u32::try_from(milli).unwrap_or(u32::MAX)));
+    let needs = &group.rules.needs;
+    let cores = |milli: u64| thousandths(u32::try_from(milli).unwrap_or(u32::MAX));
     let stated = |amount: u64, text: String| if amount == 0 { "none".to_owned() } else { text };
     let mut text = format!(
         "{}, from {} of measurements\n\nfor each replica, in [resources]:\n",

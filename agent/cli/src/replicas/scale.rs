@@ -33,7 +33,8 @@ pub(crate) fn run(
     reason: &str,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
-    let (daemon, what) = (context.daemon()?, format!("{} was not scaled", args.component));
+    let daemon = context.daemon()?;
+    let what = format!("{} was not scaled", args.component);
     let status = daemon.status()?.node;
     let group = args.find(&status, &what)?;
     let Replicas { min, max, has_state, .. } = group.rules;

@@ -61,7 +61,8 @@ impl<'a> LeftBundle<'a> {
 
     /// For a rollback of the named part alone.
     pub(super) fn describe(&self) -> String {
-        let (name, version) = (&self.part.manifest.component, &self.part.manifest.version);
+        let name = &self.part.manifest.component;
+        let version = &self.part.manifest.version;
         let order: Vec<String> = self.steps.iter().map(Step::to_string).collect();
         let rest = match order.len() {
             1 => self.staying.join("; "),

@@ -263,7 +263,8 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
 impl Step<'_> {
     /// How fast it goes, and what clients notice.
     fn effects(&self, review: &Review) -> Vec<String> {
-        let (name, manifest) = (&self.component.name, &self.target.manifest);
+        let name = &self.component.name;
+        let manifest = &self.target.manifest;
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
         let first = format!(
             "{name} goes back to {} on {}, {pace}",
@@ -395,8 +396,8 @@ impl Fleet {
         review: Review,
         daemon: &mut Daemon,
     ) -> Result<(String, Outcome), CliError> {
-        let (name, first) =
-            (format!("the rollback to {}", set.name()), set.releases()[0].rollout().0.short());
+        let name = format!("the rollback to {}", set.name());
+        let first = set.releases()[0].rollout().0.short();
         let default = || format!("{}-rollback-{first}.release", args.component).into();
         let directory: PathBuf = args.out.clone().unwrap_or_else(default);
         let path = path_word(&directory);
@@ -404,8 +405,8 @@ impl Fleet {
             // The prompts may have taken long, and two releases of one sequence stop each other.
             let node = daemon.status()?.node;
             if set.releases().iter().any(|one| is_overtaken(&node, one.rollout(), one.manifest())) {
-                let (why, todo) =
-                    ("another release arrived meanwhile", "see `swell rollout list`, then try again");
+                let why = "another release arrived meanwhile";
+                let todo = "see `swell rollout list`, then try again";
                 return Err(Problem::refused(format!("{name} was not published"), why, todo).into());
             }
             daemon.submit_bundle(&self.bundle)?;

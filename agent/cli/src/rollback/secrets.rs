@@ -134,8 +134,8 @@ fn new_folder(scratch: &Path, name: &str) -> Result<std::path::PathBuf, Problem>
 }
 
 fn write_definition(tree: &Path, release: &PastRelease) -> Result<(), Problem> {
-    let (path, text) =
-        (tree.join(DEFINITION_FILE), release.manifest.definition.as_deref().unwrap_or_default());
+    let path = tree.join(DEFINITION_FILE);
+    let text = release.manifest.definition.as_deref().unwrap_or_default();
     let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
     (std::fs::write(&path, text).and_then(|()| std::fs::set_permissions(&path, readable)))
         .map_err(|error| Problem::writing(&path, &error))
@@ -147,7 +147,8 @@ fn encrypted(
     (census, source): (&Census, &dyn KeySource),
     scratch: &Path,
 ) -> Result<std::path::PathBuf, Problem> {
-    let (key, out) = (DataKey::generate()?, new_folder(scratch, "encrypted")?);
+    let key = DataKey::generate()?;
+    let out = new_folder(scratch, "encrypted")?;
     let header = Header {
         fleet: terms.fleet(),
         census: census.version,

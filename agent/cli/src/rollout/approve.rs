@@ -67,7 +67,8 @@ pub(super) fn run(args: &ApproveArgs, context: &Context) -> Result<CommandOutput
     check_live(rollout)?;
     let parts = approval::parts(&status, rollout)?;
     let index = approval::choose_ring(rollout, &parts, args.ring.as_deref())?;
-    let (ring, wording) = (&rollout.gates.rings[index], context.wording(&status));
+    let ring = &rollout.gates.rings[index];
+    let wording = context.wording(&status);
     let mut report = ApproveReport {
         rollout: rollout.rollout,
         rollouts: parts.iter().map(|part| part.rollout).collect(),

@@ -140,7 +140,8 @@ pub(super) fn promote(args: &PromoteArgs, context: &Context) -> Result<CommandOu
 
 /// Returns those that are still absent then, if the others are no quorum.
 pub(crate) fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<Vec<NodeId>, CliError> {
-    let (daemon, since) = (context.daemon()?, Instant::now());
+    let daemon = context.daemon()?;
+    let since = Instant::now();
     loop {
         let status = daemon.status()?.node;
         let absent = promotion::absent_jurors(which.find_for_command(&status, || past::records(context))?);
@@ -320,7 +321,8 @@ mod tests {
     #[test]
     fn the_next_step_ends_with_its_ring_and_needs_the_approval() {
         let mut rollout = groundswell_release::sample::ringed();
-        (rollout.open, rollout.targets) = (1, vec![1, 4, 12]);
+        rollout.open = 1;
+        rollout.targets = vec![1, 4, 12];
         assert_eq!(promotion(&rollout, None), Ok(3));
         assert!(gates_before(&rollout, 3).is_empty());
         rollout.open = 3;

@@ -45,7 +45,8 @@ struct ExplainReport {
 
 pub(super) fn run(args: &ExplainArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let agent = context.daemon()?.status()?;
-    let (status, transfers) = (agent.node, agent.transfers);
+    let status = agent.node;
+    let transfers = agent.transfers;
     let rollout = match args.which.find(&status, || past::records(context))? {
         RolloutMatch::Tracked(rollout) => rollout,
         RolloutMatch::Past(record) => {

@@ -267,7 +267,8 @@ mod tests {
 
     #[test]
     fn version_wins_over_an_id_prefix() {
-        let (mut web, mut files) = (rollout("web", 1), rollout("files", 2));
+        let mut web = rollout("web", 1);
+        let mut files = rollout("files", 2);
         web.rollout = RolloutId(Digest([0x23; 32]));
         files.rollout = RolloutId(Digest([0x45; 32]));
         files.version = "2".to_owned();

@@ -64,7 +64,8 @@ struct RolloutRow {
 }
 
 pub(super) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (status, history) = (context.daemon()?.status()?.node, past::records(context)?);
+    let status = context.daemon()?.status()?.node;
+    let history = past::records(context)?;
     let rows = rows(&status, &history);
     let most = if args.all { usize::MAX } else { SHOWN };
     let text = render(&rows, most, context.screen, unix_seconds()) + &summary(&status);
@@ -188,8 +189,8 @@ mod tests {
         let mut web = rollout("web", 1);
         web.ending = Some(Ending::Done);
         let mut stopped = rollout("api", 7);
-        (stopped.ending, stopped.stopped_why) =
-            (Some(Ending::Stopped), Some("enough nodes failed".to_owned()));
+        stopped.ending = Some(Ending::Stopped);
+        stopped.stopped_why = Some("enough nodes failed".to_owned());
         let old = rollout("web", 0);
         let record = |of: &RolloutStatus, began| RolloutRecord {
             began_unix_ms: Some(began),

@@ -136,7 +136,8 @@ pub(crate) fn run(verb: ConfigVerb, context: &Context) -> Result<CommandOutput, 
 }
 
 fn check(settings: &Settings, screen: Screen) -> CommandOutput {
-    let (findings, mut text) = (settings.check(), String::new());
+    let findings = settings.check();
+    let mut text = String::new();
     for (word, all) in [
         (screen.bad("mistake"), &findings.mistakes),
         (screen.warn("doubt  "), &findings.doubts),
@@ -146,10 +147,8 @@ fn check(settings: &Settings, screen: Screen) -> CommandOutput {
     }
     let is_good = findings.mistakes.is_empty() && findings.doubts.is_empty();
     if is_good {
-        let (files, variants) = (
-            count(settings.folder.files().count() as u64, "file"),
-            count(findings.variants as u64, "combination"),
-        );
+        let files = count(settings.folder.files().count() as u64, "file");
+        let variants = count(findings.variants as u64, "combination");
         let whose = if settings.fleet.is_some() {
             "that the fleet has"
         } else {
@@ -174,7 +173,8 @@ fn compare(args: &DiffArgs, context: &Context) -> Result<CommandOutput, CliError
     let (name, mut old, definition) = match &args.from {
         Some(path) => (path.display().to_string(), folder::read(path)?, definition_in(path)),
         None => {
-            let (component, mut old) = (settings.component()?, Folder::default());
+            let component = settings.component()?;
+            let mut old = Folder::default();
             let view =
                 settings.context.daemon()?.request(async |client| client.settings(&component).await)?;
             for file in view.files {
@@ -193,7 +193,8 @@ fn compare(args: &DiffArgs, context: &Context) -> Result<CommandOutput, CliError
             is_executable: false,
         });
     }
-    let (files, mut text) = (diff(&old, &settings.folder), String::new());
+    let files = diff(&old, &settings.folder);
+    let mut text = String::new();
     for FileDiff { file, change, keys, lines } in &files {
         let _ = writeln!(text, "{} {change}", context.screen.strong(&literal(file)));
         for one in keys {
@@ -258,12 +259,12 @@ fn show(args: &ShowArgs, context: &Context) -> Result<CommandOutput, CliError> {
             ));
         }
     }
-    let (layers, mut text, mut reports) = (settings.folder.layers(&machine), String::new(), Vec::new());
+    let layers = settings.folder.layers(&machine);
+    let mut text = String::new();
+    let mut reports = Vec::new();
     for (name, file) in &files {
-        let (from, content): (Vec<&str>, _) = (
-            layers[name.as_str()].iter().map(|one| one.origin.as_str()).collect(),
-            str::from_utf8(&file.bytes).ok(),
-        );
+        let from: Vec<&str> = layers[name.as_str()].iter().map(|one| one.origin.as_str()).collect();
+        let content = str::from_utf8(&file.bytes).ok();
         if args.file.is_none() {
             let gap = if text.is_empty() { "" } else { "\n" };
             let origins = if from == [name] {
@@ -283,8 +284,9 @@ fn show(args: &ShowArgs, context: &Context) -> Result<CommandOutput, CliError> {
 
 fn change(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let settings = args.folder.lock(context)?;
-    let (folder, key, overlay) =
-        (&settings.folder, args.key.trim(), settings.overlay(&args.overlay)?.unwrap_or_default());
+    let folder = &settings.folder;
+    let key = args.key.trim();
+    let overlay = settings.overlay(&args.overlay)?.unwrap_or_default();
     let refused = |why| {
         CliError::new(
             Code::BadInput,

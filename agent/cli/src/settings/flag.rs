@@ -91,10 +91,8 @@ fn list(context: &Context) -> Result<CommandOutput, CliError> {
             false => "fixed",
         };
         let variants = one.variants.keys().cloned().collect::<Vec<_>>().join(" ");
-        let (default, from) = (
-            one.default_variant.clone().unwrap_or_else(|| "-".to_owned()),
-            format!("{} {}", one.component, one.version),
-        );
+        let default = one.default_variant.clone().unwrap_or_else(|| "-".to_owned());
+        let from = format!("{} {}", one.component, one.version);
         [one.flag.clone(), state.to_owned(), default, variants, from].map(|cell| literal(&cell))
     };
     let mut text = match all.flags.iter().map(row).collect::<Vec<_>>() {
@@ -118,13 +116,14 @@ fn list(context: &Context) -> Result<CommandOutput, CliError> {
 }
 
 fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (settings, key) = (args.folder.for_flags().lock(context)?, args.flag.as_str());
+    let settings = args.folder.for_flags().lock(context)?;
+    let key = args.flag.as_str();
     let refused = |why: String, todo: &str| {
         CliError::new(Code::BadInput, format!("cannot set the flag {key}"), why, todo)
     };
     let by_hand = |why: String| refused(why, "edit its file, and run `swell config check`");
-    let (overlay, mut folder) =
-        (settings.overlay(&args.overlay)?.unwrap_or_default(), settings.folder.clone());
+    let overlay = settings.overlay(&args.overlay)?.unwrap_or_default();
+    let mut folder = settings.folder.clone();
     let name = file_name(&settings.definition, |name| folder.files().any(|(_, other, _)| other == name));
     let name = name.unwrap_or_else(|| USUAL_FILES[0].to_owned());
     let document = merged_value(&folder, &[Overlay::Base, overlay.clone()], &name)
@@ -132,7 +131,8 @@ fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     if document["flags"].is_array() {
         return Err(by_hand("its flags are a list, and only a table can be changed".to_owned()));
     }
-    let (mut flag, mut changes) = (document["flags"][key].clone(), Vec::new());
+    let mut flag = document["flags"][key].clone();
+    let mut changes = Vec::new();
     if flag.is_null() {
         let known: Vec<&str> = document["flags"]
             .as_object()

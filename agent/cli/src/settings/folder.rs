@@ -107,10 +107,12 @@ pub(crate) fn read(path: &Path) -> Result<Folder, Problem> {
     if !ReleaseDirectory::is_at(path) {
         return Folder::read_source(path);
     }
-    let (release, mut folder) = (ReleaseDirectory::open(path)?, Folder::default());
-    let (tree, unusable) = (release.read_tree()?, |why: String| {
+    let release = ReleaseDirectory::open(path)?;
+    let mut folder = Folder::default();
+    let tree = release.read_tree()?;
+    let unusable = |why: String| {
         Problem::bad_input(format!("cannot read {}", path.display()), why, "name a folder of settings")
-    });
+    };
     for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
         let origin = entry.path.as_str().to_owned();
         if origin == KEYS_FILE {
@@ -188,10 +190,8 @@ impl FolderArgs {
                 None => (Some(DefinitionSource::read(&path.join(DEFINITION_FILE), &path)?.definition), None),
             };
         let definition = definition.filter(Definition::is_settings).ok_or_else(|| {
-            let (what, why) = (
-                format!("{} is no folder of settings", path.display()),
-                "they have kind = \"config\" and no program",
-            );
+            let what = format!("{} is no folder of settings", path.display());
+            let why = "they have kind = \"config\" and no program";
             CliError::new(Code::BadInput, what, why, "write kind = \"config\" into its component.toml")
         })?;
         let context = context.beside(&path);
@@ -242,7 +242,8 @@ impl Settings {
     }
 
     pub(super) fn check(&self) -> Findings {
-        let (census, all) = (self.fleet.as_ref().and_then(FleetBundle::census), Select::default());
+        let census = self.fleet.as_ref().and_then(FleetBundle::census);
+        let all = Select::default();
         check(&self.folder, &self.definition, census.map(|census| (census.as_ref(), &all)))
     }
 

@@ -103,8 +103,8 @@ pub(super) fn run(args: &KillArgs, context: &Context) -> Result<CommandOutput, C
         if args.lift { "released from its kill" } else { "killed" }
     );
     let refused = |why: String| CliError::new(Code::Refused, &what, why, "see `swell flag list`");
-    let (status, answer) =
-        (daemon.status()?, answer(args, &daemon.request(async |client| client.flags().await)?, &what)?);
+    let status = daemon.status()?;
+    let answer = answer(args, &daemon.request(async |client| client.flags().await)?, &what)?;
     let (keys, bundle) = keys_and_documents(&args.own, &daemon, status.node.fleet, context)?;
     let policy = bundle.newest_policy();
     let signers = choose_signers(policy, RoleName::Operator, &keys, &what)?;
@@ -135,7 +135,8 @@ pub(super) fn run(args: &KillArgs, context: &Context) -> Result<CommandOutput, C
         daemon.submit_fact(
             &sign_statement(bundle.fleet(), Statement::Kill(kill.clone().into()), &signers)?.signed,
         )?;
-        let (began, mut now) = (Instant::now(), known(&daemon)?);
+        let began = Instant::now();
+        let mut now = known(&daemon)?;
         while now.contains(&kill) && began.elapsed() < WATCH {
             std::thread::sleep(WATCH_EVERY);
             now = known(&daemon)?;

@@ -204,7 +204,8 @@ impl SaveArgs {
         edit: &Edit,
         screen: Screen,
     ) -> Result<CommandOutput, CliError> {
-        let (context, publish) = (settings.context.clone(), settings.publish_command());
+        let context = settings.context.clone();
+        let publish = settings.publish_command();
         let before = settings.check();
         let mut old = Vec::new();
         for (overlay, name, file) in &edit.files {
@@ -216,7 +217,8 @@ impl SaveArgs {
                 .insert(name.clone(), file.clone());
             old.push((settings.path.join(&file.origin), replaced));
         }
-        let (mut found, publishes) = (settings.check(), self.publish || self.how.wait);
+        let mut found = settings.check();
+        let publishes = self.publish || self.how.wait;
         if !publishes {
             found.mistakes.retain(|one| !before.mistakes.contains(one) && !one.lacks_secret);
             found.doubts.retain(|one| !before.doubts.contains(one));
@@ -346,9 +348,10 @@ impl PublishArgs {
         settings: &Settings,
         edit: Option<&Edit>,
     ) -> Result<PublishReport, CliError> {
-        let (component, mut daemon) = (settings.component()?, settings.context.daemon()?);
-        let (fleet, node) =
-            (newest_documents(settings.context.directory.read_bundle()?, &daemon)?, daemon.status()?.node);
+        let component = settings.component()?;
+        let mut daemon = settings.context.daemon()?;
+        let fleet = newest_documents(settings.context.directory.read_bundle()?, &daemon)?;
+        let node = daemon.status()?.node;
         let noted = match Published::read(&settings.published_path()) {
             Err(_) if self.replace => None,
             noted => noted?.filter(|noted| noted.component == component),
@@ -369,10 +372,13 @@ impl PublishArgs {
         args.audience = AudienceArgs::of(audience.clone());
         args.encrypt = self.was_encrypted(&args, settings, &fleet, (&daemon, &node))?;
         let built = build_release(&args, Some(&daemon), &settings.context)?;
-        let (mut release, mut warnings) = (built.release.release, built.warnings);
+        let mut release = built.release.release;
+        let mut warnings = built.warnings;
         let is_signed = sign_settings(&mut release, &fleet, &settings.context)?;
-        let (rollout, unwatched) = (release.rollout(), exposure::unwatched(release.manifest()));
-        let (set, published) = (ReleaseSet::open(release.path())?, Published::of(&release, args.encrypt));
+        let rollout = release.rollout();
+        let unwatched = exposure::unwatched(release.manifest());
+        let set = ReleaseSet::open(release.path())?;
+        let published = Published::of(&release, args.encrypt);
         let mut unsigned = None;
         if is_signed {
             warnings.extend(check_release(

@@ -284,15 +284,13 @@ fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Probl
 
 fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     if args.misplaced.is_some() {
-        let (why, todo) = (
-            "a value on the command line stays in the shell's history",
-            "leave it out to be asked for it, or use --file",
-        );
+        let why = "a value on the command line stays in the shell's history";
+        let todo = "leave it out to be asked for it, or use --file";
         return Err(CliError::new(Code::Usage, format!("cannot set the secret {}", args.name), why, todo));
     }
     let settings = args.folder.lock(context)?;
-    let (overlay, value) =
-        (settings.overlay(&args.overlay)?.unwrap_or_default(), args.value.read(&args.name, args.raw)?);
+    let overlay = settings.overlay(&args.overlay)?.unwrap_or_default();
+    let value = args.value.read(&args.name, args.raw)?;
     let old = all_secrets(&settings).find(|(of, name, _)| **of == overlay && *name == args.name);
     let every =
         args.rotate_every.or_else(|| secrets::about(old?.2).ok()?.rotate_every_s).filter(|every| *every > 0);
@@ -323,7 +321,8 @@ fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliErro
             todo,
         ));
     }
-    let (mut chosen, mut by_hand) = (Vec::new(), Vec::new());
+    let mut chosen = Vec::new();
+    let mut by_hand = Vec::new();
     for (overlay, name, file) in all
         .into_iter()
         .filter(|(_, name, _)| args.names.is_empty() || args.names.iter().any(|one| one == name))
@@ -381,10 +380,12 @@ fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliErro
 }
 
 fn list(settings: &Settings, screen: Screen) -> Result<CommandOutput, CliError> {
-    let (now, mut rows, mut reports) = (unix_seconds(), Vec::new(), Vec::new());
+    let now = unix_seconds();
+    let mut rows = Vec::new();
+    let mut reports = Vec::new();
     for (overlay, name, file) in all_secrets(settings) {
-        let (about, key) =
-            (secrets::about(file).map_err(unreadable)?, Stored::read(file).ok().map(|stored| stored.key.by));
+        let about = secrets::about(file).map_err(unreadable)?;
+        let key = Stored::read(file).ok().map(|stored| stored.key.by);
         let due = about.due_unix_s().map_or_else(
             || "never".to_owned(),
             |due| if due <= now { "now".to_owned() } else { when(due, now) },
@@ -415,7 +416,8 @@ fn rekey(args: &RekeyArgs, context: &Context) -> Result<CommandOutput, CliError>
     if !args.to.starts_with("command:") && !Path::new(&args.to).exists() {
         secrets_key::make(Path::new(&args.to))?;
     }
-    let (new, mut files) = (secrets_key::open(&args.to, context)?, Vec::new());
+    let new = secrets_key::open(&args.to, context)?;
+    let mut files = Vec::new();
     for (.., file) in all_secrets(&settings) {
         let stored = Stored::read(file).map_err(unreadable)?;
         // An earlier run may have been cut off.

@@ -83,8 +83,10 @@ pub(super) fn list(daemon: &Daemon, names: &Admitted, screen: Screen) -> Result<
 }
 
 pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (daemon, component) = (context.machine_daemon()?, &args.target.component);
-    let (own, copies) = (daemon.status()?.node.node, survey(&daemon, context.screen)?.copies);
+    let daemon = context.machine_daemon()?;
+    let component = &args.target.component;
+    let own = daemon.status()?.node.node;
+    let copies = survey(&daemon, context.screen)?.copies;
     let mut owners: Vec<_> = copies.iter().map(|found| owner_of(&found.copy.head)).collect();
     owners.dedup_by_key(|owner| owner.node);
     let owner = args

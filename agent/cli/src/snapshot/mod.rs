@@ -165,7 +165,8 @@ fn verify(
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
     let daemon = context.machine_daemon()?;
-    let (mut text, mut verdicts) = (String::new(), Vec::new());
+    let mut text = String::new();
+    let mut verdicts = Vec::new();
     for id in find(&daemon, component, id)?.iter().map(|view| view.snapshot.id) {
         let _spinner = spinner(&format!("verifying snapshot {id}"), context.screen);
         let verdict = daemon.request(async |client| client.verify_snapshot(component, id).await)?;

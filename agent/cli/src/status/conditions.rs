@@ -125,10 +125,12 @@ mod tests {
 
     #[test]
     fn a_rule_on_errors_is_left_out_only_if_the_machine_reports_that_they_have_ended() {
-        let (mut agent, mut web, mut condition) =
-            (fleet(), sample::component("web", "2"), sample::condition());
+        let mut agent = fleet();
+        let mut web = sample::component("web", "2");
+        let mut condition = sample::condition();
         condition.rules.retain(|one| one.rule.metric == Metric::ErrorRatio);
-        (condition.rules[0].state, web.installed.trial) = (RuleState::Firing, None);
+        condition.rules[0].state = RuleState::Firing;
+        web.installed.trial = None;
         web.condition = Some(condition);
         assert!(is_mended(&web, &agent));
         fail(&mut agent, 0);

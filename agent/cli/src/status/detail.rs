@@ -89,8 +89,8 @@ fn to_json(all: &[(String, &Installation<'_>)]) -> Vec<serde_json::Value> {
 
 fn component(name: &str, overview: &Overview<'_>, shows_all: bool, screen: Screen) -> CommandOutput {
     let attention = overview.attention.iter().filter(|item| item.concerns(name, overview.installations));
-    let (attention, rows): (Vec<_>, Vec<_>) =
-        (attention.collect(), overview.rows.iter().filter(|row| row.component.as_str() == name).collect());
+    let attention: Vec<_> = attention.collect();
+    let rows: Vec<_> = overview.rows.iter().filter(|row| row.component.as_str() == name).collect();
     let own = overview.installations.iter().filter(|one| one.component.as_str() == name);
     let mut all: Vec<_> = own.map(|one| (overview.wording.machine(&one.node()), one)).collect();
     all.sort_by(|(name, one), (other_name, other)| (one.standing, name).cmp(&(other.standing, other_name)));
@@ -120,11 +120,12 @@ fn component(name: &str, overview: &Overview<'_>, shows_all: bool, screen: Scree
 }
 
 fn machine(found: &Named, overview: &Overview<'_>, screen: Screen) -> CommandOutput {
-    let (Overview { agent, wording, .. }, node) = (overview, found.node);
+    let Overview { agent, wording, .. } = overview;
+    let node = found.node;
     let attention: Vec<&Item> =
         overview.attention.iter().filter(|item| item.machines.contains(&node)).collect();
-    let (report, enrolment) =
-        (agent.health.report_of(&node), member(&agent.node, &node).map(|member| &member.enrolment));
+    let report = agent.health.report_of(&node);
+    let enrolment = member(&agent.node, &node).map(|member| &member.enrolment);
     let labels =
         enrolment.iter().flat_map(|one| [("zone", &one.zone), ("ring", &one.ring), ("class", &one.class)]);
     let labels: String = labels

@@ -29,12 +29,14 @@ impl<'a> Overview<'a> {
         installations: &'a [Installation<'a>],
         wording: &'a Wording,
     ) -> Self {
-        let (attention, rows) = (attention::find(agent, installations, wording), rows(agent, installations));
+        let attention = attention::find(agent, installations, wording);
+        let rows = rows(agent, installations);
         Self { agent, wording, installations, attention, rows }
     }
 
     pub(super) fn render(&self, shows_all: bool, screen: Screen) -> String {
-        let (verdict, coverage) = (verdict(&self.attention), coverage(self.agent));
+        let verdict = verdict(&self.attention);
+        let coverage = coverage(self.agent);
         let mut text = match (self.attention.is_empty(), coverage) {
             (true, None) => format!("health  {}\n", screen.good(&verdict)),
             (true, Some(coverage)) => format!("health  {verdict} as far as is known: {coverage}\n"),

@@ -29,8 +29,8 @@ pub(super) fn run(
     let _spinner = spinner("asking the members", screen);
     let status = daemon.status()?.node;
     let reached = status.members.iter().filter(|one| one.linked || !one.enrolment.is_device());
-    let (members, asked): (_, Vec<NodeId>) =
-        (members_of(&status), reached.map(|one| one.enrolment.node).collect());
+    let members = members_of(&status);
+    let asked: Vec<NodeId> = reached.map(|one| one.enrolment.node).collect();
     let answers = daemon.call_each(&asked[..most.min(asked.len())], &Call::Routes).into_iter();
     let all: Vec<_> = answers
         .map(|(node, routes)| MemberLinks {

@@ -74,9 +74,11 @@ pub(super) fn render(
     shows_all: bool,
     screen: Screen,
 ) -> String {
-    let (status, swarm) = (&agent.node, &agent.swarm);
+    let status = &agent.node;
+    let swarm = &agent.swarm;
     let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
-    let (names, behind) = (release_names(status, history), by_machine(status));
+    let names = release_names(status, history);
+    let behind = by_machine(status);
     let row = |member: &MemberStatus| {
         let me = member.enrolment.node == status.node;
         let answered =
@@ -168,7 +170,8 @@ mod tests {
 
     #[test]
     fn a_release_that_is_no_longer_tracked_is_named_from_the_history() {
-        let (old, mut status) = (sample::rollout("db", 4), sample::status(Vec::new()));
+        let old = sample::rollout("db", 4);
+        let mut status = sample::status(Vec::new());
         assert!(!needs_history(&status));
         status.members[0].installed = vec![BeaconInstalled { rollout: old.rollout, healthy: true }];
         assert!(needs_history(&status));

@@ -20,7 +20,8 @@ pub fn before_admission(agent: &AgentStatus, screen: Screen) -> String {
 }
 
 pub(super) fn lines(agent: &AgentStatus, screen: Screen) -> String {
-    let (view, members) = (&agent.membership, members_of(&agent.node));
+    let view = &agent.membership;
+    let members = members_of(&agent.node);
     let mut lines: Vec<String> =
         view.join.iter().flat_map(|join| join_lines(join, !agent.swarm.routes.is_empty(), screen)).collect();
     if view.waiting > 0 {

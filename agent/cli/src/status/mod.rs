@@ -124,12 +124,13 @@ struct Report<'a> {
 
 /// Says so if the fleet directory is of another fleet, or has a change that this agent lacks.
 fn differing_directory(agent: &Status, context: &Context) -> Option<String> {
-    let (bundle, path) = (context.directory.read_bundle().ok()?, context.directory.path().display());
+    let bundle = context.directory.read_bundle().ok()?;
+    let path = context.directory.path().display();
     if bundle.fleet() != agent.fleet {
         return Some(format!("the directory {path} is of another fleet than this agent"));
     }
-    let (policy, census) =
-        (bundle.newest_policy().version, bundle.census().map_or(0, |census| census.version));
+    let policy = bundle.newest_policy().version;
+    let census = bundle.census().map_or(0, |census| census.version);
     (agent.policy > 0 && (policy > agent.policy || census > agent.census)).then(|| {
         let sync = format!("swell fleet sync{}", context.directory_option());
         format!(
@@ -144,7 +145,9 @@ fn render(
     shows_all: bool,
     screen: Screen,
 ) -> String {
-    let (agent, status, wording) = (overview.agent, &overview.agent.node, overview.wording);
+    let agent = overview.agent;
+    let status = &overview.agent.node;
+    let wording = overview.wording;
     if status.policy == 0 {
         return membership::before_admission(agent, screen);
     }
@@ -208,7 +211,8 @@ fn notable_components(all: &[ComponentStatus], views: &[ComponentView], most: us
 }
 
 fn header(agent: &AgentStatus, screen: Screen, wording: &Wording, shows_all: bool) -> String {
-    let (status, now) = (&agent.node, wording.now);
+    let status = &agent.node;
+    let now = wording.now;
     let mut text = String::new();
     let linked = status.members.iter().filter(|member| member.linked).count();
     let policy = when(status.policy_expires, now);
@@ -256,7 +260,9 @@ fn header(agent: &AgentStatus, screen: Screen, wording: &Wording, shows_all: boo
 
 /// What goes on or is wrong on this machine, besides its components.
 fn warnings(agent: &AgentStatus, screen: Screen, wording: &Wording, most: usize) -> String {
-    let (status, now, mut text) = (&agent.node, wording.now, String::new());
+    let status = &agent.node;
+    let now = wording.now;
+    let mut text = String::new();
     let mut transfers: Vec<_> = agent.transfers.iter().collect();
     transfers.sort_by_key(|transfer| transfer.missing_blobs == 0);
     let (transfers, hidden) = transfers.split_at(transfers.len().min(most));

@@ -14,7 +14,8 @@ const COMMANDS_SHOWN: usize = 4;
 
 /// At most `most` pins, the first to end first. Empty without pins.
 pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
-    let (pins, mut text) = (pins_in_force(status), String::new());
+    let pins = pins_in_force(status);
+    let mut text = String::new();
     for pin in pins.iter().take(most).map(|one| &one.pin) {
         let line = match pin.until < wording.now + PIN_ENDS_SOON_S {
             true => screen.warn(&format!("{}; it ends within a day", wording.pin(pin))),

@@ -60,7 +60,8 @@ pub(super) fn numbers(swarm: &SwarmView, screen: Screen) -> String {
         );
     }
     for budget in &swarm.egress {
-        let (copies, permille) = (budget.copies_permille(), budget.permille);
+        let copies = budget.copies_permille();
+        let permille = budget.permille;
         let left = match budget.beyond_bytes {
             0 => format!("{} left", bytes(budget.left_bytes)),
             beyond => screen

@@ -122,7 +122,8 @@ impl<'a> Site<'a> {
         limit: Duration,
     ) -> Result<(), WorkError> {
         self.save_or_warn().await;
-        let (name, began) = (format!("`{step}` of {}", version.name), Instant::now());
+        let name = format!("`{step}` of {}", version.name);
+        let began = Instant::now();
         self.installed.outbox().show_activity(format!("{name} runs, for at most {limit:?}"));
         if let Err(failure) = self.supervisor.runner(version.runner).run_once(step, program, limit).await {
             return Err(failure.of_command(name).into());

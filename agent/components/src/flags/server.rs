@@ -66,7 +66,8 @@ pub fn start(
     flags.listen.get_or_init(|| address);
     let budget = Budget::new(MEMORY_MAX, SMALL);
     let handler = Handler::new(move |request| {
-        let (flags, budget) = (Arc::clone(&flags), budget.clone());
+        let flags = Arc::clone(&flags);
+        let budget = budget.clone();
         async move { within(&budget, answer(&flags, &budget, request).await) }
     });
     let serve = async move {
@@ -184,7 +185,8 @@ fn within(budget: &Budget, response: Response<Vec<u8>>) -> Response<Body> {
 
 /// `None` if there was no room for it. It is still read, or the client would miss the answer.
 async fn read_body(mut body: Incoming, budget: &Budget) -> Result<Option<Vec<u8>>, String> {
-    let (mut kept, mut length) = (Some((Vec::new(), budget.share())), 0);
+    let mut kept = Some((Vec::new(), budget.share()));
+    let mut length = 0;
     let read = async {
         while let Some(frame) = body.frame().await {
             let Ok(data) = frame.ok()?.into_data() else { continue };
@@ -216,8 +218,8 @@ async fn answer(flags: &Flags, budget: &Budget, request: Request<Incoming>) -> R
             if head.method == Method::POST { StatusCode::NOT_FOUND } else { StatusCode::METHOD_NOT_ALLOWED };
         return fail(status, None, "GENERAL", format!("ask with POST {PATH}/KEY and {{\"context\": {{}}}}"));
     };
-    let (only, key) =
-        (only.trim_matches('/'), percent_decode_str(key.trim_start_matches('/')).decode_utf8_lossy());
+    let only = only.trim_matches('/');
+    let key = percent_decode_str(key.trim_start_matches('/')).decode_utf8_lossy();
     let key = Some(key.as_ref()).filter(|key| !key.is_empty());
     let mut context =
         match read_body(body, budget).await.and_then(|bytes| bytes.as_deref().map(context_of).transpose()) {
@@ -229,7 +231,8 @@ async fn answer(flags: &Flags, budget: &Budget, request: Request<Incoming>) -> R
     let chosen = state.sets.iter().filter(|(name, _)| only.is_empty() || name.as_str() == only);
     let mut sets = chosen.map(|(_, (_, set))| set);
     let Some(key) = key else {
-        let (mut all, mut metadata) = (std::collections::BTreeMap::new(), Map::new());
+        let mut all = std::collections::BTreeMap::new();
+        let mut metadata = Map::new();
         for set in sets.rev() {
             all.extend(&set.flags);
             metadata.extend(set.metadata.clone());
@@ -261,7 +264,8 @@ fn encode_all<'a>(
     flags: impl Iterator<Item = Evaluation<'a>>,
     metadata: &Map<String, Value>,
 ) -> Result<Vec<u8>, String> {
-    let (mut body, began) = (br#"{"flags":["#.to_vec(), Instant::now());
+    let mut body = br#"{"flags":["#.to_vec();
+    let began = Instant::now();
     for (index, flag) in flags.enumerate() {
         body.extend((index > 0).then_some(b','));
         body.append(&mut encode(&flag));

@@ -164,7 +164,8 @@ impl Lifecycle {
     /// `None` undoes the first release.
     pub(crate) async fn revert(&mut self, to: Option<&Release>) -> Result<(), WorkError> {
         to.into_iter().for_each(|release| self.installed.learn(release));
-        let (tree, why) = (to.map(|release| release.tree), self.probes.last_failure());
+        let tree = to.map(|release| release.tree);
+        let why = self.probes.last_failure();
         self.probes.stop();
         for driver in self.drivers.all() {
             let site = &mut self.processes.site(&mut self.installed);

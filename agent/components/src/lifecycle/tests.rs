@@ -146,8 +146,8 @@ impl Bench {
                 private: None,
             };
             let index = Tree::new(vec![entry]).unwrap().encode();
-            let (tree, source) =
-                (Digest::of(&index), StagingSource::Chunks { index: &index, blobs: &|_| Ok(None) });
+            let tree = Digest::of(&index);
+            let source = StagingSource::Chunks { index: &index, blobs: &|_| Ok(None) };
             slots.component("web").unwrap().stage(&tree, 0, source, &|_| ControlFlow::Continue(())).unwrap();
             let (keepers, stopped) = Default::default();
             Release { tree, version: name.to_owned(), manifest: None, is_trial: true, keepers, stopped }
@@ -170,8 +170,8 @@ impl Bench {
         };
         let installed = Installation::open(config, host, outbox.clone()).await.unwrap();
         let supervisor = Supervisor::open("web", &self.data, Path::new(OWN_BINARY)).await.unwrap();
-        let (machine, demand) =
-            (Arc::new(Machine::new(String::new(), None)), watch::Sender::default().subscribe());
+        let machine = Arc::new(Machine::new(String::new(), None));
+        let demand = watch::Sender::default().subscribe();
         let (measuring, _) =
             Measuring::start(&installed, &supervisor, installed.statuses().clone(), machine, demand.clone());
         let processes = Processes::new(supervisor, installed.outbox().clone(), CancellationToken::new());

@@ -27,7 +27,8 @@ pub(super) const SKIPPED: &str =
 
 /// The first batch has the past lines.
 pub(super) fn read(folder: PathBuf, wanted: Wanted) -> LogStream {
-    let (reader, follow) = (Reader { folder, files: BTreeMap::new() }, wanted.follow);
+    let reader = Reader { folder, files: BTreeMap::new() };
+    let follow = wanted.follow;
     let batches = stream::try_unfold((reader, Some(wanted)), move |(mut reader, past)| async move {
         match (&past, follow) {
             (Some(_), _) => {}
@@ -166,7 +167,8 @@ impl OpenLog {
     /// Takes what is new in the saved tail, if there is one, and goes to the start of the file. Returns whether lines
     /// were lost.
     fn read_rotated(&mut self) -> bool {
-        let (mark, mut saved) = (std::mem::take(&mut self.mark), Vec::new());
+        let mark = std::mem::take(&mut self.mark);
+        let mut saved = Vec::new();
         if std::mem::replace(&mut self.rotated_at, modified(&self.rotated)) != self.rotated_at {
             let _ = File::open(&self.rotated).and_then(|file| file.take(READ_MAX).read_to_end(&mut saved));
         }

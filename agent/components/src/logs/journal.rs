@@ -43,8 +43,10 @@ fn journalctl(matches: &[String]) -> Command {
 
 /// Reads from the newest entry back, since `journalctl --grep` would see secrets. Also returns that entry's cursor.
 async fn search(command: &mut Command, wanted: &Wanted) -> io::Result<(Vec<LogLine>, Option<String>)> {
-    let (mut reader, began) = (Reader::start(command)?, Instant::now());
-    let (mut found, mut newest) = (Vec::new(), None);
+    let mut reader = Reader::start(command)?;
+    let began = Instant::now();
+    let mut found = Vec::new();
+    let mut newest = None;
     while let Some(entry) = reader.next_entry().await? {
         newest = newest
             .or_else(|| Some(serde_json::from_slice::<Value>(&entry).ok()?["__CURSOR"].as_str()?.to_owned()));

@@ -189,7 +189,8 @@ impl ComponentConfig {
 
     /// Each with its key in `allow`.
     fn forbidden(&self, released: Option<&Definition>, runs_more: bool) -> Vec<(String, &'static str)> {
-        let (allow, all) = (&self.allow, &self.resolve(released));
+        let allow = &self.allow;
+        let all = &self.resolve(released);
         let asked = all
             .ports
             .iter()

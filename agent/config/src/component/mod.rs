@@ -164,7 +164,9 @@ impl ComponentConfig {
         self.override_ports(&mut all);
         if self.user.is_some() {
             // The release's group and privileges were meant for its own user.
-            (all.user, all.group, all.no_new_privileges) = (self.user.clone(), None, None);
+            all.user = self.user.clone();
+            all.group = None;
+            all.no_new_privileges = None;
         }
         all.group = self.group.clone().or(all.group);
         all.no_new_privileges = self.no_new_privileges.or(all.no_new_privileges);

@@ -319,13 +319,15 @@ async fn read_into_share(request: Request, max: usize, name: &str) -> Result<(Ve
     let most = max as u64;
     let declared = declared_length(request.headers());
     let mut reader = StreamReader::new(with_stall_timeout(request.into_body()));
-    let (mut body, mut share) = (Vec::new(), BODIES.share());
+    let mut body = Vec::new();
+    let mut share = BODIES.share();
     let mut too_large = declared.is_some_and(|bytes| bytes > most);
     if !too_large {
         let bytes = declared.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(max);
         if !share.grow(bytes, PAUSE_MAX).await {
             drain(reader, DOCUMENT_DRAIN).await;
-            let (what, why) = (format!("the {name} was not read"), "other requests fill the memory for them");
+            let what = format!("the {name} was not read");
+            let why = "other requests fill the memory for them";
             return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, &what, why, "send it again"));
         }
         body.reserve_exact(bytes + 1);
@@ -336,7 +338,8 @@ async fn read_into_share(request: Request, max: usize, name: &str) -> Result<(Ve
     }
     if too_large {
         drain(reader, DOCUMENT_DRAIN).await;
-        let (status, what) = (StatusCode::PAYLOAD_TOO_LARGE, format!("the {name} is too large"));
+        let status = StatusCode::PAYLOAD_TOO_LARGE;
+        let what = format!("the {name} is too large");
         let why = format!("the limit is {most} bytes");
         return Err(ApiError::new(status, &what, why, "check that this is the right file"));
     }

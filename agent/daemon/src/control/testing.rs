@@ -148,14 +148,19 @@ pub fn rollout() -> RolloutStatus {
 
 /// A juror's view in the last wave of a rollout: half the machines are healthy, and `more`. One in the second wave failed.
 pub fn large_fleet(machines: u32, more: u32) -> Shown {
-    let (mut status, mut web) = (sample::status(Vec::new()), sample::rollout("web", 2));
-    let (member, vote, failed) = (status.members[0].clone(), web.votes[0].clone(), machines / 100);
+    let mut status = sample::status(Vec::new());
+    let mut web = sample::rollout("web", 2);
+    let member = status.members[0].clone();
+    let vote = web.votes[0].clone();
+    let failed = machines / 100;
     let targets = vec![(machines / 1000).max(1), (machines / 10).max(2), machines];
     let mut steps = vec![(0, Change::Began)];
     steps.extend((0..).zip(&targets).map(|(wave, end)| (30_000 + wave * 180_000, Change::Opened(*end))));
-    (status.members, web.votes) = (Vec::new(), Vec::new());
+    status.members = Vec::new();
+    web.votes = Vec::new();
     for rank in 0..machines {
-        let (mut member, mut vote) = (member.clone(), vote.clone());
+        let mut member = member.clone();
+        let mut vote = vote.clone();
         let node = groundswell_protocol::identity::PublicKey(Digest::of(&rank.to_le_bytes()).0);
         let opened =
             30_000 + targets.partition_point(|end| *end <= rank) as u64 * 180_000 + u64::from(node.0[0]) * 40;
@@ -169,15 +174,20 @@ pub fn large_fleet(machines: u32, more: u32) -> Shown {
             [(u64::from(node.0[1]) * 100, VoteState::Staged), (opened, VoteState::Trying), (passed, last)];
         let votes = &votes[..if rank < machines / 2 + more { 3 } else { 2 }];
         steps.extend(votes.iter().map(|(at, state)| (*at, Change::Voted(node, *state))));
-        (vote.rank, vote.node, vote.state) = (rank, node, votes.last().map(|(_, state)| *state));
-        (member.enrolment.node, member.enrolment.zone) = (node, format!("zone-{}", rank % 8));
+        vote.rank = rank;
+        vote.node = node;
+        vote.state = votes.last().map(|(_, state)| *state);
+        member.enrolment.node = node;
+        member.enrolment.zone = format!("zone-{}", rank % 8);
         member.installed =
             vec![BeaconInstalled { rollout: web.rollout, healthy: vote.state == Some(VoteState::Healthy) }];
         status.members.push(member);
         web.votes.push(vote);
     }
     steps.sort_by_key(|(at, _)| *at);
-    (web.members, web.open, web.targets) = (machines, machines, targets);
+    web.members = machines;
+    web.open = machines;
+    web.targets = targets;
     (Status { rollouts: vec![web], ..status }, steps)
 }
 
@@ -305,7 +315,8 @@ impl TestServer {
         let socket = directory.path().join("agent.sock");
         let server = Server::bind(&socket, Some("127.0.0.1:0".parse().unwrap())).await.unwrap();
         let metrics = server.metrics_address().unwrap();
-        let (fake, stop) = (FakeBackend::default(), CancellationToken::new());
+        let fake = FakeBackend::default();
+        let stop = CancellationToken::new();
         let serving = tokio::spawn(server.serve(Arc::new(fake.clone()), stop.clone()));
         Self { directory, fake, client: Client::new(socket), stop, serving, metrics }
     }

@@ -53,7 +53,8 @@ async fn socket_is_owner_only_and_removed_on_shutdown() {
         1,
         "nothing else is left beside it"
     );
-    let (client, socket) = (server.client.clone(), server.socket());
+    let client = server.client.clone();
+    let socket = server.socket();
     server.stop().await;
     assert!(!socket.exists());
     let error = client.status().await.unwrap_err();
@@ -145,7 +146,8 @@ async fn lagging_reader_is_notified_and_does_not_block_the_writer() {
         server.fake.log.push(Event::Conflict { what: "x".repeat(NOTE_MAX) });
         tokio::task::yield_now().await;
     }
-    let (mut last, mut missed_in_all) = (1, 0);
+    let mut last = 1;
+    let mut missed_in_all = 0;
     while last < total {
         match timeout(TEST_TIMEOUT, events.next()).await.unwrap().unwrap().unwrap() {
             StreamLine::Missed { missed } => {

@@ -87,8 +87,11 @@ impl Directory {
         };
         drop(timeout_at(first_at + FIRST_ANSWER_WITHIN, self.changes().wait_for(is_complete)).await);
 
-        let (documents, routes, me) = (fleet.documents()?, fleet.routes(), fleet.own_node());
-        let (census, state) = (documents.census()?, self.state.borrow());
+        let documents = fleet.documents()?;
+        let routes = fleet.routes();
+        let me = fleet.own_node();
+        let census = documents.census()?;
+        let state = self.state.borrow();
         if ring.is_some_and(|ring| !census.rings.iter().any(|own| own.eq_ignore_ascii_case(ring))) {
             return None;
         }
@@ -141,7 +144,8 @@ impl Directory {
 
     /// Keeps a task for each machine that is watched.
     pub(crate) async fn run(self, fleet: impl Fleet) {
-        let (mut watched, mut tasks) = (Arc::new(Vec::new()), BTreeMap::new());
+        let mut watched = Arc::new(Vec::new());
+        let mut tasks = BTreeMap::new();
         let mut linked = BTreeSet::new();
         loop {
             if watched.is_empty() {
@@ -155,7 +159,8 @@ impl Directory {
             });
             let components: Vec<ComponentName> = self.state.borrow().lookups.keys().cloned().collect();
             if components != *watched {
-                (watched, tasks) = (Arc::new(components), BTreeMap::new());
+                watched = Arc::new(components);
+                tasks = BTreeMap::new();
             }
             let before =
                 std::mem::replace(&mut linked, fleet.routes().iter().map(|route| route.node).collect());
@@ -179,7 +184,8 @@ impl Directory {
 
     /// What it served stays listed for a moment after a failure, so that a restart of its agent goes unnoticed.
     async fn watch(self, fleet: impl Fleet, node: NodeId, components: Arc<Vec<ComponentName>>) {
-        let (mut valid_until, mut pause) = (Instant::now() + LATENESS_MAX, RETRY_PAUSE);
+        let mut valid_until = Instant::now() + LATENESS_MAX;
+        let mut pause = RETRY_PAUSE;
         loop {
             let following = async {
                 let call = message::encode(&Call::Served { components: components.to_vec() }, &[])?;
@@ -188,7 +194,8 @@ impl Directory {
                 loop {
                     let (served, _) = timeout_at(due, message::read_answer::<Served>(&mut stream)).await??;
                     due = Instant::now() + telling::period(&served) + LATENESS_MAX;
-                    (valid_until, pause) = (due, RETRY_PAUSE);
+                    valid_until = due;
+                    pause = RETRY_PAUSE;
                     self.record(node, &components, Some(served));
                 }
             };
@@ -225,7 +232,8 @@ async fn choose(
     components: &[ComponentName],
     linked: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
-    let (documents, me) = (fleet.documents().filter(|_| !components.is_empty()), fleet.own_node());
+    let documents = fleet.documents().filter(|_| !components.is_empty());
+    let me = fleet.own_node();
     let Some(census) = documents.as_ref().and_then(|documents| documents.census()) else {
         return BTreeSet::new();
     };
@@ -261,13 +269,15 @@ fn reachable(ports: &[NamedPort], addresses: &[IpAddr], way: Option<IpAddr>, is_
     let way = way.filter(|ip| addresses.is_empty() || addresses.contains(ip));
     let all = || way.iter().chain(addresses).copied().filter(|ip| is_local || !ip.is_loopback());
     let of_port = |port: &NamedPort| {
-        let (v4, v6) = (all().find(IpAddr::is_ipv4), all().find(IpAddr::is_ipv6));
+        let v4 = all().find(IpAddr::is_ipv4);
+        let v6 = all().find(IpAddr::is_ipv6);
         let ips = match port.address.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => [v4, None],
             IpAddr::V6(ip) if ip.is_unspecified() => [v4, v6],
             ip => [Some(ip).filter(|ip| is_local || !ip.is_loopback()), None],
         };
-        let (name, number) = (port.name.clone(), port.address.port());
+        let name = port.name.clone();
+        let number = port.address.port();
         ips.into_iter()
             .flatten()
             .map(move |ip| NamedPort { name: name.clone(), address: SocketAddr::new(ip, number) })

@@ -61,15 +61,19 @@ impl<F: Fleet> Server<F> {
     }
 
     pub(crate) async fn serve(self: Arc<Self>, Sockets(udp, tcp): Sockets) {
-        let (udp, mut buffer) = (Arc::new(udp), vec![0; DATAGRAM_MAX.into()]);
-        let (mut queries, mut connections) = (JoinSet::new(), JoinSet::new());
+        let udp = Arc::new(udp);
+        let mut buffer = vec![0; DATAGRAM_MAX.into()];
+        let mut queries = JoinSet::new();
+        let mut connections = JoinSet::new();
         loop {
             tokio::select! {
                 Some(_) = queries.join_next() => {}
                 Some(_) = connections.join_next() => {}
                 received = udp.recv_from(&mut buffer) => {
                     let Some((length, from)) = received.ok().filter(|_| queries.len() < QUERIES_MAX) else { continue };
-                    let (server, udp, query) = (Arc::clone(&self), Arc::clone(&udp), buffer[..length].to_vec());
+                    let server = Arc::clone(&self);
+                    let udp = Arc::clone(&udp);
+                    let query = buffer[..length].to_vec();
                     queries.spawn(async move { udp.send_to(&server.answer(&query, Transport::Udp, from).await?, from).await.ok() });
                 }
                 accepted = tcp.accept() => match accepted {
@@ -145,7 +149,8 @@ impl<F: Fleet> Server<F> {
 
     /// `None` if there is no such name.
     async fn records(&self, query: &Query, meaning: Meaning) -> Option<Vec<(Record, Option<Record>)>> {
-        let (name, kind) = (query.name(), query.query_type());
+        let name = query.name();
+        let kind = query.query_type();
         let only = |record: Record| Vec::from_iter((record.record_type() == kind).then_some((record, None)));
         match meaning {
             Meaning::Component { component, ring, port } => {

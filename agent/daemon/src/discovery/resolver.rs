@@ -94,7 +94,9 @@ impl Drop for Entry {
 
 /// Keeps the agent first, and `upstream` at the others.
 pub(crate) async fn keep_first(upstream: watch::Sender<Vec<SocketAddr>>) {
-    let (_entry, mut said, mut seen) = (Entry, None, None);
+    let _entry = Entry;
+    let mut said = None;
+    let mut seen = None;
     loop {
         let files = [RESOLV_CONF, OF_RESOLVED].map(|file| fs::read_to_string(file).unwrap_or_default());
         if seen.as_ref() != Some(&files) || said.is_some() {
@@ -110,7 +112,8 @@ pub(crate) async fn keep_first(upstream: watch::Sender<Vec<SocketAddr>>) {
             if let Some(why) = problem.as_ref().filter(|_| said != problem) {
                 tracing::warn!("Programs on this machine do not find names under swell.internal: {why}.");
             }
-            (said, seen) = (problem, Some(files));
+            said = problem;
+            seen = Some(files);
         }
         tokio::time::sleep(REVIEW_EVERY).await;
     }

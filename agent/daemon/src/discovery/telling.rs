@@ -65,7 +65,9 @@ impl Teller {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> io::Result<()> {
         sleep_until(self.started_at + SETTLING_TIME).await;
-        let (mut added, mut told, mut due) = (self.statuses.subscribe(), None, Instant::now());
+        let mut added = self.statuses.subscribe();
+        let mut told = None;
+        let mut due = Instant::now();
         loop {
             added.mark_unchanged();
             let was_leaving = self.leaving.is_cancelled();
@@ -78,10 +80,12 @@ impl Teller {
             let addresses = if components.is_empty() { Vec::new() } else { addresses() };
             let served = Served { addresses, components };
             if told.as_ref() != Some(&served) || Instant::now() >= due {
-                let (message, period) = (answer(&served, &[])?, period(&served));
+                let message = answer(&served, &[])?;
+                let period = period(&served);
                 timeout(period * 2, async { stream.write_all(&message).await.and(stream.flush().await) })
                     .await??;
-                (told, due) = (Some(served), Instant::now() + period);
+                told = Some(served);
+                due = Instant::now() + period;
             }
             let changes: Vec<_> = own.iter_mut().map(|(_, status)| Box::pin(status.changed())).collect();
             let changed = async {

@@ -131,7 +131,8 @@ impl AgentBackend {
         bytes: Vec<u8>,
         stream: &mut PieceStream,
     ) -> io::Result<Vec<u8>> {
-        let (membership, own) = (Arc::clone(&self.membership), self.link.own_node());
+        let membership = Arc::clone(&self.membership);
+        let own = self.link.own_node();
         match call {
             Call::Waiting if caller == own => answer(self.all_waiting().await, &[]),
             Call::Waiting => answer(membership.hearing.waiting(), &[]),
@@ -367,7 +368,8 @@ impl AgentBackend {
         stream: &mut PieceStream,
     ) -> io::Result<Vec<u8>> {
         let sources = self.log_sources(component.clone()).await.ok_or_else(|| not_configured(&component))?;
-        let (mut batches, mut is_past) = (logs::read(sources, request), true);
+        let mut batches = logs::read(sources, request);
+        let mut is_past = true;
         loop {
             // Reading ends when the caller has gone.
             let batch = tokio::select! { batch = batches.next() => batch, _ = stream.read_u8() => None };
@@ -403,8 +405,8 @@ impl AgentBackend {
 
     /// Whether the copy is of a replica with state, and nothing of that component runs here.
     async fn may_get_replica(&self, copy: &StateCopy) -> bool {
-        let (name, groups) =
-            (&copy.head.component, self.ask(Request::Placement).await.unwrap_or_default().groups);
+        let name = &copy.head.component;
+        let groups = self.ask(Request::Placement).await.unwrap_or_default().groups;
         groups.iter().any(|one| {
             one.component == *name && one.fixed.iter().flatten().any(|node| *node == copy.head.owner)
         }) && self.ask(Request::Offer).await.flatten().is_some_and(|offer| !offer.runs.contains(name))
@@ -412,10 +414,12 @@ impl AgentBackend {
 
     async fn fetch_copy(&self, copy: &StateCopy, holders: &[NodeId], secret: &[u8]) -> io::Result<u64> {
         let _alone = self.membership.fetching.lock().await;
-        let (name, config) = (&copy.head.component, self.config().await?);
+        let name = &copy.head.component;
+        let config = self.config().await?;
         let secret = unseal(secret, &self.membership.identity)
             .ok_or_else(|| refusal("the secret is for another machine"))?;
-        let (has_task, moves_here) = (self.statuses.get(name).is_some(), self.may_get_replica(copy).await);
+        let has_task = self.statuses.get(name).is_some();
+        let moves_here = self.may_get_replica(copy).await;
         let component =
             config.component(name).filter(|_| has_task || moves_here).ok_or_else(|| not_configured(name))?;
         let allowed = component.allowed_paths().to_vec();

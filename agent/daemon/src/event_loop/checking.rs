@@ -173,7 +173,8 @@ impl Members for AgentBackend {
 impl AgentBackend {
     /// Passes the fleet's troubles on to this machine's receivers, if it has any.
     pub(super) async fn notify_of_troubles(self) {
-        let (began, mut decided_at) = (Instant::now(), None::<Instant>);
+        let began = Instant::now();
+        let mut decided_at = None::<Instant>;
         loop {
             sleep(NOTIFY_EVERY).await;
             let Some(receiver) = self.notifier.receivers().into_iter().next() else { continue };

@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn fewest_bytes_win_when_bandwidth_is_unknown_low_or_capped() {
-        let (mut line, config) = (BandwidthMeter::default(), TransferConfig::default());
+        let mut line = BandwidthMeter::default();
+        let config = TransferConfig::default();
         line.record_fetch(500, SECOND);
         assert_eq!(line.speed(Caps::default(), &config), Err("the bandwidth is not known yet"));
         line.record_fetch(50_000_000, SECOND);
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn running_or_failed_build_is_not_reported_as_built() {
-        let (mut node, mut rollout) = (sample::status(Vec::new()), sample::rollout("web", 3));
+        let mut node = sample::status(Vec::new());
+        let mut rollout = sample::rollout("web", 3);
         let choice = FetchChoiceView {
             component: rollout.component.clone(),
             rollout: rollout.rollout,

@@ -141,10 +141,13 @@ impl Components {
     }
 
     fn add(&mut self, config: ComponentConfig) -> (Setup, mpsc::Receiver<Job>) {
-        let ((jobs, queue), shutdown) = (mpsc::channel(JOBS_MAX), CancellationToken::new());
-        let (status, demand) = (watch::Sender::<ComponentStatus>::default(), watch::Sender::default());
+        let (jobs, queue) = mpsc::channel(JOBS_MAX);
+        let shutdown = CancellationToken::new();
+        let status = watch::Sender::<ComponentStatus>::default();
+        let demand = watch::Sender::default();
         status.send_modify(|status| {
-            (status.jobs, status.demand) = (Some(jobs.downgrade()), Some(demand.subscribe()));
+            status.jobs = Some(jobs.downgrade());
+            status.demand = Some(demand.subscribe());
         });
         self.host.statuses.add(config.name.clone(), status.subscribe());
         let setup = Setup {

@@ -28,7 +28,9 @@ const NO_KEY: &str = "none are made: set `recovery_key` in agent.toml, or `copie
 const NO_SCHEDULE: &str = "made only at switches and by hand: give it a `backup` hook, or `every` in [state]";
 
 pub(super) async fn keep_all_copied(backend: AgentBackend, data: PathBuf) {
-    let (mut all, mut known, mut tasks) = (backend.statuses.subscribe(), BTreeSet::new(), JoinSet::new());
+    let mut all = backend.statuses.subscribe();
+    let mut known = BTreeSet::new();
+    let mut tasks = JoinSet::new();
     loop {
         for (name, status) in all.borrow_and_update().iter().filter(|(name, _)| known.insert((*name).clone()))
         {
@@ -46,7 +48,8 @@ async fn keep_copied(
     component: ComponentName,
     mut status: watch::Receiver<ComponentStatus>,
 ) {
-    let (membership, snapshots) = (&backend.membership, Snapshots::new(&data, component.as_str()));
+    let membership = &backend.membership;
+    let snapshots = Snapshots::new(&data, component.as_str());
     let mut view = CopyView {
         component: component.clone(),
         unix_ms: None,
@@ -54,7 +57,9 @@ async fn keep_copied(
         problem: None,
         is_failing: false,
     };
-    let (mut sent, mut due, mut pause) = (None, Instant::now(), RETRY_FIRST);
+    let mut sent = None;
+    let mut due = Instant::now();
+    let mut pause = RETRY_FIRST;
     loop {
         let shown = status.borrow_and_update().clone();
         if shown.copies == 0 || !membership.hearing.is_enrolled() {
@@ -93,8 +98,8 @@ async fn keep_copied(
 /// What a restore set aside is not the component's state. A fetched one is, if it was restored, which the snapshot
 /// after it shows.
 async fn newest(snapshots: Snapshots) -> Option<Snapshot> {
-    let (mut all, mut was_restored) =
-        (blocking(move || snapshots.list().map_err(std::io::Error::other)).await.ok()?, false);
+    let mut all = blocking(move || snapshots.list().map_err(std::io::Error::other)).await.ok()?;
+    let mut was_restored = false;
     loop {
         match all.pop()? {
             Snapshot { reason: Reason::BeforeRestore, .. } => was_restored = true,

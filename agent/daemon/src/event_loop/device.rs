@@ -132,7 +132,8 @@ fn default_routes() -> String {
 impl Agent {
     pub(super) fn check_in(&mut self, frame: Vec<u8>) {
         let Some(device) = &mut self.device else { return };
-        let (hubs, hearing) = (device.hubs.clone(), Arc::clone(&self.membership.hearing));
+        let hubs = device.hubs.clone();
+        let hearing = Arc::clone(&self.membership.hearing);
         let task = tokio::spawn(async move { hubs.check_in(&frame, |node| hearing.is_member(node)).await });
         device.check_in = Some(AbortOnDropHandle::new(task));
     }
@@ -187,8 +188,10 @@ impl Agent {
     pub(super) fn update_device(&mut self) {
         let Some(device) = &mut self.device else { return };
         self.schedule = self.config.transfer.clone().or_metered(device.is_metered);
-        let (config, metered) = (self.config.device.unwrap_or_default(), self.schedule.is_metered());
-        let (used_bytes, budget_bytes) = (device.usage.update(device.line.metered), config.budget_bytes());
+        let config = self.config.device.unwrap_or_default();
+        let metered = self.schedule.is_metered();
+        let used_bytes = device.usage.update(device.line.metered);
+        let budget_bytes = config.budget_bytes();
         let usual_s = config.check_in_every_s(metered);
         let is_spent = metered && budget_bytes.is_some_and(|budget| used_bytes >= budget);
         let every_s =

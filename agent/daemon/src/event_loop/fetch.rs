@@ -69,7 +69,8 @@ pub(super) struct Fetcher {
 
 impl Fetcher {
     pub(super) fn new(store: BlobStore, slots: Arc<Slots>, transfer: Transfer) -> Self {
-        let (releases, clean_up) = (Releases::default(), CleanUp::at_start());
+        let releases = Releases::default();
+        let clean_up = CleanUp::at_start();
         Self {
             store,
             slots,
@@ -215,7 +216,8 @@ impl Fetcher {
             job.was_held_back |= is_held_back;
             job.is_receiving = received > job.received_bytes || is_held_back;
             if received != job.received_bytes || is_held_back {
-                (job.received_bytes, job.last_progress_at) = (received, now);
+                job.received_bytes = received;
+                job.last_progress_at = now;
             } else {
                 // The last request may have met a full queue.
                 request_blobs(&self.transfer, job.missing.requested(), &job.holders, job.lane);
@@ -242,7 +244,8 @@ impl Fetcher {
 
     /// The running jobs, for status output.
     pub(super) fn views(&self) -> Vec<TransferView> {
-        let (progress, shortages) = (self.transfer.progress(), self.transfer.shortages());
+        let progress = self.transfer.progress();
+        let shortages = self.transfer.shortages();
         let view = |job: &Job| {
             let of_job = progress.iter().filter(|p| job.missing.is_requested(&p.blob));
             let peers = of_job.map(|p| p.peers).max().unwrap_or(0);

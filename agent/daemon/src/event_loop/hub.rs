@@ -119,8 +119,9 @@ impl Agent {
                 done.drain(..done.len().saturating_sub(audiences + EARLIER_KEPT));
             }
             if !self.stock.wanted.contains_key(id) {
-                let (stager, link, manifest) =
-                    (self.stager(manifest.plan.lane), self.link.clone(), (*manifest).clone());
+                let stager = self.stager(manifest.plan.lane);
+                let link = self.link.clone();
+                let manifest = (*manifest).clone();
                 let fetch = tokio::spawn(async move {
                     while let Err(error) = stager.with_holders(link.connected()).fetch_all(&manifest).await {
                         tracing::warn!(component = %manifest.component, version = manifest.version, "Its files are not all here for devices: {}.", error.words());

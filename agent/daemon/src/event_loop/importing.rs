@@ -37,7 +37,8 @@ impl Agent {
     }
 
     pub(super) fn save_imported(&self) {
-        let (path, all) = (self.config.data.join(FILE), self.node.imported());
+        let path = self.config.data.join(FILE);
+        let all = self.node.imported();
         let saved: Vec<RolloutId> = read_json(&path).ok().flatten().unwrap_or_default();
         if all.iter().any(|rollout| !saved.contains(rollout))
             && let Err(problem) = write_json(&path, &all, 0o600)
@@ -136,7 +137,8 @@ type Found = (PathBuf, u64, Option<SystemTime>);
 
 /// The newest first, and whether there was more than is looked at.
 fn find(mut folders: Vec<PathBuf>) -> (Vec<Found>, bool) {
-    let (mut found, mut left) = (Vec::new(), ENTRIES_MAX);
+    let mut found = Vec::new();
+    let mut left = ENTRIES_MAX;
     for _ in 0..DEPTH_MAX {
         let entries = std::mem::take(&mut folders)
             .into_iter()

@@ -56,7 +56,8 @@ impl Ledger {
             return None;
         }
         self.written = budgets;
-        let (transfer, path) = (self.transfer.clone(), self.path.clone());
+        let transfer = self.transfer.clone();
+        let path = self.path.clone();
         Some(async move {
             // Fails only if the transfer has shut down; its state was saved shortly before.
             let Ok(records) = transfer.budget_records().await else { return };

@@ -17,12 +17,14 @@ pub(super) fn link_settings(config: &Config, membership: &Membership, fleet: Fle
     settings.announce.clone_from(&config.announce);
     settings.bootstrap.clone_from(&config.bootstrap);
     settings.peer_cache = Some(config.data.join("neighbours"));
-    (settings.discover, settings.relay, settings.links_max) =
-        (config.discover, config.relay, Some(config.links_max));
+    settings.discover = config.discover;
+    settings.relay = config.relay;
+    settings.links_max = Some(config.links_max);
     settings.is_device = membership.is_device;
     settings.join_handler = Some(membership.hearing.clone());
     if membership.guest_record().is_some() && !membership.hearing.is_enrolled() {
-        (settings.connections_target, settings.relay) = (GUEST_LINKS, false);
+        settings.connections_target = GUEST_LINKS;
+        settings.relay = false;
     }
     settings
 }

@@ -217,7 +217,8 @@ impl Agent {
             // The core ends a trial that has no check-in, unless it came from a file.
             return status.answered_ms_ago.is_some() || !self.node.imported().is_empty();
         }
-        let (own, hearing) = (self.link.own_node(), &self.membership.hearing);
+        let own = self.link.own_node();
+        let hearing = &self.membership.hearing;
         let is_alone = self
             .membership
             .bundle()

@@ -34,7 +34,8 @@ impl Grantors for Electors<'_> {
 
 /// Begins an attempt for each migration that is `wanted`, unless one is under way.
 pub(super) async fn run(backend: AgentBackend, mut wanted: mpsc::Receiver<(RolloutId, ComponentName)>) {
-    let (mut attempts, mut open) = (JoinSet::new(), BTreeMap::<RolloutId, AbortHandle>::new());
+    let mut attempts = JoinSet::new();
+    let mut open = BTreeMap::<RolloutId, AbortHandle>::new();
     while let Some((rollout, component)) = wanted.recv().await {
         while attempts.try_join_next().is_some() {}
         open.retain(|_, attempt| !attempt.is_finished());
@@ -43,7 +44,8 @@ pub(super) async fn run(backend: AgentBackend, mut wanted: mpsc::Receiver<(Rollo
 }
 
 async fn attempt(backend: AgentBackend, rollout: RolloutId, component: ComponentName) -> Option<()> {
-    let (bundle, ring) = (backend.membership.bundle()?, backend.membership.keyring.labels()?.ring);
+    let bundle = backend.membership.bundle()?;
+    let ring = backend.membership.keyring.labels()?.ring;
     let electors = Electors {
         backend: &backend,
         nodes: bundle.census()?.electors().take(GRANTORS_MAX).collect(),

@@ -44,7 +44,8 @@ pub(super) async fn refusal(
     built_for: &[String],
 ) -> Option<String> {
     static ALONE: Mutex<()> = Mutex::const_new(());
-    let (_alone, own) = (ALONE.lock().await, platforms::own());
+    let _alone = ALONE.lock().await;
+    let own = platforms::own();
     if !built_for.is_empty() && !built_for.contains(&own) {
         return Some(format!("it has no build for {own}, only for {}", built_for.join(", ")));
     }

@@ -16,7 +16,8 @@ const TRANSFER_FIELDS: [&str; 3] = ["transfer", "upload_bytes_per_second", "down
 impl Agent {
     /// Applies `config`. Returns which settings changed and which need a restart.
     pub(super) fn reload(&mut self, config: &Config) -> ReloadOutcome {
-        let (mut changed, mut restart) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut restart = Vec::new();
         let differs = |field: &&String| self.config.raw.get(*field) != config.raw.get(*field);
         let fields: BTreeSet<&String> = self.config.raw.keys().chain(config.raw.keys()).collect();
         let fields: Vec<String> = fields.into_iter().filter(differs).cloned().collect();
@@ -37,7 +38,8 @@ impl Agent {
                     self.config.prometheus.clone_from(&config.prometheus);
                     self.components.shared.machine.set_prometheus(config.prometheus.clone());
                     self.config.log_readers.clone_from(&config.log_readers);
-                    (self.config.transfer, self.config.device) = (config.transfer.clone(), config.device);
+                    self.config.transfer = config.transfer.clone();
+                    self.config.device = config.device;
                     self.adopt_raw(config, &field);
                     changed.push(field);
                 }
@@ -59,7 +61,8 @@ impl Agent {
             self.config.maintenance.clone_from(&config.maintenance);
             self.review_maintenance();
         }
-        let (before, after) = (self.config.component_names(), config.component_names());
+        let before = self.config.component_names();
+        let after = config.component_names();
         let takes_all = self.config.allow.is_some() && config.allow.is_some();
         if !takes_all {
             restart.extend(after.difference(&before).map(|name| format!("{} (new)", named(name))));

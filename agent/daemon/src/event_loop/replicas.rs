@@ -76,7 +76,8 @@ impl AgentBackend {
     pub(super) async fn has_state(&self, component: ComponentName) -> io::Result<bool> {
         let config = self.ask(Request::Config).await.ok_or_else(shutting_down)?;
         let look = move || {
-            let (data, name) = (&config.data, component.as_str());
+            let data = &config.data;
+            let name = component.as_str();
             std::fs::read_dir(Folders::of(data, name).state).is_ok_and(|mut all| all.next().is_some())
                 || Snapshots::new(data, name).list().is_ok_and(|all| !all.is_empty())
         };
@@ -91,7 +92,8 @@ impl AgentBackend {
         if own.groups.is_empty() || merit(own) == Some(true) {
             return;
         }
-        let (linked, mut grantors) = (self.link.connected(), own.grantors.clone());
+        let linked = self.link.connected();
+        let mut grantors = own.grantors.clone();
         grantors.retain(|node| *node != self.link.own_node());
         grantors.sort_by_key(|node| !linked.contains(node));
         let ask = |(turn, node)| async move {
@@ -108,7 +110,8 @@ impl AgentBackend {
                 if let Some(theirs) =
                     answer.ok().filter(|theirs| merit(theirs) > merit(own) && knows_all(theirs))
                 {
-                    (own.told_by, own.groups) = (theirs.told_by, theirs.groups);
+                    own.told_by = theirs.told_by;
+                    own.groups = theirs.groups;
                 }
                 if merit(own) == Some(true) {
                     break;

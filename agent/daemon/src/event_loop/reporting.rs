@@ -120,13 +120,15 @@ impl Reporting {
                 }
                 // A revert belongs to the rollout that it undoes.
                 let left = self.running.insert(component.clone(), slot.rollout).filter(|_| *revert);
-                (entry.rollout, entry.version) = (left.or(Some(slot.rollout)), Some(slot.version.clone()));
+                entry.rollout = left.or(Some(slot.rollout));
+                entry.version = Some(slot.version.clone());
                 entry.what = format!("{} That is version {}.", entry.what, slot.version);
             }
         }
         if let Some((_, component, version)) = self.names.iter().rfind(|(id, ..)| Some(*id) == entry.rollout)
         {
-            (entry.component, entry.version) = (Some(component.clone()), Some(version.clone()));
+            entry.component = Some(component.clone());
+            entry.version = Some(version.clone());
         }
         if let (Event::Commanded { rollout, instruction: Instruction::Approve(ring), .. }, Some(component)) =
             (event, &entry.component)
@@ -175,8 +177,8 @@ fn first_entries(start: Entry, node: &Node, status: &Status, records: &[RolloutR
     for (fact, signed_by) in documents.iter().filter(|(fact, _)| !is_older(fact)) {
         let Some(mut entry) = Entry::of_document(fact, signed_by.clone()) else { continue };
         if let Some(rollout) = status.rollouts.iter().find(|one| Some(one.rollout) == entry.rollout) {
-            (entry.component, entry.version) =
-                (Some(rollout.component.clone()), Some(rollout.version.clone()));
+            entry.component = Some(rollout.component.clone());
+            entry.version = Some(rollout.version.clone());
         }
         entries.push(Entry { late: true, ..entry });
     }
@@ -192,7 +194,8 @@ fn first_entries(start: Entry, node: &Node, status: &Status, records: &[RolloutR
 
 impl Witnesses for AgentBackend {
     fn witnesses(&self) -> Vec<NodeId> {
-        let (bundle, own) = (self.membership.bundle(), self.link.own_node());
+        let bundle = self.membership.bundle();
+        let own = self.link.own_node();
         let census = bundle.as_ref().and_then(|bundle| bundle.census());
         let mut all: Vec<NodeId> =
             census.into_iter().flat_map(|census| census.electors()).take(WITNESSES).collect();

@@ -222,7 +222,8 @@ mod tests {
         let chunks = BTreeSet::from([Digest::of(b"one"), Digest::of(b"another")]);
         let of_tree = chunks.iter().map(|chunk| ChunkRef { digest: chunk.0.into(), bytes: 7 });
         let path = TreePath::new("program").expect("a path");
-        let (bytes, digest) = (14, Digest::of(b"a file").0.into());
+        let bytes = 14;
+        let digest = Digest::of(b"a file").0.into();
         let kind = EntryKind::File { executable: false, bytes, digest, chunks: of_tree.collect() };
         let tree = Tree::new(vec![Entry { path, kind, private: None }]).expect("a tree");
         let index = store.insert(&tree.encode()).expect("stored");
@@ -245,7 +246,8 @@ mod tests {
 
     /// A tree of one file with this one chunk.
     fn tree_of(content: &[u8]) -> Tree {
-        let (digest, bytes) = (Digest::of(content).0.into(), u32::try_from(content.len()).expect("small"));
+        let digest = Digest::of(content).0.into();
+        let bytes = u32::try_from(content.len()).expect("small");
         let chunks = vec![ChunkRef { digest, bytes }];
         let kind = EntryKind::File { executable: false, bytes: bytes.into(), digest, chunks };
         let path = TreePath::new("program").expect("a path");

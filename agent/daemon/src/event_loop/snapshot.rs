@@ -45,7 +45,8 @@ impl History {
     /// Also returns the records that it has, the newest first.
     pub(super) fn open(data: &Path) -> std::io::Result<(Self, Vec<RolloutRecord>)> {
         let (writer, recorded) = HistoryWriter::start(data.join(FILE))?;
-        let (tracker, archive) = (HistoryTracker::new(recorded.clone()), Archive::start(data)?);
+        let tracker = HistoryTracker::new(recorded.clone());
+        let archive = Archive::start(data)?;
         let history = Self {
             tracker,
             writer,
@@ -63,7 +64,8 @@ impl History {
         let records = self.tracker.update(status, unix_ms(), starting);
         self.writer.write(records.clone());
         let has_many = status.rollouts.len() > FEW_ROLLOUTS_MAX;
-        (self.quiet_until, self.is_behind) = (has_many.then(|| Instant::now() + SHARED_EVERY), false);
+        self.quiet_until = has_many.then(|| Instant::now() + SHARED_EVERY);
+        self.is_behind = false;
         let changes = status.rollouts.iter().any(|one| one.ending.is_none() || one.gates.my_wait.is_some());
         let pause = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
         let pin_ends = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until).min();

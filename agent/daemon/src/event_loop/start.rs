@@ -226,7 +226,8 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
         },
     );
     components.shared.flags.set_kills(node.kills());
-    let (meter, (proxy, proxy_notice)) = (membership.is_device.then(Meter::default), find_proxy(&membership));
+    let meter = membership.is_device.then(Meter::default);
+    let (proxy, proxy_notice) = find_proxy(&membership);
     let settings = LinkSettings {
         dialer: Dialer::new(proxy, meter.clone()),
         ..link_settings(config, &membership, fleet)
@@ -240,7 +241,8 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     let background_limit =
         yields.map(|on| start_background_limit(Uplink::new(on.interface.clone()), &link, &transfer));
     let (requests, requested) = mpsc::channel(REQUESTS_MAX);
-    let (clock, origin_unix_ms) = (Clock::start(), unix_ms());
+    let clock = Clock::start();
+    let origin_unix_ms = unix_ms();
     let arrivals = Arrivals::new(store.digests().into_iter());
     let mut bytes = Fetcher::new(store.clone(), slots.clone(), transfer.clone());
     // After `Arrivals::new`, so that existing blobs predate these manifests and are removed with obsolete releases.
@@ -325,7 +327,8 @@ async fn assemble(file: &Path, config: &Config, options: AgentOptions<'_>) -> Re
     tasks.spawn(vitals.keep("migrations", migrating::run(backend.clone(), wanted_migrations)));
     tasks.spawn(vitals.keep_link(agent.link.clone()));
     tasks.spawn(vitals.keep_transfer(agent.transfer.clone()));
-    let (served, ready) = (Arc::clone(&agent.components.shared.flags), agent.components.settings_delivered());
+    let served = Arc::clone(&agent.components.shared.flags);
+    let ready = agent.components.settings_delivered();
     match for_flags {
         Some(listener) => flags::server::start(listener, served, ready, stop.clone())
             .map_err(|source| AgentError::System { what: "cannot start the thread for flags", source })?,

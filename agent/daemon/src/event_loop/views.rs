@@ -14,7 +14,8 @@ use super::device::Device;
 
 impl Agent {
     fn swarm(&self) -> SwarmView {
-        let (zone, pieces) = (self.site.0.clone(), self.transfer.counters());
+        let zone = self.site.0.clone();
+        let pieces = self.transfer.counters();
         let site = SiteView {
             zone,
             members: u32::try_from(self.site.1.len()).unwrap_or(u32::MAX),
@@ -29,7 +30,8 @@ impl Agent {
             others_send: current.others_send,
             bytes_per_second: current.bytes_per_second,
         });
-        let (egress, mut notices) = (self.transfer.budgets(), self.link.notices());
+        let egress = self.transfer.budgets();
+        let mut notices = self.link.notices();
         notices.extend(
             self.device
                 .as_ref()
@@ -51,7 +53,8 @@ impl Agent {
     }
 
     pub(super) fn status(&self) -> AgentStatus {
-        let (node, mut maintenance) = (self.node.status(self.clock.now()), self.maintenance.view());
+        let node = self.node.status(self.clock.now());
+        let mut maintenance = self.maintenance.view();
         // That warning goes by this machine's clock.
         if node.clock.wrong.iter().any(|(machine, _)| *machine == node.node) {
             maintenance.warnings.retain(|warning| warning.of != Resource::Policy);
@@ -80,7 +83,8 @@ impl Agent {
     }
 
     pub(super) fn counters(&self) -> Counters {
-        let (traffic, pieces) = (self.link.traffic(), self.transfer.counters());
+        let traffic = self.link.traffic();
+        let pieces = self.transfer.counters();
         let usage = own_usage::usage().unwrap_or_default();
         let budgets = self.transfer.budgets();
         Counters {

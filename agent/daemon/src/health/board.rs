@@ -136,7 +136,8 @@ impl Board {
             member.answered_at.is_some_and(|at| at.elapsed() < FRESH_FOR && member.told_at < Some(at));
         let asks = (!is_fresh || member.may_have_changed) && !member.is_being_asked();
         if asks {
-            (member.asked_at, member.may_have_changed) = (Some(Instant::now()), false);
+            member.asked_at = Some(Instant::now());
+            member.may_have_changed = false;
         }
         asks
     }
@@ -144,8 +145,10 @@ impl Board {
     /// `around` is this machine's clock before and after the call.
     pub(super) fn take_answer(&mut self, node: NodeId, answer: Answer, around: (u64, u64)) {
         let member = self.members.entry(node).or_default();
-        let (earlier, now) = (member.unanswered.take(), Instant::now());
-        (member.report, member.answered_at) = (None, Some(now));
+        let earlier = member.unanswered.take();
+        let now = Instant::now();
+        member.report = None;
+        member.answered_at = Some(now);
         match answer {
             Answer::Report(answer) => {
                 let (report, troubles) = *answer;

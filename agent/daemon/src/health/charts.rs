@@ -49,7 +49,8 @@ impl Chart {
 
     /// The means over `count` equal parts of the period, the oldest first. `count` divides [`POINTS`].
     pub(super) fn points(&self, period: Period, count: u64, now_s: u64) -> Vec<Figures> {
-        let (buckets, newest) = (&self.0[period as usize], u64::from(number(period, now_s)));
+        let buckets = &self.0[period as usize];
+        let newest = u64::from(number(period, now_s));
         let width = POINTS / count;
         let point = |age: u64| {
             let numbers = (age * width..(age + 1) * width).filter_map(|age| newest.checked_sub(age));

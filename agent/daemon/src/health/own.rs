@@ -108,7 +108,8 @@ impl OwnHealth {
                 affected(&subject, look).and_then(|seen| ongoing(&before, &seen.view.component)).cloned();
             let mut watched =
                 same.or_else(|| before.remove(&subject)).unwrap_or_else(|| begin(&subject, lasted_ms, look));
-            (watched.trouble.kind, watched.trouble.why) = (subject.0, why);
+            watched.trouble.kind = subject.0;
+            watched.trouble.why = why;
             let since = watched.trouble.since_unix_ms;
             let later = affected(&subject, look).into_iter().flat_map(|seen| changes(seen, &look.components));
             watched.trouble.later_change =
@@ -190,7 +191,8 @@ fn symptom(seen @ Seen { status, view, .. }: &Seen, before: Option<&Trouble>) ->
             lasted_ms: 0,
         })
     };
-    let (health, note) = (status.health.as_ref(), view.note.as_deref());
+    let health = status.health.as_ref();
+    let note = view.note.as_deref();
     match (view.state, health.map(|report| report.health)) {
         (ComponentState::Empty, _) => None,
         (ComponentState::Stopped, _) => found(TroubleKind::Stopped, note.unwrap_or("it was stopped"), 0),
@@ -389,7 +391,9 @@ mod tests {
         let mut own = OwnHealth::default();
         let mut after = |health, note: &str| {
             let report = look.components[0].status.health.as_mut().unwrap();
-            (report.health, report.note, look.unix_ms) = (health, note.to_owned(), look.unix_ms + 2_000);
+            report.health = health;
+            report.note = note.to_owned();
+            look.unix_ms += 2_000;
             own.review(&look);
             own.troubles()
         };
@@ -406,9 +410,10 @@ mod tests {
 
     #[test]
     fn waiting_counts_only_when_it_lasts_and_a_trial_neither_begins_nor_ends_it() {
-        let (mut own, mut look) = (OwnHealth::default(), look(vec![seen("web", &[])]));
-        (look.components[0].view.state, look.components[0].view.note) =
-            (ComponentState::Waiting, Some("no db".to_owned()));
+        let mut own = OwnHealth::default();
+        let mut look = look(vec![seen("web", &[])]);
+        look.components[0].view.state = ComponentState::Waiting;
+        look.components[0].view.note = Some("no db".to_owned());
         let counts = [0, WAITING_PATIENCE_S - 1, WAITING_PATIENCE_S].map(|running_s| {
             look.running_s = running_s;
             own.review(&look);

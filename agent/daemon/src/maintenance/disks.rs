@@ -65,7 +65,8 @@ fn full_in(samples: &[(u64, u64)], now: u64, free: u64) -> Option<u64> {
         let before = |thirds: u64| samples.iter().rfind(|(at, _)| at + span * thirds / 3 <= now).copied();
         let points = [before(3)?, before(2)?, before(1)?, (now, free)];
         let at_this_pace = |pair: &[(u64, u64)]| {
-            let (seconds, lost) = (pair[1].0 - pair[0].0, pair[0].1.saturating_sub(pair[1].1));
+            let seconds = pair[1].0 - pair[0].0;
+            let lost = pair[0].1.saturating_sub(pair[1].1);
             (u128::from(free) * u128::from(seconds)).checked_div(lost.into()).unwrap_or(u128::MAX)
         };
         u64::try_from(points.windows(2).map(at_this_pace).max()?).ok().filter(|left| *left <= horizon)
@@ -110,9 +111,12 @@ fn measure_one(folder: &Path) -> io::Result<DiskView> {
 
 /// Of the [`folders`] that are on the disk, other than the data folder as a whole. Blocks.
 fn largest(disk: &DiskView, folders: &[PathBuf]) -> Option<FolderSize> {
-    let ((data, folders), device) = (folders.split_first()?, Path::new(&disk.path).metadata().ok()?.dev());
+    let (data, folders) = folders.split_first()?;
+    let device = Path::new(&disk.path).metadata().ok()?.dev();
     let size = |folder: &PathBuf| {
-        let (mut waiting, mut bytes, mut seen) = (vec![folder.clone()], 0, 0);
+        let mut waiting = vec![folder.clone()];
+        let mut bytes = 0;
+        let mut seen = 0;
         while let Some(next) = waiting.pop() {
             for entry in std::fs::read_dir(next).into_iter().flatten().flatten().take(ENTRIES_MAX - seen) {
                 seen += 1;
@@ -192,7 +196,8 @@ pub(super) fn watch(
         loop {
             let mut folders = folders(&surroundings, &surroundings.statuses.names());
             folders.extend(paths.borrow_and_update().iter().cloned());
-            let (file, samples) = (surroundings.data.join(FILE), kept.take());
+            let file = surroundings.data.join(FILE);
+            let samples = kept.take();
             let searches = searched_at.is_none_or(|at| at.elapsed() > SEARCH_EVERY);
             let before = if searches { Vec::new() } else { measured.borrow().clone() };
             let sample = move || {

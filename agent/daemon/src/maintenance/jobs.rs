@@ -93,7 +93,8 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     pub(crate) fn start(surroundings: Surroundings, configured: &[JobConfig]) -> Self {
-        let (surroundings, paths) = (Arc::new(surroundings), watch::Sender::default());
+        let surroundings = Arc::new(surroundings);
+        let paths = watch::Sender::default();
         let mut maintenance = Self {
             disks: disks::watch(Arc::clone(&surroundings), paths.subscribe()),
             surroundings,
@@ -121,7 +122,8 @@ impl Maintenance {
     }
 
     fn remove(&mut self, name: String, task: Option<JoinHandle<()>>) {
-        let (surroundings, job) = (Arc::clone(&self.surroundings), name.clone());
+        let surroundings = Arc::clone(&self.surroundings);
+        let job = name.clone();
         let removal = tokio::spawn(async move {
             futures::future::join_all(task).await;
             scheduler::remove(&job, &surroundings).await;
@@ -161,13 +163,15 @@ impl Maintenance {
     }
 
     fn add(&mut self, job: &JobConfig) {
-        let (config, stop) = (watch::Sender::new(job.clone()), CancellationToken::new());
+        let config = watch::Sender::new(job.clone());
+        let stop = CancellationToken::new();
         let (calls, called) = mpsc::channel(CALLS_MAX);
         let (shown, view) = watch::channel(scheduler::describe(job, &self.surroundings));
         let channels =
             Channels { config: config.subscribe(), calls: called, view: shown, stop: stop.clone() };
-        let (removal, surroundings, disks) =
-            (self.removals.remove(&job.name), Arc::clone(&self.surroundings), self.disks.clone());
+        let removal = self.removals.remove(&job.name);
+        let surroundings = Arc::clone(&self.surroundings);
+        let disks = self.disks.clone();
         let task = tokio::spawn(async move {
             futures::future::join_all(removal).await;
             scheduler::run(surroundings, disks, channels).await;

@@ -56,7 +56,8 @@ impl JobRecord {
         let Progress { since, tried_round, done_round } = self.progress;
         let latest = tried_round.max(done_round).unwrap_or(0).max(since);
         if self.schedule != schedule || latest > now + CLOCK_STEP_MAX {
-            (self.schedule, self.progress) = (schedule, Progress { since: now, ..Progress::default() });
+            self.schedule = schedule;
+            self.progress = Progress { since: now, ..Progress::default() };
         }
     }
 

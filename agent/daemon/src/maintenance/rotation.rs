@@ -41,7 +41,8 @@ impl Rotated {
 
 /// Rotates each `*.log` in the component's logs folder, and the output that the agent keeps of it.
 pub(super) fn rotate(data: &Path, component: &str, keep: u16) -> Rotated {
-    let (mut rotated, logs) = (Rotated::default(), Folders::of(data, component).logs);
+    let mut rotated = Rotated::default();
+    let logs = Folders::of(data, component).logs;
     let listed =
         File::open(&logs).and_then(|folder| rotate_folder(&folder, &logs, keep, DEPTH_MAX, &mut rotated));
     rotated.add(&logs, listed.map(|()| 0));
@@ -194,7 +195,8 @@ mod tests {
     #[test]
     fn links_and_other_files_are_left_alone() {
         let data = tempfile::tempdir().unwrap();
-        let (logs, outside) = (data.path().join("logs/web"), data.path().join("outside"));
+        let logs = data.path().join("logs/web");
+        let outside = data.path().join("outside");
         for folder in [&logs, &outside] {
             fs::create_dir_all(folder).unwrap();
         }

@@ -194,7 +194,8 @@ impl Scheduler {
     }
 
     async fn answer(&mut self, request: RunRequest) -> RunResult {
-        let (now, obstacle) = (unix_seconds(), work::obstacle(&self.job, &self.surroundings));
+        let now = unix_seconds();
+        let obstacle = work::obstacle(&self.job, &self.surroundings);
         let run = match (request.if_due, self.next_slot(now).filter(|slot| slot.at <= now), obstacle) {
             (false, _, Some(why)) => return Err(ActionError::Refused(why)),
             (false, _, None) => self.perform(StartedBy::Operator, None).await,
@@ -210,8 +211,10 @@ impl Scheduler {
 
     /// An operator's run has no slot, and leaves the timetable alone.
     async fn perform(&mut self, started_by: StartedBy, slot: Option<Slot>) -> Run {
-        let (began, clock) = (unix_seconds(), Instant::now());
-        (self.record.running, self.waits) = (Some((began, started_by)), None);
+        let began = unix_seconds();
+        let clock = Instant::now();
+        self.record.running = Some((began, started_by));
+        self.waits = None;
         if let Some(slot) = slot {
             self.record.progress.tried_round = Some(slot.round);
         }
@@ -268,7 +271,8 @@ impl Scheduler {
             return;
         }
         self.saved = self.record.clone();
-        let (record, folder) = (self.record.clone(), self.folder.clone());
+        let record = self.record.clone();
+        let folder = self.folder.clone();
         if let Ok(Err(why)) = tokio::task::spawn_blocking(move || record.write(&folder)).await {
             tracing::warn!(job = self.job.name, "A restart would forget this job's last run: {why}.");
         }

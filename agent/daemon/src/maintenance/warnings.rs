@@ -74,7 +74,8 @@ mod tests {
             warnings[0].what.ends_with("expires in 7 days")
                 && warnings[1].what.ends_with("expired 3 days ago")
         );
-        let (mut log, start) = (WarningLog::default(), Instant::now());
+        let mut log = WarningLog::default();
+        let start = Instant::now();
         assert_eq!(
             [0, 10, DAY].map(|after| log.due(&warnings, start + Duration::from_secs(after)).len()),
             [2, 0, 2]

@@ -94,7 +94,8 @@ impl Attempt<'_> {
 
     async fn for_each_component(&self) -> (Outcome, String) {
         let mut pending = self.surroundings.components_of(self.job);
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
         loop {
             for component in std::mem::take(&mut pending) {
                 match self.step(&component).await {
@@ -180,7 +181,8 @@ impl Attempt<'_> {
     }
 
     async fn rotate_logs(&self, component: &ComponentName, keep: u16) -> Option<Step> {
-        let (data, component) = (self.surroundings.data.clone(), component.clone());
+        let data = self.surroundings.data.clone();
+        let component = component.clone();
         let rotated = tokio::task::spawn_blocking(move || rotation::rotate(&data, component.as_str(), keep))
             .await
             .ok()?;
@@ -193,7 +195,8 @@ impl Attempt<'_> {
 
     async fn check_disks(&self, paths: &[PathBuf], free: Option<FreeSpace>) -> Result<String, String> {
         let own = disks::folders(self.surroundings, &self.surroundings.components_of(self.job));
-        let (paths, known) = (paths.to_vec(), self.disks.clone());
+        let paths = paths.to_vec();
+        let known = self.disks.clone();
         let checked = tokio::task::spawn_blocking(move || disks::check(&own, &paths, free, &known));
         match tokio::time::timeout(DISKS_TIMEOUT, checked).await {
             Ok(checked) => checked.map_err(|panic| format!("BUG: the check ended early: {panic}"))?,
@@ -202,7 +205,8 @@ impl Attempt<'_> {
     }
 
     async fn run_command(&self, command: &JobCommand) -> Result<String, String> {
-        let (name, data) = (&self.job.name, &self.surroundings.data);
+        let name = &self.job.name;
+        let data = &self.surroundings.data;
         let mut program = Program {
             version: "(maintenance)".to_owned(),
             slot: "/".into(),

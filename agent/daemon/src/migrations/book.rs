@@ -61,7 +61,8 @@ impl Book {
         if let Some((_, outcome)) = outcomes.iter().find(|(ended, _)| *ended == migration) {
             return Ok(Standing::Ended(outcome.clone()));
         }
-        let (is_full, component) = (leases.len() >= COMPONENTS_MAX, migration.component.clone());
+        let is_full = leases.len() >= COMPONENTS_MAX;
+        let component = migration.component.clone();
         match (step, leases.get_mut(&component)) {
             (_, Some(lease)) if (lease.node, lease.token) != (node, token) => Ok(Standing::Taken),
             (Step::Acquire, Some(own)) => {

@@ -105,7 +105,8 @@ impl<G: Grantors> Attempt<G> {
             match standing {
                 Some(Standing::Granted) => answers.granted += 1,
                 Some(Standing::Ended(outcome)) => {
-                    (answers.knowing, answers.outcome) = (answers.knowing + 1, Some(outcome));
+                    answers.knowing += 1;
+                    answers.outcome = Some(outcome);
                 }
                 _ => {}
             }

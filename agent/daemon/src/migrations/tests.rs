@@ -85,7 +85,8 @@ impl Fleet {
 #[tokio::test(start_paused = true)]
 async fn of_many_machines_one_migrates_for_each_ring_and_all_learn_the_outcome() {
     for seed in 0..5 {
-        let (fleet, ring) = (Fleet::new(seed), |token| if token % 2 == 0 { "good" } else { "bad" });
+        let fleet = Fleet::new(seed);
+        let ring = |token| if token % 2 == 0 { "good" } else { "bad" };
         let outcomes = futures::future::join_all((0..8).map(|token| fleet.outcome(token, ring(token)))).await;
         assert!(outcomes.chunks(2).all(|pair| pair == [Ok(()), Err("no".to_owned())]), "{outcomes:?}");
         assert_eq!(fleet.runs.into_inner(), 2);
@@ -94,7 +95,8 @@ async fn of_many_machines_one_migrates_for_each_ring_and_all_learn_the_outcome()
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_and_an_outcome_outlast_a_restart_and_a_damaged_book_waits() {
-    let (folder, node) = (TempDir::new().unwrap(), KeyPair::from_seed(&[1; 32]).public());
+    let folder = TempDir::new().unwrap();
+    let node = KeyPair::from_seed(&[1; 32]).public();
     let ask = |book: &mut Book, token, step| book.answer((node, token), migration("a"), step).unwrap();
     assert_eq!(ask(&mut Book::open(folder.path()), 1, Step::Acquire), Standing::Granted);
     let book = &mut Book::open(folder.path());

@@ -205,7 +205,8 @@ impl Survey<'_> {
 
     /// What a machine that does not answer has said before is no longer known to hold.
     fn troubles(&self) -> Vec<Item> {
-        let (mut grouped, health) = (BTreeMap::<_, Vec<&Trouble>>::new(), &self.agent.health);
+        let mut grouped = BTreeMap::<_, Vec<&Trouble>>::new();
+        let health = &self.agent.health;
         for one in health.troubles.iter().filter(|one| !health.is_unanswered(&one.node)) {
             let silenced = silences::until(&self.silences, one.component.as_ref(), Some(one.node));
             let silenced = silenced.filter(|_| one.kind.is_urgent());
@@ -241,7 +242,8 @@ impl Survey<'_> {
     }
 
     fn title(&self, kind: TroubleKind, component: Option<&ComponentName>, machines: &[NodeId]) -> String {
-        let (names, component) = (self.names(machines), component.map_or("something", ComponentName::as_str));
+        let names = self.names(machines);
+        let component = component.map_or("something", ComponentName::as_str);
         let is = if machines.len() == 1 { "is" } else { "are" };
         match kind {
             TroubleKind::Unhealthy => format!("{component} is unhealthy on {names}"),
@@ -256,8 +258,8 @@ impl Survey<'_> {
     fn add_remedies(&self, item: &mut Item) {
         let arguments =
             item.machines.iter().take(MACHINES_MENDED).map(|node| self.wording.names.argument(node));
-        let (machines, first) =
-            (arguments.collect::<Vec<_>>().join(","), self.wording.names.argument(&item.machines[0]));
+        let machines = arguments.collect::<Vec<_>>().join(",");
+        let first = self.wording.names.argument(&item.machines[0]);
         if item.kind == TroubleKind::Unsent {
             item.advice = Some(format!("`swell notifications` on {first} says why"));
             return;
@@ -328,7 +330,8 @@ impl Survey<'_> {
 
     /// Of devices, and of agents that are too old for reports. Neither says since when.
     fn of_beacons(&self) -> Vec<Item> {
-        let (status, health) = (&self.agent.node, &self.agent.health);
+        let status = &self.agent.node;
+        let health = &self.agent.health;
         let mut grouped = BTreeMap::<_, (Vec<NodeId>, String)>::new();
         let told: BTreeSet<_> =
             health.troubles.iter().map(|one| (one.node, one.component.as_ref())).collect();
@@ -368,8 +371,8 @@ impl Survey<'_> {
         let item = |((kind, component), (machines, why)): ((_, &ComponentName), (Vec<NodeId>, _))| {
             let silenced =
                 machines.iter().map(|node| silences::until(&self.silences, Some(component), Some(*node)));
-            let (silenced_until, title) =
-                (silenced.min().flatten(), self.title(kind, Some(component), &machines));
+            let silenced_until = silenced.min().flatten();
+            let title = self.title(kind, Some(component), &machines);
             Item {
                 component: Some(component.clone()),
                 machines,
@@ -382,7 +385,8 @@ impl Survey<'_> {
 
     /// When it was last heard, if it does not answer now.
     fn lost_since(&self, node: &NodeId) -> Option<u64> {
-        let (agent, member) = (self.agent, member(&self.agent.node, node)?);
+        let agent = self.agent;
+        let member = member(&self.agent.node, node)?;
         let silent_ms =
             silent_for_ms(&agent.node, member, agent.now_unix_ms.saturating_sub(agent.started_unix_ms));
         let long_ago = silent_ms.filter(|ms| *ms > SILENT_AFTER_MS && agent.health.report_of(node).is_none());
@@ -391,7 +395,8 @@ impl Survey<'_> {
     }
 
     fn unanswered(&self) -> Vec<Item> {
-        let (status, mut grouped) = (&self.agent.node, BTreeMap::<_, Vec<(u64, NodeId)>>::new());
+        let status = &self.agent.node;
+        let mut grouped = BTreeMap::<_, Vec<(u64, NodeId)>>::new();
         let mut nodes: BTreeSet<NodeId> = self.agent.health.unanswered.iter().map(|one| one.node).collect();
         if groundswell_api::silence::hears_all(status) {
             nodes.extend(
@@ -458,7 +463,8 @@ impl Survey<'_> {
         if is_rolling || !group.is_done || status.check_in.is_some() {
             return None;
         }
-        let (name, wanted) = (replicas::name(group), count(group.wanted, "replica"));
+        let name = replicas::name(group);
+        let wanted = count(group.wanted, "replica");
         let title = match status.placement.told_by {
             Some(_) => format!("{name} lacks {missing} of {wanted}"),
             None => format!("the replicas of {name} are not known"),

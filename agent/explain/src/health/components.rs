@@ -77,7 +77,8 @@ impl Installation<'_> {
     /// What can be done to it on this machine alone. A scale still lacks its number.
     pub fn operations(&self, wording: &Wording) -> Vec<Operation> {
         let Some(report) = self.report else { return Vec::new() };
-        let (machine, traits) = (wording.names.argument(&self.node()), &report.traits);
+        let machine = wording.names.argument(&self.node());
+        let traits = &report.traits;
         let new = |verb| Operation::new(verb).of(self.component).on(&machine);
         let again = if self.standing == Standing::Stopped { Verb::Start } else { Verb::Restart };
         let of_process = traits.downtime.into_iter().flat_map(|_| [new(Verb::Logs), new(again)]);
@@ -99,7 +100,8 @@ fn standing_of(report: &ComponentReport, is_troubled: bool) -> Standing {
 
 /// All that the agent knows of. `records` name the releases that the fleet no longer keeps.
 pub fn installations<'a>(agent: &'a AgentStatus, records: &'a [RolloutRecord]) -> Vec<Installation<'a>> {
-    let (status, health) = (&agent.node, &agent.health);
+    let status = &agent.node;
+    let health = &agent.health;
     let ended = status.ended.iter().map(|one| (one.rollout, (&one.component, None)));
     let recorded = records.iter().map(|one| (one.rollout, (&one.component, Some(&*one.version))));
     let kept = status.rollouts.iter().map(|one| (one.rollout, (&one.component, Some(&*one.version))));
@@ -278,8 +280,8 @@ impl Row {
 
     /// `4 of 5`. Devices may be off, and are only counted.
     pub fn describe_ready(&self) -> String {
-        let (machines, devices) =
-            (format!("{} of {}", self.ready, self.wanted), count(self.devices as u64, "device"));
+        let machines = format!("{} of {}", self.ready, self.wanted);
+        let devices = count(self.devices as u64, "device");
         match (self.wanted, self.devices) {
             (_, 0) => machines,
             (0, _) => devices,
@@ -363,7 +365,8 @@ pub fn has_errors(figures: &Figures) -> bool {
 
 /// How much of the fleet the rows and the troubles stand on, unless that is all of it.
 pub fn coverage(agent: &AgentStatus) -> Option<String> {
-    let (status, health) = (&agent.node, &agent.health);
+    let status = &agent.node;
+    let health = &agent.health;
     let machines = status.members.iter().filter(|member| !member.enrolment.is_device()).count();
     let unknown = machines.saturating_sub(health.reports.len() + health.unanswered.len());
     Some(match () {

@@ -115,8 +115,8 @@ pub fn of_instances(
     number: Option<u16>,
     wording: &Wording,
 ) -> Effects {
-    let (machine, report) =
-        (wording.machine(node), agent.health.report_of(node).and_then(|one| one.component(component)));
+    let machine = wording.machine(node);
+    let report = agent.health.report_of(node).and_then(|one| one.component(component));
     let now = report.map(|report| format!(" instead of {}", report.instances)).unwrap_or_default();
     Effects::harmless(match number {
         Some(number) => format!(
@@ -141,7 +141,8 @@ pub fn of_replicas(group: &GroupStatus, number: Option<u16>) -> Effects {
 }
 
 pub fn of_drain(agent: &AgentStatus, node: &NodeId, wording: &Wording) -> Effects {
-    let (machine, groups) = (wording.machine(node), agent.node.placement.groups.iter());
+    let machine = wording.machine(node);
+    let groups = agent.node.placement.groups.iter();
     let mut effects = Effects::harmless(format!(
         "{machine} takes no replicas until the drain is lifted; what has none stays there"
     ));

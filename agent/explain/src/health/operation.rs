@@ -94,7 +94,8 @@ impl Operation {
     /// The arguments of `swell`. No text of a field can become an option.
     pub fn words(&self, more_options: &[String]) -> Vec<String> {
         let Self { component, machines, environment, value, .. } = self;
-        let (on, within) = (("--machine", machines.as_str()), ("--ring", environment.as_str()));
+        let on = ("--machine", machines.as_str());
+        let within = ("--ring", environment.as_str());
         let (command, arguments, options): (_, Vec<&String>, Vec<(&str, &str)>) = match self.verb {
             Verb::Logs => ("logs", vec![component], vec![on, within]),
             Verb::Rollback => ("rollback", vec![component, value], vec![within]),
@@ -118,8 +119,8 @@ impl Operation {
                 vec![name.to_owned(), value.to_owned()]
             }
         });
-        let (command, options) =
-            (command.split(' ').map(str::to_owned), options.chain(more_options.iter().cloned()));
+        let command = command.split(' ').map(str::to_owned);
+        let options = options.chain(more_options.iter().cloned());
         let arguments = arguments.into_iter().take_while(|word| !word.is_empty()).cloned();
         match arguments.clone().any(|word| word.starts_with('-')) {
             true => command.chain(options).chain(["--".to_owned()]).chain(arguments).collect(),

@@ -19,8 +19,8 @@ pub fn fleet() -> AgentStatus {
     node.members.sort_by_key(|member| member.enrolment.node);
     node.node = node.members[0].enrolment.node;
     for (index, member) in node.members.iter_mut().enumerate() {
-        (member.enrolment.description.name, member.enrolment.ring) =
-            (Some(format!("m{index}")), "live".to_owned());
+        member.enrolment.description.name = Some(format!("m{index}"));
+        member.enrolment.ring = "live".to_owned();
     }
     let web = json!({
         "component": "web", "version": "2", "rollout": release.rollout, "is_on_trial": false, "state": "running",

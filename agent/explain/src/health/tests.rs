@@ -65,7 +65,8 @@ fn environments_are_counted_and_mended_apart() {
 
 #[test]
 fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
-    let (mut agent, release) = (fleet(), sample::rollout("web", 1));
+    let mut agent = fleet();
+    let release = sample::rollout("web", 1);
     let node = agent.health.reports.remove(2).node;
     agent.node.members[2].installed = vec![BeaconInstalled { rollout: release.rollout, healthy: true }];
     agent.node.rollouts.push(release);
@@ -77,12 +78,15 @@ fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
 
 #[test]
 fn an_old_agent_that_is_asked_itself_says_that_its_service_is_unhealthy() {
-    let (mut agent, release, mut web) = (fleet(), sample::rollout("web", 1), sample::component("web", "1"));
+    let mut agent = fleet();
+    let release = sample::rollout("web", 1);
+    let mut web = sample::component("web", "1");
     web.installed.active.as_mut().unwrap().rollout = release.rollout;
     web.health.as_mut().unwrap().health = Health::Unhealthy;
     agent.node.members[0].installed = vec![BeaconInstalled { rollout: release.rollout, healthy: true }];
-    (agent.health, agent.node.components, agent.node.rollouts) =
-        (Default::default(), vec![web], vec![release]);
+    agent.health = Default::default();
+    agent.node.components = vec![web];
+    agent.node.rollouts = vec![release];
     assert_eq!(attention(&agent)[0].title, "web is unhealthy on m0");
 }
 

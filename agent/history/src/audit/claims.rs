@@ -46,7 +46,8 @@ impl Releases {
         }
         match &fact.statement {
             Statement::Manifest(manifest) => {
-                let (component, version) = (manifest.component.clone(), manifest.version.clone());
+                let component = manifest.component.clone();
+                let version = manifest.version.clone();
                 let rings = manifest.plan.rings.iter().map(|ring| ring.name.to_string()).collect();
                 self.0.insert(RolloutId(fact.id), Release { component, version, rings });
             }
@@ -112,7 +113,8 @@ pub(super) fn check_signers(
     let role_then =
         |key: &PublicKey| [named].into_iter().chain(own).find_map(|policy| role_in(policy, key, of));
     for (index, claimed) in entry.signed_by.iter().enumerate() {
-        let (key, role) = (&claimed.key, Some(&claimed.role));
+        let key = &claimed.key;
+        let role = Some(&claimed.role);
         let is_later =
             || policies(bundle, named.version).any(|policy| role_in(policy, key, of).as_ref() == role);
         if !keys.contains(key) {

@@ -66,8 +66,10 @@ impl Dora {
     }
 
     fn add_verdict(&mut self, entry: &Entry, rollout: RolloutId) -> Option<()> {
-        let (first_wave, rolls_back) = (self.first_waves.remove(&rollout), self.rollbacks.remove(&rollout));
-        let (component, outcome) = (entry.component.clone()?, entry.outcome.as_ref()?);
+        let first_wave = self.first_waves.remove(&rollout);
+        let rolls_back = self.rollbacks.remove(&rollout);
+        let component = entry.component.clone()?;
+        let outcome = entry.outcome.as_ref()?;
         let name = month_of(entry.unix_ms).filter(|_| !entry.late)?;
         // None if the clock went back, or the agent learned of both moments at once.
         let since = |start: Option<u64>| entry.unix_ms.checked_sub(start?).filter(|ms| *ms > 0);
@@ -83,12 +85,14 @@ impl Dora {
             Kind::Done => {
                 self.running.insert(component.clone(), (name.clone(), first_wave));
                 let month = self.months.entry((component, name)).or_default();
-                (month.deployments, month.changes) = (month.deployments + 1, month.changes + 1);
+                month.deployments += 1;
+                month.changes += 1;
                 month.lead_times.extend(since(outcome.began_unix_ms));
             }
             Kind::Stopped if outcome.open > 0 && !rolls_back => {
                 let month = self.months.entry((component, name)).or_default();
-                (month.failures, month.changes) = (month.failures + 1, month.changes + 1);
+                month.failures += 1;
+                month.changes += 1;
                 month.restore_times.extend(since(first_wave));
             }
             _ => {}

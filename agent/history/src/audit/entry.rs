@@ -172,7 +172,8 @@ impl Entry {
                 Self::new(Kind::Inventory, describe_event(&Event::Inventory { version: inventory.version }))
             }
             Statement::Manifest(manifest) => {
-                let (component, version) = (&manifest.component, &manifest.version);
+                let component = &manifest.component;
+                let version = &manifest.version;
                 let how = if manifest.rolls_back { "Rollback to" } else { "Release of" };
                 let note =
                     if manifest.note.is_empty() { String::new() } else { format!(": {}", manifest.note) };
@@ -187,8 +188,9 @@ impl Entry {
                 }
             }
             Statement::Command(command) => {
-                let (rollout, instruction, note) =
-                    (command.rollout, command.instruction, command.note.clone());
+                let rollout = command.rollout;
+                let instruction = command.instruction;
+                let note = command.note.clone();
                 let what = describe_event(&Event::Commanded { rollout, instruction, note });
                 Self { rollout: Some(rollout), ..Self::new(Kind::Command, what) }
             }
@@ -228,11 +230,15 @@ impl Entry {
     /// `None` for events that are not recorded. Others' votes are counted in the verdict, so that the log does not grow
     /// with the fleet.
     pub fn of_event(event: &Event, own: NodeId) -> Option<Self> {
-        let (mut component, mut version, mut key) = (None, None, None);
+        let mut component = None;
+        let mut version = None;
+        let mut key = None;
         let kind = match event {
             // These come without their documents if those were retired at once.
             Event::Rollout { rollout, component: name, version: released, .. } => {
-                (component, version, key) = (Some(name.clone()), Some(released.clone()), Some(rollout.0));
+                component = Some(name.clone());
+                version = Some(released.clone());
+                key = Some(rollout.0);
                 Kind::Release
             }
             Event::Commanded { .. } | Event::Directed { .. } => Kind::Command,

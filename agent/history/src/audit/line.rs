@@ -41,7 +41,8 @@ fn message(hash: Digest) -> Vec<u8> {
 pub fn write(entry: &Entry, fleet: FleetId, key: &KeyPair, out: &mut Vec<u8>) -> Digest {
     let json = serde_json::to_vec(entry).expect("BUG: an entry has only text keys");
     let hash = hash(fleet, &json);
-    let (digits, signature) = (HEXLOWER.encode(&hash.0), HEXLOWER.encode(&key.sign(&message(hash)).0));
+    let digits = HEXLOWER.encode(&hash.0);
+    let signature = HEXLOWER.encode(&key.sign(&message(hash)).0);
     for part in
         [BEFORE_HASH, digits.as_bytes(), BEFORE_SIGNATURE, signature.as_bytes(), BEFORE_ENTRY, &json, END]
     {
@@ -91,7 +92,9 @@ pub fn next(from: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
 
 /// Where the last `lines` of the file's first `length` bytes begin.
 pub fn start_of_last(file: &mut File, length: u64, lines: u32) -> io::Result<u64> {
-    let (mut end, mut ends_left, mut block) = (length, u64::from(lines) + 1, Vec::new());
+    let mut end = length;
+    let mut ends_left = u64::from(lines) + 1;
+    let mut block = Vec::new();
     while end > 0 {
         let start = end.saturating_sub(64 << 10);
         file.seek(SeekFrom::Start(start))?;

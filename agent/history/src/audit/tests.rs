@@ -46,7 +46,8 @@ fn written(bundle: &FleetBundle, key: KeyPair, entries: Vec<Entry>) -> Vec<u8> {
 }
 
 fn verified(bundle: &FleetBundle, mut file: &[u8], expected: Option<Digest>) -> Verification {
-    let (mut verifier, mut text) = (Verifier::new(bundle.clone(), expected), Vec::new());
+    let mut verifier = Verifier::new(bundle.clone(), expected);
+    let mut text = Vec::new();
     while line::next(&mut file, &mut text).unwrap() {
         verifier.add(&text);
     }
@@ -90,7 +91,8 @@ fn every_changed_byte_is_found_in_its_line() {
 fn removed_moved_and_cut_entries_are_found() {
     let (_, bundle) = small_fleet();
     let file = written(&bundle, member(), ["a", "b", "c"].map(note).into());
-    let (all, head) = (lines(&file), verified(&bundle, &file, None).head);
+    let all = lines(&file);
+    let head = verified(&bundle, &file, None).head;
     for order in [&[1, 2][..], &[0, 2], &[0, 2, 1], &[0, 1], &[]] {
         let changed: Vec<u8> = order.iter().flat_map(|index| all[*index]).copied().collect();
         assert!(!verified(&bundle, &changed, head).ok, "{order:?}");
@@ -159,7 +161,8 @@ fn the_words_for_documents_never_change() {
             .unwrap()
             .what
     };
-    let (rollout, note) = (sample::rollout("web", 1).rollout, "why?".to_owned());
+    let rollout = sample::rollout("web", 1).rollout;
+    let note = "why?".to_owned();
     for (instruction, said) in [
         (Instruction::Stop, "abort"),
         (Instruction::Promote(3), "promote to 3 nodes"),
@@ -177,7 +180,8 @@ fn the_words_for_documents_never_change() {
 #[test]
 fn a_retired_machine_and_later_keys_verify_with_any_bundle_of_the_fleet() {
     let (keys, old) = small_fleet();
-    let (mut new, next) = (old.clone(), Keys::new(9));
+    let mut new = old.clone();
+    let next = Keys::new(9);
     let policy = next_policy(&old, &next, &[&keys.root, &next.root]);
     new.add(policy.clone()).unwrap();
     new.add(census_of(&new, &next, &[2, 3])).unwrap();
@@ -200,8 +204,8 @@ fn a_retired_machine_and_later_keys_verify_with_any_bundle_of_the_fleet() {
 fn after_a_crash_in_any_write_the_chain_goes_on_and_documents_stand_once() {
     let (keys, bundle) = small_fleet();
     let directory = tempfile::tempdir().unwrap();
-    let (path, entries) =
-        (directory.path().join(FILE), || vec![release(&bundle, &keys.release), note("start")]);
+    let path = directory.path().join(FILE);
+    let entries = || vec![release(&bundle, &keys.release), note("start")];
     let file = written(&bundle, member(), entries());
     for cut in (0..file.len()).step_by(97).chain([file.len() - 1, file.len()]) {
         std::fs::write(&path, &file[..cut]).unwrap();

@@ -75,7 +75,8 @@ impl Verifier {
     }
 
     fn check(&mut self, text: &[u8]) -> Result<(), String> {
-        let (line, number) = (Line::read(text)?, self.result.entries + 1);
+        let line = Line::read(text)?;
+        let number = self.result.entries + 1;
         let entry = &line.entry;
         if !line.has_its_hash(self.bundle.fleet()) {
             let or = if number == 1 { ", or the bundle is another fleet's" } else { "" };
@@ -117,7 +118,8 @@ impl Verifier {
             self.note(format!("entry {number}: {}", entry.what));
         }
         self.expected.take_if(|expected| *expected == line.hash);
-        (self.result.entries, self.result.head) = (number, Some(line.hash));
+        self.result.entries = number;
+        self.result.head = Some(line.hash);
         Ok(())
     }
 

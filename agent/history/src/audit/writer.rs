@@ -64,7 +64,8 @@ impl AuditWriter {
         let view = AuditView { waiting: first.len() as u64, ..AuditView::default() };
         let queue = Queue { bytes: first.iter().map(size).sum(), entries: first, view, ..Queue::default() };
         let shared = Arc::new(Shared { queue: Mutex::new(queue), ..Shared::default() });
-        let (log, for_thread) = (Log { path, fleet, key, end: None }, Arc::clone(&shared));
+        let log = Log { path, fleet, key, end: None };
+        let for_thread = Arc::clone(&shared);
         let thread =
             std::thread::Builder::new().name("audit".to_owned()).spawn(move || log.run(&for_thread))?;
         Ok(Self { shared, thread })
@@ -131,7 +132,8 @@ impl End {
     fn of(file: &File, waiting: &mut Vec<Entry>) -> io::Result<Self> {
         let mut end = Self { inode: file.metadata()?.ino(), ..Self::default() };
         let mut unwritten: BTreeSet<Digest> = waiting.iter().filter_map(|entry| entry.key).collect();
-        let (mut lines, mut text) = (BufReader::new(file), Vec::new());
+        let mut lines = BufReader::new(file);
+        let mut text = Vec::new();
         while line::next(&mut lines, &mut text)? {
             if !text.ends_with(b"\n") && text.len() < line::LINE_MAX {
                 // A crash cut the last write short.
@@ -141,7 +143,8 @@ impl End {
             end.bytes += text.len() as u64;
             // A damaged line stays, for `verify` to find.
             let Ok(line) = Line::read(&text) else { continue };
-            (end.number, end.head) = (line.entry.number, Some(line.hash));
+            end.number = line.entry.number;
+            end.head = Some(line.hash);
             if let Some(key) = line.entry.key {
                 unwritten.remove(&key);
                 end.remember(key);
@@ -154,7 +157,9 @@ impl End {
 
 impl Log {
     fn run(mut self, shared: &Shared) {
-        let (mut waiting, mut taken, mut taken_bytes) = (Vec::new(), 0, 0);
+        let mut waiting = Vec::new();
+        let mut taken = 0;
+        let mut taken_bytes = 0;
         loop {
             let is_idle =
                 |queue: &mut Queue| queue.entries.is_empty() && queue.dropped == 0 && !queue.is_closed;
@@ -193,7 +198,8 @@ impl Log {
                 }
                 Err(error) => queue.view.problem = Some(format!("{}: {error}", self.path.display())),
             }
-            let (problem, has_gap) = (queue.view.problem.clone(), queue.dropped > 0);
+            let problem = queue.view.problem.clone();
+            let has_gap = queue.dropped > 0;
             drop(queue);
             match &problem {
                 Some(problem) if !had_problem => {
@@ -218,8 +224,8 @@ impl Log {
             before => {
                 let end = End::of(&file, waiting)?;
                 if let Some(before) = before.filter(|before| before.head != end.head) {
-                    let (number, head) =
-                        (before.number, before.head.map(|head| head.to_string()).unwrap_or_default());
+                    let number = before.number;
+                    let head = before.head.map(|head| head.to_string()).unwrap_or_default();
                     let what = format!(
                         "The file was replaced under the agent. It had ended with entry {number}, {head}."
                     );
@@ -228,11 +234,16 @@ impl Log {
                 end
             }
         };
-        let (mut lines, mut number, mut head, mut keys) = (Vec::new(), end.number, end.head, BTreeSet::new());
+        let mut lines = Vec::new();
+        let mut number = end.number;
+        let mut head = end.head;
+        let mut keys = BTreeSet::new();
         for entry in waiting.iter_mut() {
             if entry.key.is_none_or(|key| !end.keys.contains(&key) && keys.insert(key)) {
                 number += 1;
-                (entry.number, entry.previous, entry.node) = (number, head, Some(self.key.public()));
+                entry.number = number;
+                entry.previous = head;
+                entry.node = Some(self.key.public());
                 head = Some(line::write(entry, self.fleet, &self.key, &mut lines));
             }
         }
@@ -246,7 +257,9 @@ impl Log {
         for key in waiting.drain(..).filter_map(|entry| entry.key) {
             end.remember(key);
         }
-        (end.number, end.head, end.bytes) = (number, head, end.bytes + lines.len() as u64);
+        end.number = number;
+        end.head = head;
+        end.bytes += lines.len() as u64;
         let view = AuditView { entries: number, bytes: end.bytes, head, waiting: 0, problem: None };
         self.end = Some(end);
         Ok(view)

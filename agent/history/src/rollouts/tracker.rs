@@ -220,7 +220,8 @@ mod tests {
 
     #[test]
     fn rollout_retired_between_updates_is_recorded_with_its_last_state() {
-        let (older, newer) = (rollout("web", 1), rollout("web", 2));
+        let older = rollout("web", 1);
+        let newer = rollout("web", 2);
         let mut tracker = HistoryTracker::new(Vec::new());
         tracker.update(&status(vec![older.clone(), newer.clone()]), 1_000, false);
         let mut done = newer;

@@ -22,7 +22,8 @@ struct TestServer {
 impl TestServer {
     async fn start(limits: Limits) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
+        let address = listener.local_addr().unwrap();
+        let stop = CancellationToken::new();
         let (arrived, requests) = mpsc::unbounded_channel();
         let handler = Handler::new(move |_| {
             let answer = CancellationToken::new();
@@ -60,7 +61,8 @@ async fn a_slow_head_holds_its_place_only_for_a_while() {
     let head_time = Duration::from_millis(200);
     let mut server = TestServer::start(Limits { connections: 1, head_time, ..LIMITS }).await;
     let began = std::time::Instant::now();
-    let (_slow, _waiting) = (server.send("GET / HT").await, server.send(GET).await);
+    let _slow = server.send("GET / HT").await;
+    let _waiting = server.send(GET).await;
     server.next_request().await;
     assert!(began.elapsed() >= head_time);
 }
@@ -76,7 +78,8 @@ async fn a_long_head_is_refused() {
 #[tokio::test]
 async fn a_stop_closes_idle_connections_and_waits_for_answers_but_not_for_ever() {
     let mut server = TestServer::start(LIMITS).await;
-    let (idle, busy) = (server.send("").await, server.send(GET).await);
+    let idle = server.send("").await;
+    let busy = server.send(GET).await;
     let answer = server.next_request().await;
     let stuck = server.send(GET).await;
     server.next_request().await;

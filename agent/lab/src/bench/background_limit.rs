@@ -225,7 +225,8 @@ fn with_upload_rate<T>(
     network: &Network,
     during: impl FnOnce() -> Result<T, String>,
 ) -> Result<(T, u64), String> {
-    let (began, before) = (Instant::now(), network.sent_bytes(0)?);
+    let began = Instant::now();
+    let before = network.sent_bytes(0)?;
     let outcome = during()?;
     let bytes = network.sent_bytes(0)? - before;
     let milliseconds = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
@@ -246,7 +247,9 @@ mod tests {
             afterwards_bytes_per_second: 1,
         };
         let growth = |alone, yielding| {
-            let (alone, greedy, yielding) = (shared(alone), shared(1), shared(yielding));
+            let alone = shared(alone);
+            let greedy = shared(1);
+            let yielding = shared(yielding);
             BackgroundLimitReport { cap: CAP, alone, greedy, yielding }.growth_permille()
         };
         assert_eq!((growth(1_000, 1_100), growth(1_000, 900), growth(0, 0)), (100, 0, 0));

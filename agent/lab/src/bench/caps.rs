@@ -31,7 +31,8 @@ impl CapAccuracy {
     /// Whether every window was within `permille` thousandths of the cap.
     #[must_use]
     pub fn is_within(&self, permille: u64) -> bool {
-        let (cap, off) = (self.bytes_per_second, self.bytes_per_second / 1_000 * permille);
+        let cap = self.bytes_per_second;
+        let off = self.bytes_per_second / 1_000 * permille;
         self.least_bytes >= cap.saturating_sub(off) && self.most_bytes <= cap.saturating_add(off)
     }
 }
@@ -55,7 +56,8 @@ pub async fn measure_cap_accuracy(bytes_per_second: u64) -> io::Result<CapAccura
             sent.and(writer.shutdown().await)
         });
         readers.spawn(async move {
-            let (mut arrivals, mut buffer) = (Vec::new(), vec![0; BUFFER_BYTES]);
+            let mut arrivals = Vec::new();
+            let mut buffer = vec![0; BUFFER_BYTES];
             loop {
                 match reader.read(&mut buffer).await? {
                     0 => return Ok::<_, io::Error>(arrivals),
@@ -72,7 +74,8 @@ pub async fn measure_cap_accuracy(bytes_per_second: u64) -> io::Result<CapAccura
         arrivals.iter().filter(|(at, _)| (from..from + 1_000).contains(at)).map(|(_, bytes)| bytes).sum()
     };
     let seconds: Vec<u64> = (FIRST_MILLISECOND..LAST_MILLISECOND).map(window_bytes).collect();
-    let (least, most) = (seconds.iter().min().copied(), seconds.iter().max().copied());
+    let least = seconds.iter().min().copied();
+    let most = seconds.iter().max().copied();
     Ok(CapAccuracy {
         bytes_per_second,
         least_bytes: least.unwrap_or_default(),

@@ -74,7 +74,10 @@ impl FromStr for Case {
         let receivers = parse_number(receivers, 1, RECEIVERS_MAX)?;
         let bytes = size(bytes).filter(|bytes| (1..=BYTES_MAX).contains(bytes));
         let bytes = bytes.ok_or_else(|| format!("`{head}` needs a size from 1B to 4GiB"))?;
-        let (mut cap, mut publisher, mut killed, mut slowed) = (Some(CAP), None, 0, 0);
+        let mut cap = Some(CAP);
+        let mut publisher = None;
+        let mut killed = 0;
+        let mut slowed = 0;
         for part in parts {
             match part.split_once('=') {
                 Some(("cap", rate)) => cap = parse_rate(rate)?,

@@ -170,7 +170,8 @@ pub fn run(
         [Contender::Swell].into_iter().chain(options.against.iter().copied()).collect();
     let mut all = Vec::new();
     for case in &options.cases {
-        let (file, torrent) = (work.path().join("blob"), work.path().join("blob.torrent"));
+        let file = work.path().join("blob");
+        let torrent = work.path().join("blob.torrent");
         let blob =
             write_blob(&file, case.bytes).map_err(|error| format!("cannot write the blob: {error}"))?;
         let metainfo = torrent::metainfo(&file).and_then(|metainfo| fs::write(&torrent, metainfo));
@@ -189,7 +190,8 @@ pub fn run(
                 progress(&format!("{case}: {}, run {number} of {}", measured.contender.name(), options.runs));
                 let nodes = work.path().join("nodes");
                 let paths = RunPaths { swell: &options.swell, work: &nodes, file: &file, torrent: &torrent };
-                let (tcp, warm) = (options.tcp, options.warm);
+                let tcp = options.tcp;
+                let warm = options.warm;
                 let runner = Runner { case, contender: measured.contender, paths, blob, tcp, warm, stop };
                 match runner.run() {
                     Ok(run) => measured.runs.push(run),

@@ -52,7 +52,9 @@ impl Network {
     }
 
     fn add_node(&self, number: usize, cap: Option<u64>) -> Result<(), String> {
-        let (space, switch, port) = (self.namespace(number), self.switch(), format!("port{number}"));
+        let space = self.namespace(number);
+        let switch = self.switch();
+        let port = format!("port{number}");
         ip(&["netns", "add", &space])?;
         ip(&[
             "link", "add", "eth0", "netns", &space, "type", "veth", "peer", "name", &port, "netns", &switch,
@@ -63,7 +65,8 @@ impl Network {
             ip(&["-n", &space, "link", "set", link, "up"])?;
         }
         if let Some(cap) = cap {
-            let (rate, burst) = (format!("{}bit", cap * 8), BURST_BYTES.to_string());
+            let rate = format!("{}bit", cap * 8);
+            let burst = BURST_BYTES.to_string();
             let latency = format!("{QUEUE_MS}ms");
             let bucket = ["rate", &rate, "burst", &burst, "latency", &latency];
             let command = ["-n", &space, "qdisc", "add", "dev", "eth0", "root", "tbf"];

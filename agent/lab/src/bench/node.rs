@@ -89,7 +89,8 @@ async fn swarm(task: &NodeTask) -> Result<(), BoxError> {
         store.import(std::fs::File::open(&task.file)?, task.blob, task.bytes)?;
     }
     let (link, incoming) = start_link(task).await?;
-    let (me, streams) = (link.own_node(), LinkStreams(link.clone()));
+    let me = link.own_node();
+    let streams = LinkStreams(link.clone());
     let limits = TransferLimits::default();
     let (transfer, mut events) =
         Transfer::start(me, store, Vec::new(), streams, opened_by_peers(incoming), limits);

@@ -63,7 +63,8 @@ pub(super) fn spawn(
 ) -> Result<NodeProcess, String> {
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| format!("node {number} cannot be started: {error}"))?;
-    let (output, errors) = (child.stdout.take(), child.stderr.take());
+    let output = child.stdout.take();
+    let errors = child.stderr.take();
     let outputs =
         [output.map(|it| Box::new(it) as Box<dyn std::io::Read + Send>), errors.map(|it| Box::new(it) as _)];
     for output in outputs.into_iter().flatten() {

@@ -246,7 +246,8 @@ impl Runner<'_> {
     }
 
     fn collect_byte_counts(&self, lines: &Receiver<OutputLine>, run: &mut BenchRun, nodes: usize) {
-        let (mut reports, mut downloaded) = (0, 0_u64);
+        let mut reports = 0;
+        let mut downloaded = 0_u64;
         let deadline = Instant::now() + STEP_TIMEOUT;
         while reports < nodes && Instant::now() < deadline {
             let Ok((number, line)) = lines.recv_timeout(POLL_INTERVAL) else { continue };
@@ -298,7 +299,8 @@ fn machine_ticks() -> Option<(u64, u64)> {
 
 #[expect(clippy::cast_precision_loss, reason = "only displayed")]
 fn busy_between(before: (u64, u64), after: (u64, u64)) -> f64 {
-    let (all, idle) = (after.0.saturating_sub(before.0).max(1), after.1.saturating_sub(before.1));
+    let all = after.0.saturating_sub(before.0).max(1);
+    let idle = after.1.saturating_sub(before.1);
     1.0 - idle as f64 / all as f64
 }
 

@@ -83,7 +83,8 @@ pub async fn measure_cost(
     let before = own_cpu();
     let releases: Result<Vec<_>, _> =
         drafts.iter().map(|draft| build_and_sign(fleet.directory(), draft)).collect();
-    let (releases, build_cpu_ms) = (releases?, own_cpu().saturating_sub(before).as_millis());
+    let releases = releases?;
+    let build_cpu_ms = own_cpu().saturating_sub(before).as_millis();
 
     check_stop(stop)?;
     fleet.start_all()?;

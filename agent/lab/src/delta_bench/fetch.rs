@@ -200,13 +200,15 @@ fn files_below(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Matches component by component.
 fn path_matches(path: &Path, pattern: &Path) -> bool {
-    let (path, pattern): (Vec<_>, Vec<_>) = (path.iter().collect(), pattern.iter().collect());
+    let path: Vec<_> = path.iter().collect();
+    let pattern: Vec<_> = pattern.iter().collect();
     path.len() == pattern.len() && path.into_iter().zip(pattern).all(|(name, like)| name_matches(name, like))
 }
 
 /// Supports one `*` wildcard.
 fn name_matches(name: &OsStr, pattern: &OsStr) -> bool {
-    let (name, pattern) = (name.to_string_lossy(), pattern.to_string_lossy());
+    let name = name.to_string_lossy();
+    let pattern = pattern.to_string_lossy();
     pattern.split_once('*').map_or(name == pattern, |(begin, end)| {
         name.len() >= begin.len() + end.len() && name.starts_with(begin) && name.ends_with(end)
     })

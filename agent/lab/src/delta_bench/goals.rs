@@ -112,7 +112,8 @@ fn tool_ratio(
     other: Tool,
     figure: impl Fn(&Measurement) -> f64,
 ) -> Option<f64> {
-    let (one, other) = (figure(pair.figures(one)?), figure(pair.figures(other)?));
+    let one = figure(pair.figures(one)?);
+    let other = figure(pair.figures(other)?);
     (other > 0.0).then(|| one / other)
 }
 

@@ -230,7 +230,8 @@ fn measure_pair(
         let found = fs::metadata(path).map_err(why);
         found.map(|found| found.len()).map_err(|why| SkippedPair { name: case.name.clone(), why })
     };
-    let (old_bytes, new_bytes) = (size(&case.old)?, size(&case.new)?);
+    let old_bytes = size(&case.old)?;
+    let new_bytes = size(&case.new)?;
     let files = Files {
         old: &case.old,
         new: &case.new,

@@ -99,7 +99,8 @@ pub(super) fn command(program: &Path, arguments: &[&OsStr]) -> Command {
 /// Whether two files hold the same bytes.
 pub(super) fn are_equal(one: &Path, other: &Path) -> io::Result<bool> {
     const BUFFER_BYTES: usize = 256 << 10;
-    let (mut one, mut other) = (File::open(one)?, File::open(other)?);
+    let mut one = File::open(one)?;
+    let mut other = File::open(other)?;
     let mut left = one.metadata()?.len();
     if left != other.metadata()?.len() {
         return Ok(false);
@@ -107,7 +108,8 @@ pub(super) fn are_equal(one: &Path, other: &Path) -> io::Result<bool> {
     let mut buffers = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
     while left > 0 {
         let length = usize::try_from(left).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES));
-        let (these, those) = (&mut buffers.0[..length], &mut buffers.1[..length]);
+        let these = &mut buffers.0[..length];
+        let those = &mut buffers.1[..length];
         one.read_exact(these)?;
         other.read_exact(those)?;
         if these != those {

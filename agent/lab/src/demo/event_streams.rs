@@ -52,12 +52,14 @@ impl Drop for EventStreams {
 }
 
 async fn watch(index: usize, client: Client, sender: mpsc::Sender<MachineEvent>) {
-    let (mut boot, mut last) = (0, 0);
+    let mut boot = 0;
+    let mut last = 0;
     loop {
         // Event numbers start again when the agent restarts.
         if let Ok(status) = client.status().await {
             if boot != status.started_unix_ms {
-                (boot, last) = (status.started_unix_ms, 0);
+                boot = status.started_unix_ms;
+                last = 0;
             }
             if let Ok(mut events) = client.events(last).await {
                 while let Ok(Some(line)) = events.next().await {

@@ -274,7 +274,8 @@ pub fn shut_down_all(machines: &mut [Machine]) {
 fn reserve_ports() -> std::io::Result<(ReservedPorts, SocketAddr, SocketAddr)> {
     let link = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
     let service = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (link_address, service_address) = (link.local_addr()?, service.local_addr()?);
+    let link_address = link.local_addr()?;
+    let service_address = service.local_addr()?;
     Ok((ReservedPorts { _link: link, _service: service }, link_address, service_address))
 }
 

@@ -101,7 +101,8 @@ async fn try_check(own: &UserVersions, tree: &Path, scratch: &Path) -> Result<Re
 }
 
 async fn replace_with_copy(from: &Path, to: &Path) -> Result<(), Problem> {
-    let (from, to) = (from.to_owned(), to.to_owned());
+    let from = from.to_owned();
+    let to = to.to_owned();
     blocking(move || {
         if to.exists() {
             fs::remove_dir_all(&to).map_err(|error| Problem::writing(&to, &error))?;
@@ -118,7 +119,8 @@ fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(&directory).map_err(|error| Problem::reading(&directory, &error))? {
             let entry = entry.map_err(|error| Problem::reading(&directory, &error))?;
-            let (path, meta) = (entry.path(), entry.metadata());
+            let path = entry.path();
+            let meta = entry.metadata();
             let meta = meta.map_err(|error| Problem::reading(&path, &error))?;
             if meta.is_dir() {
                 pending.push(path);

@@ -192,7 +192,8 @@ mod tests {
     #[test]
     fn kills_recorded_processes_but_not_reused_pids() {
         let data = tempfile::tempdir().expect("directory");
-        let (mut ours, mut other) = (sleeper(), sleeper());
+        let mut ours = sleeper();
+        let mut other = sleeper();
         record(data.path(), ours.id(), &started_ticks(ours.id()).expect("runs"));
         record(data.path(), other.id(), "1");
         kill_services(data.path());

@@ -225,7 +225,8 @@ impl DemoScenario<'_> {
             // Votes beyond the threshold add nothing.
             Milestone::StopVote(_, votes) if *votes > self.quorum().stoppers() as usize => return,
             Milestone::StopVote(index, votes) => {
-                let (name, needed) = (self.testbed.fleet.machines()[*index].name(), self.quorum().stoppers());
+                let name = self.testbed.fleet.machines()[*index].name();
+                let needed = self.quorum().stoppers();
                 format!("{name} votes to stop, {votes} of {needed}")
             }
             Milestone::Stopped(why) => format!("stopped: {why}"),

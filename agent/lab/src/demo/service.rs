@@ -198,7 +198,8 @@ impl Service {
     }
 
     async fn work(&self) -> (StatusCode, String) {
-        let (began, number) = (Instant::now(), self.requests.fetch_add(1, Ordering::Relaxed) + 1);
+        let began = Instant::now();
+        let number = self.requests.fetch_add(1, Ordering::Relaxed) + 1;
         if let Some(milliseconds) = self.settings.work_ms {
             tokio::time::sleep(Duration::from_millis(milliseconds)).await;
         }

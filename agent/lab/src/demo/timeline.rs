@@ -104,7 +104,8 @@ impl Timeline {
 
     /// Records an event, and returns the milestone if it is the first report of one.
     pub(super) fn record(&mut self, observed: &MachineEvent) -> Option<Milestone> {
-        let (index, at) = (observed.index, observed.unix_ms);
+        let index = observed.index;
+        let at = observed.unix_ms;
         match &observed.event {
             Event::Opened { rollout, to, .. } if *rollout == self.rollout => {
                 let higher = self.open() < *to;

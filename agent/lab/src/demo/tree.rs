@@ -190,7 +190,8 @@ pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<(), Problem> {
     fs::create_dir_all(to).map_err(|error| Problem::writing(to, &error))?;
     for entry in fs::read_dir(from).map_err(|error| Problem::reading(from, &error))? {
         let entry = entry.map_err(|error| Problem::reading(from, &error))?;
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         let kind = entry.file_type().map_err(|error| Problem::reading(&source, &error))?;
         if kind.is_dir() {
             copy_tree(&source, &target)?;
@@ -227,9 +228,10 @@ mod tests {
 
     #[test]
     fn generated_trees_are_deterministic_and_differ_between_versions() {
-        let (one, two) = (tempfile::tempdir().expect("dir"), tempfile::tempdir().expect("dir"));
-        let (first, second) =
-            (generate(one.path(), 700).expect("drawn"), generate(two.path(), 700).expect("drawn"));
+        let one = tempfile::tempdir().expect("dir");
+        let two = tempfile::tempdir().expect("dir");
+        let first = generate(one.path(), 700).expect("drawn");
+        let second = generate(two.path(), 700).expect("drawn");
         assert_eq!(content(&first.fixed), content(&second.fixed));
         let bytes: usize = content(&first.first).iter().map(|(_, bytes)| bytes.len()).sum();
         assert!((3 << 20..6 << 20).contains(&bytes), "{bytes}");
@@ -240,7 +242,8 @@ mod tests {
     #[test]
     fn only_the_fixed_tree_is_created_for_user_versions() {
         let dir = tempfile::tempdir().expect("dir");
-        let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+        let old = dir.path().join("old");
+        let new = dir.path().join("new");
         fs::create_dir_all(old.join("bin")).expect("dir");
         fs::create_dir_all(new.join("bin")).expect("dir");
         fs::write(old.join("bin/tool"), "old").expect("file");

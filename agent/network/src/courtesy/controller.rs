@@ -251,7 +251,8 @@ impl RateController {
         let much = OTHERS_MIN.max(self.cap.min(self.bandwidth) / 2);
         let sends_much = recent.elapsed >= WINDOW / 2 && per_second(recent.own, recent.elapsed) >= much;
         if sends_much && !self.is_draining() && last.backlog > full {
-            (self.since_saturated, self.backlog) = (Duration::ZERO, 0);
+            self.since_saturated = Duration::ZERO;
+            self.backlog = 0;
             // Use the short window: the uplink may have been idle earlier in the second.
             self.bandwidth = per_second(last.uplink, last.elapsed).min(CAP_MAX);
         }
@@ -265,7 +266,8 @@ impl RateController {
     /// Below the known bandwidth, grows by 50%, or jumps there if samples are infrequent. Above it, grows only while
     /// the limit is used: by 1%, or by 50% if there was no recent saturation.
     fn grow(&mut self, recent: TrafficSplit) {
-        let (used, known) = (per_second(recent.own, recent.elapsed), self.safe_rate());
+        let used = per_second(recent.own, recent.elapsed);
+        let known = self.safe_rate();
         if self.cap < known {
             let seldom = self.sum_last(1).elapsed >= WINDOW / 2;
             self.cap = if seldom { known } else { (self.cap + self.cap / 2).min(known) };

@@ -82,8 +82,11 @@ async fn monitor(
 ) {
     let read_counters =
         move || CounterReading { at: Instant::now(), uplink_bytes: uplink.sent_bytes(), own: own() };
-    let (mut controller, mut before) = (RateController::default(), read_counters());
-    let (mut applied, mut last_upload, mut uploaded_bytes) = (None, None, before.own.uploaded_bytes);
+    let mut controller = RateController::default();
+    let mut before = read_counters();
+    let mut applied = None;
+    let mut last_upload = None;
+    let mut uploaded_bytes = before.own.uploaded_bytes;
     let mut pace = tokio::time::interval(SAMPLE_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

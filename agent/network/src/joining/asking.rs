@@ -66,7 +66,8 @@ impl Asking {
         is_device: bool,
         view: watch::Sender<JoinView>,
     ) -> Option<Self> {
-        let (record, now) = (hearing.record.clone()?, Instant::now());
+        let record = hearing.record.clone()?;
+        let now = Instant::now();
         view.send_modify(|view| view.guest = record.token.invitation.guest);
         Some(Self {
             hearing,
@@ -84,15 +85,17 @@ impl Asking {
 
     /// `submit` hands a document to the core.
     pub async fn run<F: Future>(mut self, submit: impl Fn(SignedFact) -> F) {
-        let (mut rounds, mut asked, mut in_flight) =
-            (interval(ROUND), FuturesUnordered::new(), BTreeSet::new());
+        let mut rounds = interval(ROUND);
+        let mut asked = FuturesUnordered::new();
+        let mut in_flight = BTreeSet::new();
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !(self.is_device && self.hearing.is_enrolled()) {
             tokio::select! {
                 _ = rounds.tick() => {
                     if in_flight.len() < IN_FLIGHT_MAX && let Some(address) = self.next_place(&in_flight).await {
                         in_flight.insert(address.clone());
-                        let (hearing, dialer) = (Arc::clone(&self.hearing), self.link.dialer().clone());
+                        let hearing = Arc::clone(&self.hearing);
+                        let dialer = self.link.dialer().clone();
                         asked.push(tokio::spawn(ask(hearing, dialer, self.record.clone(), address)));
                     }
                 }
@@ -114,14 +117,13 @@ impl Asking {
         if Instant::now() >= self.resolve_at {
             self.resolve().await;
         }
-        let (known, now): (BTreeSet<Multiaddr>, _) = (
-            self.named
-                .iter()
-                .cloned()
-                .chain(self.link.discovered().into_iter().map(|(_, place)| tcp_address(place)))
-                .collect(),
-            Instant::now(),
-        );
+        let known: BTreeSet<Multiaddr> = self
+            .named
+            .iter()
+            .cloned()
+            .chain(self.link.discovered().into_iter().map(|(_, place)| tcp_address(place)))
+            .collect();
+        let now = Instant::now();
         self.places.retain(|address, _| known.contains(address));
         for address in known {
             self.places.entry(address).or_insert(Place { due: self.began, outcome: None });
@@ -133,7 +135,8 @@ impl Asking {
     }
 
     async fn resolve(&mut self) {
-        (self.named, self.unresolved) = (BTreeSet::new(), Vec::new());
+        self.named = BTreeSet::new();
+        self.unresolved = Vec::new();
         let names = self.record.peers.iter().chain(&self.record.token.invitation.peers);
         // Whatever is in between may need the name, and may be alone in knowing it.
         let (whole, names): (Vec<_>, Vec<_>) =
@@ -203,7 +206,8 @@ impl Asking {
                 StreamAddress::of(address).map_or_else(|| address.to_string(), |one| one.to_string());
             match &place.outcome {
                 Some(Ok((node, Answer::Admitted(_) | Answer::Waiting { is_member: true }))) => {
-                    (view.heard_by, view.heard_by_member) = (Some(*node), true);
+                    view.heard_by = Some(*node);
+                    view.heard_by_member = true;
                 }
                 Some(Ok((node, Answer::Waiting { .. }))) => view.heard_by = view.heard_by.or(Some(*node)),
                 Some(Ok((_, Answer::Refused(why)))) => view.refused = Some(why.clone()),

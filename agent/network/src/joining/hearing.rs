@@ -148,7 +148,8 @@ impl Hearing {
     }
 
     fn decide(&self, request: Request, waiting: Waiting) -> Answer {
-        let (is_member, now) = (self.is_enrolled(), Instant::now());
+        let is_member = self.is_enrolled();
+        let now = Instant::now();
         let admitted = || Answer::Admitted(self.bundle().map(|bundle| bundle.encode()).unwrap_or_default());
         match self.check(&request) {
             Err(BadToken::OtherFleet) => Answer::OtherFleet,
@@ -164,7 +165,8 @@ impl Hearing {
     }
 
     fn list(&self, mut entry: Entry) -> Answer {
-        let (mut lists, Request { machine, invitation, .. }) = (self.lists(), &entry.request);
+        let mut lists = self.lists();
+        let Request { machine, invitation, .. } = &entry.request;
         if let Some(before) = lists.waiting.get(&machine.node) {
             if before.request.machine == *machine && before.request.invitation == *invitation {
                 entry.pass_on_at = before.pass_on_at.or(entry.pass_on_at);
@@ -191,7 +193,8 @@ impl Hearing {
 
     /// `None` if there is room and the guest only asks for the documents.
     fn take_guest(&self, request: Request) -> Option<Answer> {
-        let (mut lists, node) = (self.current_lists(), request.machine.node);
+        let mut lists = self.current_lists();
+        let node = request.machine.node;
         let others = || lists.guests.values().filter(|guest| guest.request.machine.node != node);
         if others().filter(|guest| guest.request.invitation.key == request.invitation.key).count()
             >= request.invitation.machines as usize

@@ -153,7 +153,8 @@ fn relay_server(own: PeerId, links_max: usize) -> relay::Behaviour {
 fn discovery(own: PeerId, is_device: bool) -> Option<mdns::tokio::Behaviour> {
     let mut config = mdns::Config::default();
     if is_device {
-        (config.query_interval, config.ttl) = (DEVICE_DISCOVERY_EVERY, DEVICE_DISCOVERY_EVERY * 9 / 8);
+        config.query_interval = DEVICE_DISCOVERY_EVERY;
+        config.ttl = DEVICE_DISCOVERY_EVERY * 9 / 8;
     }
     mdns::tokio::Behaviour::new(config, own)
         .inspect_err(|error| tracing::warn!("Peers in the local network cannot be discovered: {error}."))

@@ -180,7 +180,8 @@ mod tests {
         for order in [[1, 2], [2, 1]] {
             let at_small = |id| connection(id, [Direction::Outbound, Direction::Inbound][id - 1], now);
             let at_large = |id| connection(id, [Direction::Inbound, Direction::Outbound][id - 1], now);
-            let (mut small, mut large) = (Connections::new(SMALL), Connections::new(LARGE));
+            let mut small = Connections::new(SMALL);
+            let mut large = Connections::new(LARGE);
             assert_eq!(small.opened(LARGE, at_small(order[0])), OpenOutcome::NewLink);
             assert_eq!(large.opened(SMALL, at_large(order[0])), OpenOutcome::NewLink);
             let surplus = OpenOutcome::Duplicate(ConnectionId::new_unchecked(2));
@@ -191,7 +192,8 @@ mod tests {
 
     #[test]
     fn connection_times_out_unless_ping_timers_were_reset() {
-        let (begin, most) = (Instant::now(), Duration::from_secs(28));
+        let begin = Instant::now();
+        let most = Duration::from_secs(28);
         let mut table = Connections::new(SMALL);
         table.opened(LARGE, Connection { kind: RouteKind::Tcp, ..connection(1, Direction::Outbound, begin) });
         table

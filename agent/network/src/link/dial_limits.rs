@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn silent_host_is_backed_off_across_all_ports() {
-        let (mut hosts, begin) = (HostBackoff::default(), Instant::now());
+        let mut hosts = HostBackoff::default();
+        let begin = Instant::now();
         let calls_within = |hosts: &mut HostBackoff, from: u64, seconds: u64| {
             let at = |second: u64| begin + Duration::from_secs(from + second);
             let port = |second: u64| address(&format!("/ip4/10.0.0.1/tcp/{}", 1 + second % 60_000));
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn remembered_hosts_are_bounded_and_the_silent_ones_stay() {
-        let (mut hosts, now) = (HostBackoff::default(), Instant::now());
+        let mut hosts = HostBackoff::default();
+        let now = Instant::now();
         let silent = address("/dns4/Victim.example/tcp/1");
         while hosts.allow_dial(&silent, now) {}
         for number in 0..HOSTS_MAX * 2 {
@@ -135,7 +137,8 @@ mod tests {
 
     #[test]
     fn address_changes_are_rate_limited_after_a_burst() {
-        let (mut moves, now) = (AddressChangeLimiter::default(), Instant::now());
+        let mut moves = AddressChangeLimiter::default();
+        let now = Instant::now();
         assert_eq!((0..100).filter(|_| moves.allow_change(now)).count(), 8);
         assert!(!moves.allow_change(now + CHANGE_INTERVAL / 2) && moves.allow_change(now + CHANGE_INTERVAL));
         assert_eq!((0..100).filter(|_| moves.allow_change(now + CHANGE_INTERVAL * 20)).count(), 8);

@@ -62,7 +62,8 @@ impl Dialer {
                 .map_err(|why| format!("{way}, {why}"))
         };
         let goes_first = self.proxy_goes_first.load(Ordering::Relaxed);
-        let (mut first, second) = (pin!(attempt(goes_first)), pin!(attempt(!goes_first)));
+        let mut first = pin!(attempt(goes_first));
+        let second = pin!(attempt(!goes_first));
         let (one, other) = match timeout(HEAD_START, &mut first).await {
             Ok(outcome) => (outcome, Either::Left(second)),
             Err(_) => match future::select(first, second).await {
@@ -111,8 +112,8 @@ impl Dialer {
 async fn handshake(stream: Box<dyn Stream>, to: &StreamAddress, keypair: &Keypair) -> io::Result<Connected> {
     let host = to.host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     let host = host.map_or_else(|_| Protocol::Dns(to.host.as_str().into()), Protocol::from);
-    let (address, opened) =
-        (Multiaddr::empty().with(host).with(Protocol::Tcp(to.port)), Opened(Some(stream.compat())));
+    let address = Multiaddr::empty().with(host).with(Protocol::Tcp(to.port));
+    let opened = Opened(Some(stream.compat()));
     let (transport, address) = match &to.path {
         Some(path) => {
             (secure(websocket::Config::new(opened), keypair), address.with(Protocol::Ws(path.into())))
@@ -186,7 +187,8 @@ impl Transport for DialerTransport {
     }
 
     fn dial(&mut self, address: Multiaddr, _: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        let (dialer, keypair) = (self.0.clone(), self.1.clone());
+        let dialer = self.0.clone();
+        let keypair = self.1.clone();
         let plain = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         match StreamAddress::of(&plain)
             .filter(|to| to.path.is_some() || dialer.has_proxy() || dialer.meter.is_some())

@@ -63,7 +63,8 @@ impl<O: Send + 'static> Transport for DnsTransport<O> {
         let inner = Arc::clone(&self.inner);
         Ok(async move {
             let tries = resolve(&name, wanted).await?.into_iter().zip(0u32..).map(|(ip, number)| {
-                let (inner, resolved) = (Arc::clone(&inner), address.replace(0, |_| Some(ip.into())));
+                let inner = Arc::clone(&inner);
+                let resolved = address.replace(0, |_| Some(ip.into()));
                 async move {
                     tokio::time::sleep(DIAL_STAGGER * number).await;
                     let resolved = resolved.ok_or(io::ErrorKind::InvalidInput)?;

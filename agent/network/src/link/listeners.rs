@@ -152,10 +152,8 @@ fn check_port_is_free(address: &Multiaddr) -> Result<(), LinkError> {
 }
 
 fn bind_once(address: SocketAddr, transport: Transport) -> io::Result<()> {
-    let (family, is_tcp) = (
-        if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 },
-        transport != Transport::Quic,
-    );
+    let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let is_tcp = transport != Transport::Quic;
     let socket =
         rustix::net::socket(family, if is_tcp { SocketType::STREAM } else { SocketType::DGRAM }, None)?;
     if address.is_ipv6() {
@@ -191,7 +189,8 @@ mod tests {
             let wanted: Vec<Multiaddr> = wanted.iter().map(|text| text.parse().unwrap()).collect();
             deduplicate(&wanted).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        let (all, one) = ("/ip4/0.0.0.0/udp/7/quic-v1", "/ip4/10.0.0.1/udp/7/quic-v1");
+        let all = "/ip4/0.0.0.0/udp/7/quic-v1";
+        let one = "/ip4/10.0.0.1/udp/7/quic-v1";
         assert_eq!(kept(&[one, one, all, all]), [all]);
         for others in
             [[all, "/ip6/::/udp/7/quic-v1"], [all, "/ip4/10.0.0.1/tcp/7"], [one, "/ip4/0.0.0.0/tcp/8"]]

@@ -58,7 +58,8 @@ mod tests {
 
     #[test]
     fn many_nodes_are_asked_for_in_paced_rounds_and_each_once() {
-        let (mut lookups, now) = (Lookups::default(), Instant::now());
+        let mut lookups = Lookups::default();
+        let now = Instant::now();
         let mut round = |after: Duration| {
             (0..40).for_each(|number| lookups.want(PublicKey([number; 32]), now + after));
             lookups.take_due(now + after).len()

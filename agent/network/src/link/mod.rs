@@ -277,7 +277,8 @@ impl Link {
     pub fn keep_links(&self, hub: Option<NodeId>, is_fetching: bool) {
         self.shared.devices.send_if_modified(|links| {
             let before = (links.kept, links.is_fetching);
-            (links.kept, links.is_fetching) = (hub, is_fetching);
+            links.kept = hub;
+            links.is_fetching = is_fetching;
             before != (hub, is_fetching)
         });
     }

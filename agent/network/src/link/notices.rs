@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn notice_stays_active_until_cleared_or_expired() {
         let (sender, published) = watch::channel(Arc::default());
-        let (mut notices, now) = (Notices::new(sender), Instant::now());
+        let mut notices = Notices::new(sender);
+        let now = Instant::now();
         notices.raise(notice(1), now);
         notices.raise(notice(2), now);
         notices.clear(NoticeKind::Stranger, notice(1).node);
@@ -113,7 +114,8 @@ mod tests {
     #[test]
     fn notices_per_kind_are_bounded() {
         let (sender, published) = watch::channel(Arc::default());
-        let (mut notices, now) = (Notices::new(sender), Instant::now());
+        let mut notices = Notices::new(sender);
+        let now = Instant::now();
         (0..100).for_each(|node| notices.raise(notice(node), now));
         assert_eq!(published.borrow().len(), PER_KIND_MAX);
         notices.expire(now + LOGGED_EVERY);

@@ -265,7 +265,8 @@ mod tests {
 
     #[test]
     fn answers_are_rate_limited_per_peer() {
-        let (one, other) = (PublicKey([1; 32]), PublicKey([2; 32]));
+        let one = PublicKey([1; 32]);
+        let other = PublicKey([2; 32]);
         let now = Instant::now();
         let mut answered = AnswerLimiter::default();
         assert!(

@@ -43,7 +43,8 @@ impl QuerySchedule {
     }
 
     pub(super) fn linked(&mut self, node: NodeId, now: Instant) {
-        (self.steady_queries, self.steady_due) = (0, self.steady_due.min(now + STEADY_INTERVAL));
+        self.steady_queries = 0;
+        self.steady_due = self.steady_due.min(now + STEADY_INTERVAL);
         self.peers.insert(node, ScheduledPeer { since: now, passed: 0, in_flight: false });
     }
 

@@ -60,7 +60,8 @@ impl ReceiveBudget {
     }
 
     fn evict_slowest(&self) {
-        let (frames, now) = (self.lock(), Instant::now());
+        let frames = self.lock();
+        let now = Instant::now();
         // Evict one frame at a time, however many are waiting.
         if frames.arriving.values().any(|frame| frame.evicted.is_cancelled()) {
             return;
@@ -148,7 +149,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slowest_frame_is_evicted_and_faster_ones_continue() {
         let budget = ReceiveBudget::new(FULL);
-        let (mut slow, mut quick) = (budget.reserve(), budget.reserve());
+        let mut slow = budget.reserve();
+        let mut quick = budget.reserve();
         slow.fill(200, ready(Ok(()))).await.expect("room");
         tokio::time::sleep(EVICT_AFTER * 10).await;
         quick.fill(700, ready(Ok(()))).await.expect("room");

@@ -165,7 +165,8 @@ pub(super) fn port_of(address: &Multiaddr) -> Option<u16> {
 
 /// The same host and port with TCP and QUIC swapped.
 pub(crate) fn other_transport(address: &Multiaddr) -> Option<Multiaddr> {
-    let (transport, port) = (transport_of(address)?, port_of(address)?);
+    let transport = transport_of(address)?;
+    let port = port_of(address)?;
     let host: Multiaddr = address.iter().take(1).collect();
     Some(match transport {
         Transport::Quic => host.with(Protocol::Tcp(port)),

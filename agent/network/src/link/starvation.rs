@@ -44,7 +44,8 @@ mod tests {
 
     #[test]
     fn starvation_needs_repeated_delays_and_ends_gradually() {
-        let (mut starvation, usual) = (Starvation::default(), Duration::from_secs(8));
+        let mut starvation = Starvation::default();
+        let usual = Duration::from_secs(8);
         starvation.record_delay(Duration::from_secs(60));
         assert_eq!(starvation.scale_timeout(usual), usual);
         (0..100).for_each(|_| starvation.record_delay(LATE));

@@ -245,7 +245,8 @@ mod tests {
 
     #[test]
     fn one_address_cannot_use_up_the_rate_and_many_cannot_exceed_it() {
-        let (mut rate, now) = (Rate::default(), Instant::now());
+        let mut rate = Rate::default();
+        let now = Instant::now();
         let mut heard = |host: u8, at| {
             (0..1_000).map(|_| u32::from(rate.allow(Some([10, 0, 0, host].into()), at))).sum::<u32>()
         };

@@ -155,7 +155,9 @@ impl SwarmTask {
             random,
             ..
         } = setup;
-        let (counters, channels, now) = (setup.counters, setup.channels, Instant::now());
+        let counters = setup.counters;
+        let channels = setup.channels;
+        let now = Instant::now();
         Self {
             swarm,
             own,

@@ -370,7 +370,8 @@ async fn peer_that_dies_without_closing_is_detected() {
         // Use a separate runtime and drop it abruptly, so that connections are not closed cleanly.
         let apart =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let (starting, to_start) = (members.clone(), apart.handle().clone());
+        let starting = members.clone();
+        let to_start = apart.handle().clone();
         let two = to_start
             .spawn(async move {
                 if over_tcp { start_over_tcp(2, &starting).await } else { start(2, &starting).await }

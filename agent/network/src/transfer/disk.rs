@@ -50,7 +50,8 @@ impl TransferDisk {
     /// The channel is unbounded, but the engine limits jobs to [`JOBS_MAX`].
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<DiskOutcome>) {
         let (done, outcomes) = mpsc::unbounded_channel();
-        let (permits, hanging) = (Semaphore::new(JOBS_AT_ONCE), Semaphore::new(2 * JOBS_AT_ONCE));
+        let permits = Semaphore::new(JOBS_AT_ONCE);
+        let hanging = Semaphore::new(2 * JOBS_AT_ONCE);
         (Self { done, permits: permits.into(), hanging: hanging.into(), pending: 0 }, outcomes)
     }
 
@@ -67,7 +68,8 @@ impl TransferDisk {
     /// Runs `job` on a thread that may block.
     pub(super) fn run(&mut self, job: impl FnOnce() -> DiskOutcome + Send + 'static) {
         self.pending += 1;
-        let (done, permits) = (self.done.clone(), self.permits.clone());
+        let done = self.done.clone();
+        let permits = self.permits.clone();
         tokio::spawn(async move {
             // Neither fails unless the runtime ends: the semaphore is never closed, and no job panics.
             let Ok(_permit) = permits.acquire_owned().await else { return };
@@ -80,7 +82,9 @@ impl TransferDisk {
     /// Runs a read that may hang, and reports `fallback` if it times out.
     pub(super) fn read(&mut self, fallback: DiskOutcome, job: impl FnOnce() -> DiskOutcome + Send + 'static) {
         self.pending += 1;
-        let (done, permits, hanging) = (self.done.clone(), self.permits.clone(), self.hanging.clone());
+        let done = self.done.clone();
+        let permits = self.permits.clone();
+        let hanging = self.hanging.clone();
         tokio::spawn(async move {
             let Ok(_permit) = permits.acquire_owned().await else { return };
             let Ok(may_hang) = hanging.try_acquire_owned() else {

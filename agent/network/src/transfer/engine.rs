@@ -419,7 +419,8 @@ impl<S: Streams> EngineContext<S> {
     fn open(&mut self, peer: NodeId) {
         let id = self.next_session();
         let (queue, waiting) = mpsc::channel(ASK_QUEUE_MAX);
-        let (streams, stream_events) = (self.streams.clone(), self.stream_events.clone());
+        let streams = self.streams.clone();
+        let stream_events = self.stream_events.clone();
         let task = self.tasks.spawn(async move {
             let opening = tokio::time::timeout(OPEN_TIMEOUT, streams.open(peer));
             let stream = opening.await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
@@ -436,7 +437,8 @@ impl<S: Streams> EngineContext<S> {
     fn on_opened(&mut self, peer: NodeId, id: SessionId, stream: PieceStream) {
         let Some(session) = self.asking.get_mut(&peer).filter(|session| session.id == id) else { return };
         let Some(asks) = session.waiting.take() else { return };
-        let (stream_events, limiter) = (self.stream_events.clone(), self.limiter.clone());
+        let stream_events = self.stream_events.clone();
+        let limiter = self.limiter.clone();
         session.task = self.tasks.spawn(run_asking(peer, id, stream, asks, stream_events, limiter));
     }
 
@@ -502,7 +504,8 @@ impl<S: Streams> EngineContext<S> {
         else {
             return false;
         };
-        let (peer, id) = (*peer, session.id);
+        let peer = *peer;
+        let id = session.id;
         self.closed_ask_streams.push(peer);
         self.close_asking(peer, id)
     }

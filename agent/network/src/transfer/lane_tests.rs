@@ -16,7 +16,8 @@ fn publish(holder: &Node, count: u32, bytes: usize, seed: u32) -> Vec<Want> {
 /// A critical blob is wanted while `count` normal ones arrive. Returns how many other bytes arrived before it.
 async fn overtake(count: u32, caps_sender: bool) -> u64 {
     let fleet = TestFleet::new();
-    let (holder, mut receiver) = (fleet.node(1), fleet.node(2));
+    let holder = fleet.node(1);
+    let mut receiver = fleet.node(2);
     let normal = publish(&holder, count, (6 << 20) / count as usize, 100);
     let critical = publish(&holder, 1, 2 << 20, 1);
     let capped = if caps_sender {
@@ -51,7 +52,8 @@ async fn a_critical_blob_overtakes_on_a_capped_link() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_higher_lane_that_nobody_serves_holds_nothing_up() {
     let fleet = TestFleet::new();
-    let (holder, mut receiver) = (fleet.node(1), fleet.node(2));
+    let holder = fleet.node(1);
+    let mut receiver = fleet.node(2);
     // More than are downloaded at once.
     let unserved = |seed| (seed..seed + 100).map(|seed| want(&content(70_000, seed))).collect();
     receiver.transfer.fetch_in_lane(unserved(1_000), Vec::new(), Lane::Critical).unwrap();
@@ -65,8 +67,10 @@ async fn a_higher_lane_that_nobody_serves_holds_nothing_up() {
 async fn a_blob_of_two_releases_goes_in_the_higher_lane() {
     let mut fleet = TestFleet::new();
     fleet.limits.caps.upload_bytes_per_second = Some(RATE);
-    let (holder, receiver) = (fleet.node(1), fleet.node(2));
-    let (shared, normal) = (publish(&holder, 1, 500_000, 1), publish(&holder, 1, 6 << 20, 2));
+    let holder = fleet.node(1);
+    let receiver = fleet.node(2);
+    let shared = publish(&holder, 1, 500_000, 1);
+    let normal = publish(&holder, 1, 6 << 20, 2);
     receiver.transfer.fetch_many(normal.clone(), vec![holder.id]).unwrap();
     receiver.transfer.fetch_in_lane(shared.clone(), vec![holder.id], Lane::Low).unwrap();
     receiver.transfer.fetch_in_lane(shared.clone(), vec![holder.id], Lane::High).unwrap();

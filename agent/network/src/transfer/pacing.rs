@@ -87,7 +87,8 @@ impl LinkPacing {
 
     /// Grants 1 to `wanted` bytes, or returns when to retry.
     fn take(&mut self, wanted: usize) -> Result<usize, Instant> {
-        let (now, wanted) = (self.pacing.clock.now(), wanted as u64);
+        let now = self.pacing.clock.now();
+        let wanted = wanted as u64;
         let mut shared = self.pacing.shared();
         if self.link.bytes_per_second() != shared.per_link {
             self.link.set_rate(now, shared.per_link);
@@ -134,7 +135,8 @@ mod tests {
                 flush(&mut near).await.unwrap();
             });
             readers.push(tokio::spawn(async move {
-                let (mut arrivals, mut buffer) = (Vec::new(), vec![0; 1 << 20]);
+                let mut arrivals = Vec::new();
+                let mut buffer = vec![0; 1 << 20];
                 while let Ok(read @ 1..) = far.read(&mut buffer).await {
                     arrivals.push((clock.now().0, read));
                 }

@@ -36,7 +36,8 @@ async fn groups_are_relayed_before_the_piece_is_complete_without_duplicates() {
     let fleet = TestFleet::new();
     let content = content(2 * PIECE_BYTES as usize, 1);
     partial_holder(&fleet, 9, content.clone(), 3, |_| ());
-    let (mut first, mut second) = (fleet.node(1), fleet.node(2));
+    let mut first = fleet.node(1);
+    let mut second = fleet.node(2);
     let wants = [want(&content)];
     first.transfer.fetch(wants[0], vec![id(9)]).unwrap();
     second.transfer.fetch(wants[0], vec![first.id]).unwrap();
@@ -60,7 +61,8 @@ async fn only_the_sender_of_a_corrupt_group_is_blamed() {
     let content = content(3 * PIECE_BYTES as usize, 2);
     partial_holder(&fleet, 8, content.clone(), 4, |group| group[7] ^= 1);
     partial_holder(&fleet, 9, content.clone(), 2, |_| ());
-    let (mut first, mut second) = (fleet.node(1), fleet.node(2));
+    let mut first = fleet.node(1);
+    let mut second = fleet.node(2);
     let wants = [want(&content)];
     first.transfer.fetch(wants[0], vec![id(9)]).unwrap();
     second.transfer.fetch(wants[0], vec![first.id, id(8)]).unwrap();

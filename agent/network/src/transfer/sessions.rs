@@ -91,7 +91,8 @@ impl DownloadLimiter {
 
     /// Takes effect after the pieces that are already waiting.
     pub(super) fn set(&self, bytes_per_second: Option<u64>) {
-        let (bucket, clock) = (self.bucket.clone(), self.clock);
+        let bucket = self.bucket.clone();
+        let clock = self.clock;
         tokio::spawn(async move {
             let mut bucket = bucket.lock().await;
             match (&mut *bucket, bytes_per_second) {

@@ -22,8 +22,10 @@ async fn hundreds_of_small_blobs_share_one_round_trip() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_blob_published_during_its_own_fetch_is_served() {
-    let (fleet, blob) = (TestFleet::new(), content(2_000, 1));
-    let (publisher, mut receiver) = (fleet.node(1), fleet.node(2));
+    let fleet = TestFleet::new();
+    let blob = content(2_000, 1);
+    let publisher = fleet.node(1);
+    let mut receiver = fleet.node(2);
     publisher.transfer.fetch(want(&blob), vec![receiver.id]).unwrap();
     receiver.transfer.fetch(want(&blob), vec![publisher.id]).unwrap();
     publisher.until(|transfer| !transfer.progress().is_empty()).await;

@@ -155,7 +155,8 @@ fn fake_holder(
     let hashes = Arc::new(PieceHashes::of(&content).unwrap());
     tokio::spawn(async move {
         while let Some((_, mut stream)) = incoming.recv().await {
-            let (content, hashes) = (content.clone(), hashes.clone());
+            let content = content.clone();
+            let hashes = hashes.clone();
             tokio::spawn(async move {
                 while let Ok(Some(ask)) = read_message::<Ask>(&mut stream, || {}).await {
                     let answer = match ask {
@@ -309,7 +310,8 @@ async fn unavailable_pieces_are_reported_and_do_not_block_other_blobs() {
     let mut fleet = TestFleet::new();
     fleet.limits.shortage_grace_ms = 0;
     fleet.limits.fetches_at_once = 1;
-    let (scarce, plenty) = (content(1 << 20, 1), content(300_000, 2));
+    let scarce = content(1 << 20, 1);
+    let plenty = content(300_000, 2);
     fake_holder(&fleet, 9, scarce.clone(), 10, |_, data| Some(data));
     let mut receiver = fleet.node(2);
     receiver.transfer.fetch(want(&scarce), vec![id(9)]).unwrap();
@@ -454,7 +456,8 @@ async fn upload_download_and_background_limits_are_enforced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_store_is_reported_and_other_blobs_continue() {
     let fleet = TestFleet::new();
-    let (large, small) = (content(300_000, 1), content(30_000, 2));
+    let large = content(300_000, 1);
+    let small = content(30_000, 2);
     let publisher = fleet.node(1);
     publisher.store.insert(&large).unwrap();
     publisher.store.insert(&small).unwrap();
@@ -475,7 +478,8 @@ async fn a_full_store_is_reported_and_other_blobs_continue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_waits_for_a_holder_until_it_is_cancelled() {
     let fleet = TestFleet::new();
-    let (blob, never) = (content(200_000, 1), content(10, 2));
+    let blob = content(200_000, 1);
+    let never = content(10, 2);
     let mut receiver = fleet.node(2);
     receiver.transfer.fetch(want(&blob), vec![id(1)]).unwrap();
     receiver.transfer.fetch(want(&never), vec![id(1)]).unwrap();

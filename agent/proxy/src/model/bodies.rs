@@ -20,7 +20,9 @@ pub(super) enum Upload {
 
 /// The size of a chunked body shows only as it is read.
 pub(super) async fn read_if_small(body: Body) -> io::Result<Upload> {
-    let (mut read, mut rest, mut share) = (Vec::new(), body.into_data_stream(), KEPT.share());
+    let mut read = Vec::new();
+    let mut rest = body.into_data_stream();
+    let mut share = KEPT.share();
     while let Some(data) = rest.next().await {
         let data = data.map_err(io::Error::other)?;
         if read.len() + data.len() > BODY_MAX || !share.try_grow(data.len()) {
@@ -40,7 +42,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_finds_no_room_passes_through_whole() {
-        let (request, mut kept) = (Bytes::from(vec![7; BODY_MAX]), Vec::new());
+        let request = Bytes::from(vec![7; BODY_MAX]);
+        let mut kept = Vec::new();
         let passing = loop {
             match read_if_small(request.clone().into()).await.unwrap() {
                 Upload::Whole(body) if kept.len() < 200 => kept.push(body),

@@ -60,7 +60,8 @@ fn request_of(head: &Parts, body: &Bytes) -> Request<Body> {
 
 /// A server on 127.0.0.1 may refuse other names, as Ollama does.
 fn address_to(server: SocketAddr, request: &mut Request<Body>) {
-    let (server, mut uri) = (server.to_string(), request.uri().clone().into_parts());
+    let server = server.to_string();
+    let mut uri = request.uri().clone().into_parts();
     let of_uri = uri.authority.take().and_then(|name| HeaderValue::from_str(name.as_str()).ok());
     uri.authority = of_uri.as_ref().and_then(|_| server.parse().ok());
     *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
@@ -142,7 +143,8 @@ async fn compare_with_copy(answers: &Answers, to: SocketAddr, request: Request<B
         (Answer::Json(own), Some(answer)) => {
             let other = if let Answer::Json(other) = answer { other } else { serde_json::Value::Null };
             let agree = answers.agree(&own, &other);
-            (copies.compared, copies.agreed) = (agree.is_some().into(), (agree == Some(true)).into());
+            copies.compared = agree.is_some().into();
+            copies.agreed = (agree == Some(true)).into();
         }
         _ => {}
     }

@@ -27,7 +27,9 @@ pub struct Score {
 
 /// With `rests`, it pauses for as long as each answer took, which leaves clients half of the server's time.
 pub async fn score(to: SocketAddr, cases: &[Case], answers: &Answers, rests: bool) -> Score {
-    let (mut right, mut absent, mut fault) = (0, Vec::new(), None);
+    let mut right = 0;
+    let mut absent = Vec::new();
+    let mut fault = None;
     for case in cases {
         let began = Instant::now();
         match ask(to, case, answers).await {

@@ -27,7 +27,8 @@ pub(super) async fn serve(
     sockets: Vec<std::net::TcpListener>,
 ) -> io::Result<ExitStatus> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let (control, direct) = (control::listen()?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?);
+    let control = control::listen()?;
+    let direct = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let (near, far) = std::os::unix::net::UnixStream::pair()?;
     let mut child = spawn(command, |child| child.stdin(OwnedFd::from(far)))?;
     let proxy = begin(&settings, control, false);
@@ -76,7 +77,8 @@ async fn until_listening(
 
 /// The process must have one thread. A user namespace may have no such user, and then it stays what it is.
 fn give_up_root() {
-    let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
+    let user = Uid::from_raw(NOBODY);
+    let group = Gid::from_raw(NOBODY);
     if geteuid().is_root() {
         let _ = set_thread_groups(&[])
             .and_then(|()| set_thread_res_gid(group, group, group))

@@ -118,7 +118,8 @@ async fn serve(
     let mut terminate = signal(SignalKind::terminate())?;
     let mut reloads = reload_signals()?;
     let (addresses, _reserved): (Vec<_>, Vec<_>) = free_addresses(sockets.len())?.into_iter().unzip();
-    let (control, direct) = (control::listen()?, TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?);
+    let control = control::listen()?;
+    let direct = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let mut server = start_server(command, &settings, &addresses)?;
     let serves_files = command.get(1).is_some_and(|word| word == FOLDER_COMMAND);
     let proxy = begin(&settings, control, serves_files);
@@ -198,7 +199,8 @@ fn open(
         accept(proxy, TcpListener::from_std(socket)?, target);
     }
     let Report { address: ready, waits_for, .. } = &mut proxy.state().report;
-    (*ready, *waits_for) = (Some(address), None);
+    *ready = Some(address);
+    *waits_for = None;
     Ok(first)
 }
 
@@ -212,7 +214,8 @@ fn reload_signals() -> io::Result<tokio::sync::mpsc::Receiver<Signal>> {
     for one in
         [Signal::HUP, Signal::USR1, Signal::USR2, Signal::INT, Signal::QUIT, Signal::WINCH, Signal::ALARM]
     {
-        let (mut arrivals, sender) = (signal(SignalKind::from_raw(one.as_raw()))?, sender.clone());
+        let mut arrivals = signal(SignalKind::from_raw(one.as_raw()))?;
+        let sender = sender.clone();
         tokio::spawn(
             async move { while arrivals.recv().await.is_some() && sender.send(one).await.is_ok() {} },
         );

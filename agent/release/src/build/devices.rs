@@ -7,7 +7,8 @@ use groundswell_protocol::trust::rings;
 use crate::problem::Problem;
 
 pub(super) fn check(manifest: &Manifest, census: &Census) -> Result<(), Problem> {
-    let (what, all) = ("cannot build the release", &manifest.plan.rings);
+    let what = "cannot build the release";
+    let all = &manifest.plan.rings;
     let mut only_devices = vec![None; all.len().max(1)];
     for member in manifest.members(census).filter(|_| !manifest.devices.is_empty()) {
         let ring = &mut only_devices[rings::position(all, &census.rings[usize::from(member.ring)])];

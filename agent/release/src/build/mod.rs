@@ -285,7 +285,8 @@ fn write_build(
     let (deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_times, report)?;
     totals.deltas.extend(built);
     totals.private += new.entries().iter().filter(|entry| entry.private.is_some()).count();
-    let (platform, index_bytes) = (platform.to_owned(), index.len() as u64);
+    let platform = platform.to_owned();
+    let index_bytes = index.len() as u64;
     Ok(Build { platform, tree, index_bytes, bytes: new.bytes(), deltas })
 }
 

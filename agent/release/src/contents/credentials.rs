@@ -33,7 +33,8 @@ const TOKENS: [(&str, usize); 7] = [
 /// `content` is empty for a large file. Settings are expected to have a `.env`, so there only its values count.
 pub(super) fn looks_like_credentials(path: &str, content: &[u8], is_settings: bool) -> bool {
     let lower = path.to_lowercase();
-    let (path, text) = (Path::new(&lower), str::from_utf8(content).unwrap_or_default());
+    let path = Path::new(&lower);
+    let text = str::from_utf8(content).unwrap_or_default();
     let name = lower.rsplit('/').next().unwrap_or_default();
     let is_env = (name.starts_with(".env.") || name.ends_with(".env"))
         && !SAMPLE_ENDS.iter().any(|end| name.split('.').any(|part| part == *end));
@@ -48,7 +49,8 @@ fn sets_secret(line: &str) -> bool {
     let Some((name, value)) = line.split_once('=').filter(|_| !line.trim_start().starts_with('#')) else {
         return false;
     };
-    let (name, value) = (name.trim().to_uppercase(), value.trim().trim_matches(['"', '\'']));
+    let name = name.trim().to_uppercase();
+    let value = value.trim().trim_matches(['"', '\'']);
     SECRET_WORDS.iter().any(|word| name.ends_with(word)) && !value.is_empty() && !value.contains("${")
 }
 

@@ -65,7 +65,8 @@ pub fn refuse_backup(tree: &Path, path: &str) -> Result<(), Problem> {
 
 /// Reads all files, and refuses what no release may carry.
 pub(crate) fn check(files: &Directory) -> Result<(), Problem> {
-    let (tree, mut keys) = (files.path(), Vec::new());
+    let tree = files.path();
+    let mut keys = Vec::new();
     for entry in files.list().map_err(|error| Problem::reading(tree, &error))? {
         let path = entry.path.as_str();
         refuse_backup(tree, path)?;
@@ -146,7 +147,8 @@ impl Survey {
             |path: &str| [".packages/", "node_modules/"].iter().any(|folder| path.starts_with(folder));
         let own = listing.found.iter().filter(|entry| !is_of_package(entry.path.as_str()));
         for entry in own.filter(|entry| matches!(entry.kind, ListedKind::File { .. })) {
-            let (path, mut content) = (entry.path.as_str(), Vec::new());
+            let path = entry.path.as_str();
+            let mut content = Vec::new();
             if let Some(file) =
                 files.open(&entry.path).ok().filter(|file| file.size() <= credentials::BYTES_MAX)
             {

@@ -91,7 +91,8 @@ impl Program {
     }
 
     fn read_elf(head: &[u8], part: ReadPart<'_>) -> Option<Self> {
-        let (is_wide, is_big_endian) = (*head.get(4)? == 2, *head.get(5)? == 2);
+        let is_wide = *head.get(4)? == 2;
+        let is_big_endian = *head.get(5)? == 2;
         let number = |at: u64, bytes: usize| {
             let field = head.get(usize::try_from(at).ok()?..)?.get(..bytes)?.iter();
             let add = |sum: u64, byte: &u8| sum << 8 | u64::from(*byte);
@@ -101,7 +102,8 @@ impl Program {
         let (word, table, entry, offset, size) =
             if is_wide { (8, 32, 54, 8, 32) } else { (4, 28, 42, 4, 16) };
         let loader = || {
-            let (first, each) = (number(table, word)?, number(entry, 2)?);
+            let first = number(table, word)?;
+            let each = number(entry, 2)?;
             let mut headers = (0..number(entry + 2, 2)?).map(|index| first.saturating_add(index * each));
             let header = headers.find(|at| number(*at, 4) == Some(PT_INTERP))?;
             let name = part(number(header + offset, word)?, number(header + size, word)?.min(HEAD_BYTES))?;
@@ -127,7 +129,8 @@ impl Program {
 }
 
 fn read_part(path: &Path, offset: u64, bytes: u64) -> Option<Vec<u8>> {
-    let (mut file, mut part) = (open_regular(path).ok()?, Vec::new());
+    let mut file = open_regular(path).ok()?;
+    let mut part = Vec::new();
     std::io::Seek::seek(&mut file, std::io::SeekFrom::Start(offset)).ok()?;
     file.take(bytes).read_to_end(&mut part).ok().map(|_| part)
 }
@@ -151,7 +154,8 @@ pub fn check(
     let is_in_image = definition.is_some_and(|one| one.container().is_some());
     let Some(tree) = tree.canonicalize().ok().filter(|_| !is_in_image) else { return Vec::new() };
     let checker = Checker { tree: &tree, platform, earlier };
-    let (mut programs, mut findings) = (BTreeMap::new(), Vec::new());
+    let mut programs = BTreeMap::new();
+    let mut findings = Vec::new();
     // Files alone, a container and a system are not started as they are.
     if definition.is_none_or(|one| one.runs.command().is_some()) {
         programs.extend(executables_at_top(&tree).into_iter().map(|path| (path, false)));
@@ -299,8 +303,8 @@ impl Checker<'_> {
     }
 
     fn check_interpreter(&self, path: &str, interpreter: &str) -> Option<Finding> {
-        let (at, needs) =
-            (Path::new(interpreter), format!("{path} is started by {}", interpreter.escape_debug()));
+        let at = Path::new(interpreter);
+        let needs = format!("{path} is started by {}", interpreter.escape_debug());
         if at.is_relative() {
             let why = format!("{needs}, which is not in the tree, and is not looked up in PATH");
             return fatal(why, "write #!/usr/bin/env before its name")

@@ -37,7 +37,8 @@ fn released(fixture: &Fixture, out: &str) -> Result<Vec<String>, Problem> {
 
 #[test]
 fn a_key_is_found_however_it_was_copied() {
-    let (key, mut gzip) = (key(), flate2::write::GzEncoder::new(Vec::new(), Default::default()));
+    let key = key();
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), Default::default());
     gzip.write_all(format!("{:1000}{key}", "").as_bytes()).unwrap();
     let mut zip = [&b"PK\x03\x04\0\0\0\0\x08\0"[..], &[0; 16], b"\x01\0\0\0k"].concat();
     flate2::write::DeflateEncoder::new(&mut zip, Default::default()).write_all(key.as_bytes()).unwrap();
@@ -123,7 +124,8 @@ fn credentials_are_named_unless_they_are_asked_for() {
 
 #[test]
 fn a_new_key_in_a_work_tree_is_ignored_by_git() {
-    let (folder, pair) = (tempfile::tempdir().unwrap(), KeyPair::from_seed(&[7; 32]));
+    let folder = tempfile::tempdir().unwrap();
+    let pair = KeyPair::from_seed(&[7; 32]);
     let ignored = || fs::read_to_string(folder.path().join(".gitignore")).unwrap_or_default();
     keys::write(&folder.path().join("outside.key"), &pair).unwrap();
     assert_eq!(ignored(), "");
@@ -190,7 +192,8 @@ fn what_cannot_start_is_found() {
 
 #[test]
 fn a_program_is_held_against_the_one_that_machines_run() {
-    let (folder, foreign) = (tempfile::tempdir().unwrap(), elf(8, "/nix/store/x/ld.so"));
+    let folder = tempfile::tempdir().unwrap();
+    let foreign = elf(8, "/nix/store/x/ld.so");
     put(folder.path(), "server", &foreign);
     assert_eq!(findings(folder.path(), "['./server']", Some(&foreign)), []);
     put(folder.path(), "server", elf(62, "/bin/sh"));

@@ -188,7 +188,8 @@ impl TryFrom<ModelFile> for Model {
 
     fn try_from(file: ModelFile) -> Result<Self, Self::Error> {
         let ModelFile { path, label, score, tolerance, validation, shadow, ab, drift, proxy } = file;
-        let (proxy, is_read) = (proxy.unwrap_or(true), label.is_some() || score.is_some());
+        let proxy = proxy.unwrap_or(true);
+        let is_read = label.is_some() || score.is_some();
         let path = path.map(|paths| paths.0).unwrap_or_default();
         let tolerance = tolerance.map_or(PER_CENT, |number| number.0);
         let mistakes = [

@@ -277,7 +277,8 @@ impl DefinitionFile {
         let (kind, installs, mut runs) = keys.choose(mistakes);
         let opener = default_opener(&installs, &runs);
         let (ports, proxied) = self.ports.into_ports(opener, runs.container_mut(), mistakes);
-        let (has_proxy, container) = (!proxied.is_empty(), runs.container());
+        let has_proxy = !proxied.is_empty();
+        let container = runs.container();
         let state =
             self.state.or_else(|| container.is_some_and(Container::has_own_volume).then(StateFile::default));
         let ready = self.ready.or_else(|| (has_proxy || container.is_some()).then(ReadyFile::default));
@@ -375,7 +376,8 @@ impl HooksFile {
             (Hook::AfterRollback, self.after_rollback),
         ];
         let commands = all.into_iter().filter_map(|(hook, command)| Some((hook, command?))).collect();
-        let (usual, written) = (Hooks::default(), self.timeout.map(|time| time.0));
+        let usual = Hooks::default();
+        let written = self.timeout.map(|time| time.0);
         Hooks {
             commands,
             timeout: written.unwrap_or(usual.timeout),

@@ -47,7 +47,8 @@ pub(super) fn missing_file(key: &str, tree: &Path, file: &Path) -> Option<Mistak
 }
 
 pub(super) fn check_program(tree: &Path, program: &str) -> Result<(), String> {
-    let (name, file) = (program.trim_start_matches("${SWELL_SLOT}/"), |name| tree.join(name));
+    let name = program.trim_start_matches("${SWELL_SLOT}/");
+    let file = |name| tree.join(name);
     if !program.contains('/') && file(name).is_file() {
         return Err(format!("{name} would be looked up in PATH: write ./{name} for the file in the tree"));
     }
@@ -71,7 +72,8 @@ pub(super) fn check_program(tree: &Path, program: &str) -> Result<(), String> {
 }
 
 fn check_file(tree: &Path, file: &Path) -> Result<(), String> {
-    let (shown, path) = (file.display(), tree.join(file));
+    let shown = file.display();
+    let path = tree.join(file);
     match (path.canonicalize(), tree.canonicalize()) {
         (Ok(real), Ok(root))
             if !real.starts_with(&root) || path.read_link().is_ok_and(|target| target.is_absolute()) =>

@@ -64,7 +64,8 @@ impl Need {
     /// Numbers compare as numbers, a missing one is 0, and `2.0-rc1` comes before `2.0`.
     pub fn accepts(&self, version: &str) -> bool {
         let Some(least) = &self.min_version else { return true };
-        let (mut least, mut found) = (parts(least), parts(version));
+        let mut least = parts(least);
+        let mut found = parts(version);
         let length = least.len().max(found.len());
         least.resize(length, Part::Zero);
         found.resize(length, Part::Zero);
@@ -93,7 +94,8 @@ pub fn find_cycle(
     start: &ComponentName,
     needs: impl Fn(&ComponentName) -> Vec<Need>,
 ) -> Option<Vec<ComponentName>> {
-    let (mut paths, mut seen) = (vec![vec![start.clone()]], BTreeSet::new());
+    let mut paths = vec![vec![start.clone()]];
+    let mut seen = BTreeSet::new();
     while let Some(path) = paths.pop() {
         for Need { component, .. } in needs(path.last()?) {
             let longer = path.iter().chain([&component]).cloned().collect();

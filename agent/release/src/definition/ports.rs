@@ -92,10 +92,12 @@ impl PortsFile {
         };
         let mut written: Vec<_> = self.0.into_iter().collect();
         written.sort_by_key(|(_, port)| port.span().start);
-        let (mut ports, mut proxied) = (Vec::new(), BTreeMap::new());
+        let mut ports = Vec::new();
+        let mut proxied = BTreeMap::new();
         for (name, port) in written {
             let PortFile { address, opened_by, protocol, proxy_protocol, inside } = port.into_inner();
-            let (opener, inside_number) = (opened_by.unwrap_or(usual), inside.unwrap_or(address.port()));
+            let opener = opened_by.unwrap_or(usual);
+            let inside_number = inside.unwrap_or(address.port());
             let mut note = |why: &str| mistakes.push((format!("ports.{name}"), why.to_owned()));
             if opener == Opener::Proxy {
                 let usual = container.as_ref().map_or(Protocol::Http, |_| Protocol::usual_on(inside_number));

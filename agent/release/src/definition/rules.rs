@@ -42,7 +42,8 @@ impl Definition {
     /// Checked again after a machine's overrides.
     pub fn contradictions(&self) -> Vec<Mistake> {
         let agent_opens = self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent);
-        let (overlaps, is_single) = (self.switch_mode() == SwitchMode::Overlap, self.is_single());
+        let overlaps = self.switch_mode() == SwitchMode::Overlap;
+        let is_single = self.is_single();
         let Resources { cpu, cpu_max, memory, memory_max, gpu_memory } = self.resources;
         let clashes = |(index, port): (usize, &Port)| {
             self.ports[..index].iter().any(|other| other.address == port.address && port.address.port() > 0)

@@ -47,7 +47,8 @@ const INTERPRETERS: [(&str, &str); 4] = [("py", "python3"), ("js", "node"), ("mj
 
 /// The text of a commented `component.toml`.
 pub fn for_tree(tree: &Path) -> io::Result<String> {
-    let (mut files, mut programs) = (Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut programs = Vec::new();
     let mut listed = Directory::open_source(tree)?.list()?;
     listed.sort_by_key(|entry| {
         (!is_main(entry.path.as_str()), entry.path.as_str().matches('/').count(), entry.path.clone())

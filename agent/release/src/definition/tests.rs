@@ -221,7 +221,8 @@ fn defaults_protect_data() {
 #[test]
 fn keys_choose_what_is_installed_and_what_is_run() {
     let kinds = |text| Definition::parse(text).map(|all| (all.installs, all.runs)).expect(text);
-    let (words, packages) = (|| vec!["s".to_owned()], || Installs::Packages(vec!["a.deb".into()]));
+    let words = || vec!["s".to_owned()];
+    let packages = || Installs::Packages(vec!["a.deb".into()]);
     assert_eq!(kinds(""), (Installs::Files, Runs::Nothing));
     assert_eq!(kinds("kind = 'config'"), (Installs::Settings(Settings::default()), Runs::Nothing));
     assert_eq!(kinds("kind = 'config'\nrun = 's'"), (Installs::Files, Runs::Program(words())));

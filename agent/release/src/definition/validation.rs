@@ -36,7 +36,8 @@ fn parse_cases(text: &str, answers: &Answers) -> Result<Vec<Case>, Vec<String>> 
     if text.trim_start().starts_with('[') {
         return Err(vec!["it is a JSON list: write one object a line, as `jq -c '.[]'` does".to_owned()]);
     }
-    let (mut cases, mut mistakes) = (Vec::new(), Vec::new());
+    let mut cases = Vec::new();
+    let mut mistakes = Vec::new();
     for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
         match parse_case(text.trim_start_matches('\u{feff}'), answers) {
             Ok(case) => cases.push(Case { line, ..case }),
@@ -119,7 +120,8 @@ impl Answers {
 
     /// Where an answer has the single value that is expected. A whole number is a label if there are labels.
     fn pointer_for(&self, expect: &Value) -> Option<&String> {
-        let (label, score) = (self.label.as_ref(), self.score.as_ref());
+        let label = self.label.as_ref();
+        let score = self.score.as_ref();
         match expect {
             Value::Number(number) if number.is_f64() => score.or(label),
             Value::Number(_) => label.or(score),
@@ -135,7 +137,8 @@ fn is_nan(value: &Value) -> bool {
 
 fn has_bare_nan(body: &[u8]) -> bool {
     let body = body.trim_ascii_start();
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let begins_nan = |at: usize| {
         let was_escaped = std::mem::replace(&mut is_escaped, false);
         match body[at] {

@@ -202,7 +202,9 @@ fn find_deadlock(known: &[KnownRelease], knows_fleet: bool) -> Option<Finding> {
     }
     let mut at =
         (0..known.len()).find(|index| !can_go[*index] && known[*index].standing == Standing::Checked)?;
-    let (mut steps, mut passed, mut is_sure) = (Vec::new(), Vec::<usize>::new(), true);
+    let mut steps = Vec::new();
+    let mut passed = Vec::<usize>::new();
+    let mut is_sure = true;
     while !passed.iter().any(|earlier| known[*earlier].goes_with(&known[at])) {
         let Wait { of, dependency, met_by } = blocking(at, &can_go)?;
         let next = *met_by.iter().min_by_key(|index| known[**index].order)?;
@@ -228,7 +230,8 @@ fn newest<'a>(known: &'a [KnownRelease], component: &ComponentName) -> Option<&'
 fn find_cycle_of_needs(known: &[KnownRelease], start: &KnownRelease) -> Option<Finding> {
     let needs =
         |component: &ComponentName| newest(known, component).map(|one| one.needs.clone()).unwrap_or_default();
-    let (mut steps, mut is_fatal) = (Vec::new(), true);
+    let mut steps = Vec::new();
+    let mut is_fatal = true;
     for pair in find_cycle(&start.component, needs)?.windows(2) {
         let one = newest(known, &pair[0])?;
         let need = one.needs.iter().find(|need| need.component == pair[1])?;

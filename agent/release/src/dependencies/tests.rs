@@ -108,7 +108,8 @@ fn an_unmet_dependency_is_explained_by_what_is_known() {
 
 #[test]
 fn a_lower_version_breaks_a_need_unless_an_earlier_part_replaces_it() {
-    let (db, web) = (bundled(release("db", 1, &[], Checked)), bundled(release("web", 3, &[], Checked)));
+    let db = bundled(release("db", 1, &[], Checked));
+    let web = bundled(release("web", 3, &[], Checked));
     let running = release("web", 2, &["db >= 2"], Done);
     finds(&[db.clone(), web.clone(), running.clone()], true, false, &["web 2.0", "refuse db 1.0"]);
     let settings = KnownRelease { kind: ComponentKind::Config, ..db.clone() };

@@ -118,7 +118,8 @@ impl<'a> Envelope<'a> {
             sealed();
         }
         let count = |number: usize| u32::try_from(number).expect("BUG: a census is bounded").to_le_bytes();
-        let (text, listed) = (binding.text.as_bytes(), recipients.len() / RECIPIENT_BYTES);
+        let text = binding.text.as_bytes();
+        let listed = recipients.len() / RECIPIENT_BYTES;
         [MAGIC, &count(text.len())[..], text, &count(listed), &recipients, content].concat()
     }
 

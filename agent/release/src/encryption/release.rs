@@ -54,7 +54,9 @@ pub fn encrypt(
         let what = format!("cannot encrypt {}", tree.display());
         return Err(Problem::bad_input(what, "it contains no data", "name the directory with the files"));
     }
-    let (path, mut written, mut done) = (out.join(DATA_FILE), BTreeSet::new(), 0);
+    let path = out.join(DATA_FILE);
+    let mut written = BTreeSet::new();
+    let mut done = 0;
     let writing = |error: io::Error| Problem::writing(&path, &error);
     let mut data = BufWriter::new(File::create(&path).map_err(writing)?);
     for entry in hidden.entries() {
@@ -120,7 +122,8 @@ impl Decrypter {
         let at = data.metadata()?.len().checked_sub((length + TAG_BYTES) as u64).ok_or_else(damaged)?;
         let index = read_piece(&data, &key, &digest, (at, length))?;
         let tree = Tree::decode(&index).map_err(|_| damaged())?;
-        let (mut places, mut at) = (BTreeMap::new(), 0);
+        let mut places = BTreeMap::new();
+        let mut at = 0;
         for entry in tree.entries() {
             let EntryKind::File { chunks, .. } = &entry.kind else { continue };
             for chunk in chunks {

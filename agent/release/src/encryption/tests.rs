@@ -35,7 +35,8 @@ fn census() -> Census {
 
 fn header(key: &DataKey) -> Header {
     let selects = vec![Select { classes: vec!["db".to_owned()], ..Select::default() }];
-    let (fleet, audience) = (FleetId(Digest([0; 32])), Audience { selects, only: None });
+    let fleet = FleetId(Digest([0; 32]));
+    let audience = Audience { selects, only: None };
     Header { fleet, census: 1, audience, key_id: key.id(), kept: None, about: serde_json::Value::Null }
 }
 
@@ -55,7 +56,8 @@ fn only_the_audience_opens_an_envelope_and_only_with_its_own_header() {
 
 #[test]
 fn a_source_reads_only_what_it_wrapped() {
-    let (folder, key) = (tempfile::tempdir().unwrap(), DataKey::generate().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let key = DataKey::generate().unwrap();
     let file = |number: u8| {
         let path = folder.path().join(number.to_string());
         keys::write(&path, &machine(number)).unwrap();
@@ -72,7 +74,8 @@ fn a_source_reads_only_what_it_wrapped() {
 
 #[test]
 fn an_encrypted_tree_hides_names_and_content_and_keeps_equal_chunks_equal() {
-    let (tree, key) = (tempfile::tempdir().unwrap(), DataKey::generate().unwrap());
+    let tree = tempfile::tempdir().unwrap();
+    let key = DataKey::generate().unwrap();
     let encrypted = |last: &str| {
         for (name, text) in [("a-private-name", "private words"), ("b", "private words"), ("c", last)] {
             fs::write(tree.path().join(name), text).unwrap();
@@ -82,12 +85,14 @@ fn an_encrypted_tree_hides_names_and_content_and_keeps_equal_chunks_equal() {
         encrypt(tree.path(), how, out.path(), &|_| {}).unwrap();
         out
     };
-    let (one, two) = (encrypted("1"), encrypted("2"));
+    let one = encrypted("1");
+    let two = encrypted("2");
     let [keys, mut data] = [KEYS_FILE, DATA_FILE].map(|name| fs::read(two.path().join(name)).unwrap());
     assert!(![&keys, &data].iter().any(|bytes| bytes.windows(7).any(|part| part == b"private")));
     assert_eq!(data[..29], fs::read(one.path().join(DATA_FILE)).unwrap()[..29]);
 
-    let (envelope, path) = (Envelope::parse(&keys).unwrap(), two.path().join(DATA_FILE));
+    let envelope = Envelope::parse(&keys).unwrap();
+    let path = two.path().join(DATA_FILE);
     let reader = Decrypter::open(&envelope, key.clone(), File::open(&path).unwrap()).unwrap();
     assert_eq!(reader.chunk(&Digest::of(b"2")).unwrap().unwrap(), b"2");
     assert_eq!(reader.bytes, 27);

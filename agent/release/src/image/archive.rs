@@ -84,7 +84,8 @@ fn plain(path: &Path) -> PathBuf {
 impl Archive {
     fn open(path: &Path) -> io::Result<Self> {
         let mut tar = tar::Archive::new(File::open(path)?);
-        let (mut files, mut links) = (BTreeMap::new(), Vec::new());
+        let mut files = BTreeMap::new();
+        let mut links = Vec::new();
         // Raw, because long names would be read without a limit, and no part of an image has one.
         for entry in tar.entries_with_seek()?.raw(true).take(ENTRIES_MAX) {
             let entry = entry.map_err(|_| io::Error::other("it is no tar file, or damaged"))?;
@@ -96,7 +97,8 @@ impl Archive {
                 }
                 Some(to) => links.push((plain(&to), name)),
                 None => {
-                    let (offset, bytes) = (entry.raw_file_position(), entry.size());
+                    let offset = entry.raw_file_position();
+                    let bytes = entry.size();
                     files.insert(name, Layer { file: path.to_owned(), offset, bytes });
                 }
             }

@@ -68,7 +68,8 @@ impl Image {
             ),
             (&blob(&manifest_digits), manifest),
         ];
-        let (mut tar, mut written) = (tar::Builder::new(out), BTreeSet::new());
+        let mut tar = tar::Builder::new(out);
+        let mut written = BTreeSet::new();
         for (name, text) in documents {
             append(&mut tar, name, text.len() as u64, text.as_bytes())?;
         }

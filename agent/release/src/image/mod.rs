@@ -121,7 +121,8 @@ pub fn decompress(mut layer: impl BufRead, out: &mut dyn Write) -> io::Result<St
 
 /// Returns the SHA-256, in hexadecimal digits.
 pub fn copy_and_hash(from: &mut dyn Read, out: &mut dyn Write) -> io::Result<String> {
-    let (mut hasher, mut buffer) = (Sha256::new(), vec![0; BUFFER_BYTES]);
+    let mut hasher = Sha256::new();
+    let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let count = from.read(&mut buffer)?;
         if count == 0 {

@@ -41,7 +41,8 @@ fn an_image_is_the_same_however_it_was_stored() {
     let folder = tempfile::tempdir().unwrap();
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(b"base").unwrap();
-    let (gzip, zstd) = (gzip.finish().unwrap(), zstd::encode_all(&b"app"[..], 1).unwrap());
+    let gzip = gzip.finish().unwrap();
+    let zstd = zstd::encode_all(&b"app"[..], 1).unwrap();
     let manifest =
         json!([{ "Config": "c.json", "Layers": ["a/layer.tar", "./b.tar", "c/layer.tar"] }]).to_string();
     let own = config("amd64", &[b"base", b"app", b"base"]);

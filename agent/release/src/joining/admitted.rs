@@ -51,7 +51,8 @@ impl Admitted {
     pub fn with_names_of<'a>(mut self, members: impl IntoIterator<Item = &'a Enrolment>) -> Self {
         let members: Vec<&Enrolment> = members.into_iter().collect();
         self.names.extend(members.iter().filter_map(|one| Some((one.node, one.description.name.clone()?))));
-        let (mut seen, names) = (BTreeSet::new(), members.iter().filter_map(|one| self.name(&one.node)));
+        let mut seen = BTreeSet::new();
+        let names = members.iter().filter_map(|one| self.name(&one.node));
         let shared: Vec<String> = names.filter(|name| !seen.insert(*name)).map(str::to_owned).collect();
         self.shared.extend(shared);
         self

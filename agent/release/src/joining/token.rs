@@ -43,8 +43,8 @@ impl Token {
 
     /// A request to send over a connection with the key `sender`.
     pub fn request(&self, machine: Machine, identity: &KeyPair, sender: PublicKey) -> Signed {
-        let (body, keys) =
-            (RequestBody { invitation: self.signed.clone(), machine, sender }, [identity, &self.secret]);
+        let body = RequestBody { invitation: self.signed.clone(), machine, sender };
+        let keys = [identity, &self.secret];
         if body.machine.device {
             Signed::by(&DeviceRequestBody(body), &keys)
         } else {

@@ -52,7 +52,8 @@ impl LockedKey {
         let mut salt = [0; SALT_BYTES];
         super::fill_with_randomness(&mut salt)?;
         let mut locked = Self { public: key.public(), cost: COST, salt, sealed: key.seed().to_vec() };
-        let (nonce, aad) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(locked.public.0));
+        let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+        let aad = Aad::from(locked.public.0);
         let cipher = locked.cipher(passphrase)?;
         cipher
             .seal_in_place_append_tag(nonce, aad, &mut locked.sealed)
@@ -62,7 +63,8 @@ impl LockedKey {
 
     /// `None` if the passphrase is wrong. Fails if memory is short.
     pub fn unlock(&self, passphrase: &str) -> Result<Option<KeyPair>, Problem> {
-        let (nonce, aad) = (Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::from(self.public.0));
+        let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
+        let aad = Aad::from(self.public.0);
         let mut sealed = self.sealed.clone();
         let opened = self.cipher(passphrase)?.open_in_place(nonce, aad, &mut sealed).ok();
         let seed = opened.and_then(|seed| <[u8; 32]>::try_from(&*seed).ok());

@@ -115,14 +115,17 @@ impl KeyProgram {
             .stderr(stderr)
             .kill_on_drop(true)
             .spawn()?;
-        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
+        let stderr = child.stderr.take();
         let write = async {
             // The program need not read its input.
             if let Some(mut stdin) = stdin {
                 let _ = stdin.write_all(input).await;
             }
         };
-        let (mut output, mut errors) = (Vec::new(), Vec::new());
+        let mut output = Vec::new();
+        let mut errors = Vec::new();
         let exchange = async { tokio::join!(write, read(stdout, &mut output), read(stderr, &mut errors)) };
         // A background helper, such as gpg's agent, may keep the pipes open after the exit.
         let ended = async {
@@ -204,7 +207,8 @@ mod tests {
     #[test]
     fn hex_output_is_parsed_despite_banners_case_and_wrapping() {
         let key = KeyPair::from_seed(&[7; 32]);
-        let (public, signature) = (key.public().to_string(), hex::encode(key.sign(b"message").0));
+        let public = key.public().to_string();
+        let signature = hex::encode(key.sign(b"message").0);
         let (left, right) = signature.split_at(60);
         for (public, printed) in [
             (format!("echo {public}"), format!("cat > /dev/null; echo {signature}")),

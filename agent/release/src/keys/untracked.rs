@@ -19,7 +19,8 @@ pub(crate) fn ignore_in(folder: &Path, lines: &str) -> io::Result<()> {
 
 /// Does nothing outside a git work tree, or if git ignores the key already.
 pub(super) fn keep_untracked(key: &Path) -> io::Result<()> {
-    let (folder, name) = (parent(key).canonicalize()?, key.file_name().unwrap_or_default());
+    let folder = parent(key).canonicalize()?;
+    let name = key.file_name().unwrap_or_default();
     let Some(top) = folder.ancestors().find(|top| top.join(".git").exists()) else { return Ok(()) };
     let within = folder.strip_prefix(top).unwrap_or(&folder).join(name);
     if Ignoring::by_files(top, FILE).hides(&within) {

@@ -98,7 +98,8 @@ impl Check<'_> {
         let all: Vec<&str> = all.iter().map(String::as_str).collect();
         let mut unlisted: BTreeSet<&str> = self.fleet.chosen.keys().map(|(ring, _)| ring.as_str()).collect();
         for (index, ring) in self.plan.rings.iter().enumerate() {
-            let (name, place) = (ring.name.as_str(), Place { entry: Some(index), ..Place::of("rings") });
+            let name = ring.name.as_str();
+            let place = Place { entry: Some(index), ..Place::of("rings") };
             if !all.contains(&name) {
                 return self.refuse(
                     place,
@@ -156,7 +157,8 @@ impl Check<'_> {
     }
 
     fn budgets(&self) -> Result<(), Problem> {
-        let (budgets, fleet) = (self.plan.unavailable, self.fleet);
+        let budgets = self.plan.unavailable;
+        let fleet = self.fleet;
         let smallest = fleet.chosen_zones().map(|zone| (fleet.zones[zone], zone)).min();
         let smallest = smallest.filter(|_| fleet.rings.is_some());
         let of_zone = smallest.map(|(size, zone)| ("zone", budgets.zone, size, format!("the zone {zone:?}")));
@@ -189,7 +191,8 @@ impl Check<'_> {
 
     fn schedule(&mut self) -> Result<(), Problem> {
         let schedule = self.fleet.schedule(self.plan);
-        let (now, expiry) = (self.now, format_time(self.expires / 60 * 60, None));
+        let now = self.now;
+        let expiry = format_time(self.expires / 60 * 60, None);
         if let Some(start) = schedule.start {
             let time = format_time(start, None);
             if start >= self.expires {
@@ -236,7 +239,8 @@ impl Check<'_> {
     }
 
     fn duration(&mut self) -> Result<(), Problem> {
-        let (plan, expiry) = (self.plan, format_time(self.expires / 60 * 60, None));
+        let plan = self.plan;
+        let expiry = format_time(self.expires / 60 * 60, None);
         let end = |at: UnixSeconds| format_time(at.next_multiple_of(60), None);
         let why = match estimate(plan, self.fleet, self.now) {
             _ if self.fleet.machines() == 0 => return Ok(()),

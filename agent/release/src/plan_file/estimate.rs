@@ -151,7 +151,9 @@ fn places(budget: Option<Rung>, of: u32) -> u32 {
 impl Rollout<'_> {
     /// When the first trial begins, and when the last machine is good.
     fn play(&self, now: UnixSeconds, delays: Delays, order: Order<'_>) -> Option<(UnixSeconds, UnixSeconds)> {
-        let (mut at, mut begins, mut between) = (now + u64::from(delays.fetch_s), None, 0);
+        let mut at = now + u64::from(delays.fetch_s);
+        let mut begins = None;
+        let mut between = 0;
         for (index, zones) in by_ring(self.plan, self.fleet).iter().enumerate() {
             if zones.is_empty() {
                 continue;
@@ -162,7 +164,8 @@ impl Rollout<'_> {
             let in_ring = Rollout { schedule: only_start.as_ref().unwrap_or(self.schedule), ..*self };
             let (first, end) =
                 in_ring.play_ring(zones, at + u64::from(between + approval_s), delays, order)?;
-            (at, begins) = (end, begins.or(Some(first)));
+            at = end;
+            begins = begins.or(Some(first));
             let check_s =
                 ring.and_then(|ring| ring.check.as_ref()).map(|check| check.timeout_s.min(delays.check_s));
             // The check runs during the soak.
@@ -178,7 +181,9 @@ impl Rollout<'_> {
     ) -> (Vec<Zone>, Vec<Region<'a>>) {
         // If only the fleet's size is known, so are none of its zones.
         let budget = self.plan.unavailable.zone.filter(|_| self.fleet.rings.is_some());
-        let (mut zones, mut regions, mut by_time) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut zones = Vec::new();
+        let mut regions = Vec::new();
+        let mut by_time = BTreeMap::new();
         for (number, (zone, count)) in machines.iter().enumerate() {
             let time = self.schedule.local_time(zone).map(|time| &time.name);
             let region = *by_time.entry(time).or_insert_with(|| {
@@ -204,15 +209,19 @@ impl Rollout<'_> {
         let targets = self.plan.targets(count);
         let mut free = places(self.plan.unavailable.fleet, self.fleet.census_size());
         // Both are in the order of their ends.
-        let (mut trials, mut bakes) = (VecDeque::<(UnixSeconds, usize)>::new(), VecDeque::new());
-        let (mut open, mut good, mut first) = (0_u32, 0_u32, None);
+        let mut trials = VecDeque::<(UnixSeconds, usize)>::new();
+        let mut bakes = VecDeque::new();
+        let mut open = 0_u32;
+        let mut good = 0_u32;
+        let mut first = None;
         while now <= self.horizon {
             while let Some((end, number)) = trials.pop_front_if(|(end, _)| *end <= now) {
                 let zone = &mut zones[number];
                 if zone.free == 0 && zone.ready > 0 {
                     regions[zone.region].startable.push_back(number);
                 }
-                (zone.free, free) = (zone.free + 1, free + 1);
+                zone.free += 1;
+                free += 1;
                 bakes.push_back(end + u64::from(self.plan.bake_s));
             }
             while bakes.pop_front_if(|end| *end <= now).is_some() {
@@ -238,12 +247,15 @@ impl Rollout<'_> {
                 if zones[number].ready == 0 && zones[number].free > 0 {
                     region.startable.push_back(number);
                 }
-                (zones[number].ready, open) = (zones[number].ready + 1, open + 1);
+                zones[number].ready += 1;
+                open += 1;
             }
             for region in regions.iter_mut().filter(|region| region.is_open) {
                 while let Some(number) = region.startable.pop_front_if(|_| free > 0) {
                     let zone = &mut zones[number];
-                    (zone.ready, zone.free, free) = (zone.ready - 1, zone.free - 1, free - 1);
+                    zone.ready -= 1;
+                    zone.free -= 1;
+                    free -= 1;
                     if zone.ready > 0 && zone.free > 0 {
                         region.startable.push_back(number);
                     }

@@ -60,7 +60,10 @@ impl Fleet {
         limits: Option<&ReleaseLimits>,
     ) -> Self {
         let mut counts: BTreeMap<(u16, u16, bool), u32> = BTreeMap::new();
-        let (mut electors, mut old_electors, mut chosen_electors, mut chosen_devices) = (0, 0, 0, 0);
+        let mut electors = 0;
+        let mut old_electors = 0;
+        let mut chosen_electors = 0;
+        let mut chosen_devices = 0;
         for (index, member) in census.members.iter().enumerate() {
             let is_old = left_out.contains(index);
             let has_replica = placement.is_none_or(|placement| placement.members.contains(index));
@@ -70,7 +73,8 @@ impl Fleet {
             chosen_devices += u32::from(is_chosen && census.is_device(member));
             *counts.entry((member.ring, member.zone, is_chosen)).or_default() += 1;
         }
-        let (mut chosen, mut zones) = (BTreeMap::new(), BTreeMap::new());
+        let mut chosen = BTreeMap::new();
+        let mut zones = BTreeMap::new();
         for ((ring, zone, is_chosen), machines) in counts {
             let zone = &census.zones[usize::from(zone)];
             *zones.entry(zone.clone()).or_default() += machines;
@@ -78,7 +82,8 @@ impl Fleet {
                 chosen.insert((census.rings[usize::from(ring)].clone(), zone.clone()), machines);
             }
         }
-        let (rings, limits) = (Some(census.rings.clone()), limits.cloned().unwrap_or_default());
+        let rings = Some(census.rings.clone());
+        let limits = limits.cloned().unwrap_or_default();
         Self { chosen, zones, rings, electors, old_electors, chosen_electors, chosen_devices, limits }
     }
 
@@ -133,7 +138,8 @@ impl Fleet {
 
     /// How many of a ring's `machines` are open after each step, if all prove healthy.
     pub(super) fn steps(&self, plan: &Plan, machines: u32) -> Vec<u32> {
-        let (mut steps, mut open) = (Vec::new(), 0_u32);
+        let mut steps = Vec::new();
+        let mut open = 0_u32;
         for target in plan.targets(machines) {
             while open < target {
                 open = target.min(open.saturating_add(self.spare(plan)));
@@ -155,21 +161,24 @@ impl Fleet {
 
 /// The default for settings: a bad one shows in seconds, and going back moves no program.
 pub fn default_settings_plan(fleet: &Fleet) -> Plan {
-    let (usual, limits) = (default_plan(fleet, true), &fleet.limits);
+    let usual = default_plan(fleet, true);
+    let limits = &fleet.limits;
     let mut plan = match fleet.machines() {
         ..=SMALL_FLEET => {
             Plan { trial_s: 3, bake_s: 0, stage_s: 30, beacon_ms: 500, revert_spread_s: 0, ..usual }
         }
         _ => Plan { trial_s: 30, bake_s: 30, revert_spread_s: 5, ..usual },
     };
-    (plan.trial_s, plan.bake_s) = (plan.trial_s.max(limits.trial_s), plan.bake_s.max(limits.bake_s));
+    plan.trial_s = plan.trial_s.max(limits.trial_s);
+    plan.bake_s = plan.bake_s.max(limits.bake_s);
     plan
 }
 
 /// The default of `swell deploy`, in which requests decide as soon as they can. `is_first`: no machine runs a version
 /// that could be protected.
 pub fn default_deploy_plan(fleet: &Fleet, is_first: bool) -> Plan {
-    let (machines, limits) = (fleet.machines(), &fleet.limits);
+    let machines = fleet.machines();
+    let limits = &fleet.limits;
     let grown = |small: u32, large: u32| {
         let beyond = machines.clamp(SMALL_FLEET, LARGE_FLEET) - SMALL_FLEET;
         (small + (large - small) * beyond / (LARGE_FLEET - SMALL_FLEET)) / 5 * 5
@@ -247,7 +256,8 @@ pub fn boot_warnings(plan: &Plan) -> impl Iterator<Item = String> {
 
 /// The plan of a release that has none, within the policy's limits. `measured` adds the usual rules.
 pub fn default_plan(fleet: &Fleet, measured: bool) -> Plan {
-    let (machines, limits) = (fleet.machines(), &fleet.limits);
+    let machines = fleet.machines();
+    let limits = &fleet.limits;
     let mut plan = Plan { judge: if measured { JUDGE_BY_OLD } else { 1 }, ..Plan::default() };
     let waves = ReleaseLimits { ladder: limits.ladder.clone(), ..ReleaseLimits::default() };
     if waves.check(ComponentKind::Service, &plan, machines).is_err() {
@@ -262,9 +272,11 @@ pub fn default_plan(fleet: &Fleet, measured: bool) -> Plan {
             let more = large.saturating_sub(small) * machines.saturating_sub(SMALL_FLEET);
             (small + more / (LARGE_FLEET - SMALL_FLEET)) / 10 * 10
         };
-        (plan.trial_s, plan.bake_s) = (grown(trial_s, plan.trial_s), grown(step_s - trial_s, plan.bake_s));
+        plan.trial_s = grown(trial_s, plan.trial_s);
+        plan.bake_s = grown(step_s - trial_s, plan.bake_s);
     }
-    (plan.trial_s, plan.bake_s) = (plan.trial_s.max(limits.trial_s), plan.bake_s.max(limits.bake_s));
+    plan.trial_s = plan.trial_s.max(limits.trial_s);
+    plan.bake_s = plan.bake_s.max(limits.bake_s);
     plan.fit_hold();
     plan
 }

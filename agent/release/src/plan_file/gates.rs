@@ -91,7 +91,8 @@ fn describe_rings(plan: &Plan) -> Vec<String> {
             ));
         }
         if let Some(check) = &ring.check {
-            let (command, timeout) = (&check.command, write_time(check.timeout_s));
+            let command = &check.command;
+            let timeout = write_time(check.timeout_s);
             lines.push(format!(
                 "check: a machine of {name} runs {command:?}, which must succeed within {timeout}"
             ));

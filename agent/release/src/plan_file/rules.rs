@@ -357,7 +357,8 @@ mod tests {
     #[test]
     fn what_a_tree_cannot_measure_is_named() {
         let plan = "rules = [{ metric = 'lag', command = ['./lagg'], above = 1 }, { metric = 'requests', below = 1 }]";
-        let (plan, tree) = (parse(plan).unwrap(), tempfile::tempdir().unwrap());
+        let plan = parse(plan).unwrap();
+        let tree = tempfile::tempdir().unwrap();
         let bare = Definition::parse("run = 'x'").unwrap();
         assert_eq!(unmeasurable(&plan, tree.path(), Some(&bare)).len(), 2);
         std::fs::write(tree.path().join("lagg"), "").unwrap();

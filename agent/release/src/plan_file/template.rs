@@ -44,7 +44,9 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
             "critical, high, normal or low: which release goes first on a machine",
         ),
     ];
-    let (pace, more, judge) = (lines(mark, &pace), lines("# ", &more), plan.judge);
+    let pace = lines(mark, &pace);
+    let more = lines("# ", &more);
+    let judge = plan.judge;
     format!(
         "# How a release goes live. Check it with `swell release plan --check plan.toml`.
 {head}

@@ -26,7 +26,8 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         write_time(plan.bake_s)
     ));
     if let Some(enough) = plan.enough.filter(|enough| enough.after_s < plan.trial_s) {
-        let (after, requests) = (write_time(enough.after_s), enough.requests);
+        let after = write_time(enough.after_s);
+        let requests = enough.requests;
         lines.push(format!(
             "its trial may end after {after}, once it has served {requests} requests within the rules"
         ));
@@ -50,7 +51,8 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         }),
     );
     if !plan.traffic.is_empty() {
-        let (shares, kept) = (&plan.traffic, plan.keep_old_time().0 / 1_000);
+        let shares = &plan.traffic;
+        let kept = plan.keep_old_time().0 / 1_000;
         lines.push(format!("over its trial it gets {shares:?} % of a node's new connections; the old version runs {kept} s longer"));
     }
     let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());

@@ -103,7 +103,8 @@ fn check_parts(given: &[ReleaseDirectory]) -> Result<(), Problem> {
             return Err(Problem::usage(WHAT, why, "name the releases as `swell release build` made them"));
         }
         if let Some(same) = given[..index].iter().find(|one| one.manifest().component == manifest.component) {
-            let (one, other) = (same.path().display(), release.path().display());
+            let one = same.path().display();
+            let other = release.path().display();
             let why = format!("{one} and {other} are both releases of {}", manifest.component);
             return Err(Problem::usage(WHAT, why, "name one release of each component"));
         }

@@ -110,8 +110,10 @@ fn name_of(manifest: &Manifest) -> String {
 
 /// Why two releases cannot be parts of one bundle.
 fn mismatch(one: &ReleaseDirectory, other: &ReleaseDirectory) -> Option<String> {
-    let (first, second) = (one.manifest(), other.manifest());
-    let (a, b) = (name_of(first), name_of(second));
+    let first = one.manifest();
+    let second = other.manifest();
+    let a = name_of(first);
+    let b = name_of(second);
     let rings = |manifest: &Manifest| -> Vec<String> {
         manifest.plan.rings.iter().map(|ring| ring.name.clone()).collect()
     };

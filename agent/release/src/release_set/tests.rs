@@ -18,7 +18,8 @@ use crate::tests::Fixture;
 /// Version 2.0 with sequence 2. `wants` is a need like `db >= 2`, a requirement like `db=2`, or empty.
 fn part_with(fixture: &Fixture, name: &str, wants: &str, plan: Plan) -> ReleaseDirectory {
     let tree = tempfile::tempdir_in(fixture.path("")).unwrap().keep();
-    let (file, out) = (tree.join("component.toml"), tree.with_extension("release"));
+    let file = tree.join("component.toml");
+    let out = tree.with_extension("release");
     fs::write(&file, format!("needs = '{}'", if wants.contains(">=") { wants } else { "" })).unwrap();
     let requirement = |(name, sequence): (&str, &str)| {
         Some(Requirement { component: ComponentName::new(name).ok()?, min_sequence: sequence.parse().ok()? })
@@ -94,7 +95,8 @@ fn parts_that_do_not_fit_together_are_refused_with_the_reason() {
 fn the_next_release_is_built_from_its_part_of_a_bundle() {
     let fixture = Fixture::new();
     let from = [bundle(&fixture, &[("db", ""), ("web", "")]).unwrap().path().to_owned()];
-    let (tree, out) = (fixture.path("tree"), fixture.path("next"));
+    let tree = fixture.path("tree");
+    let out = fixture.path("next");
     fs::create_dir(&tree).and_then(|()| fs::write(tree.join("file"), "new")).unwrap();
     let other =
         BuildRequest { component: ComponentName::new("api").unwrap(), ..fixture.request(&tree, &from, &out) };

@@ -109,7 +109,8 @@ impl Rollback<'_> {
     }
 
     fn manifest(&self, left_out: &[NodeId]) -> Result<Manifest, Problem> {
-        let (old, policy) = (self.target.manifest.as_ref(), self.bundle.newest_policy());
+        let old = self.target.manifest.as_ref();
+        let policy = self.bundle.newest_policy();
         let nobody = || {
             let why = "no member that it selects, or no elector, is enrolled and has a recent enough agent";
             Problem::refused(WHAT, why, "see the members with `swell fleet show`")

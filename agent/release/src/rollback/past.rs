@@ -54,7 +54,8 @@ impl PastRelease {
     fn with_claims(signed: SignedFact, archived: &ArchivedRelease, bundle: &FleetBundle) -> Option<Self> {
         let fact = Fact::read(bundle.fleet(), signed).ok()?;
         let Statement::Manifest(manifest) = &fact.statement else { return None };
-        let (policy, newest) = (bundle.policy(manifest.policy)?, bundle.newest_policy());
+        let policy = bundle.policy(manifest.policy)?;
+        let newest = bundle.newest_policy();
         let is_approved = policy.approvals().iter().all(|approval| fact.role_signed(&approval.role()));
         let ending =
             (policy.version..=newest.version).rev().find_map(|later| bundle.policy(later)?.ending(fact.id));

@@ -56,7 +56,8 @@ impl Fleet {
 
     fn rollback<T>(&self, version: &str, act: impl FnOnce(Rollback<'_>) -> T) -> T {
         let past = &self.past();
-        let (target, leaving) = (&past.named(version, &Select::default()).unwrap(), &[&past.releases[0]]);
+        let target = &past.named(version, &Select::default()).unwrap();
+        let leaving = &[&past.releases[0]];
         act(Rollback {
             reason: "",
             audience: &target.manifest.select,
@@ -93,7 +94,8 @@ fn only_a_completed_release_goes_back_at_once() {
 #[test]
 fn a_kernel_never_goes_back_on_all_machines_at_once() {
     let mut fleet = Fleet::with(&[]);
-    let (kind, definition) = (ComponentKind::Kernel, Some("boot.kernel = 'vmlinuz'".to_owned()));
+    let kind = ComponentKind::Kernel;
+    let definition = Some("boot.kernel = 'vmlinuz'".to_owned());
     fleet.add(Manifest { kind, definition, needs_agent: AgentVersion::EXTENSIBLE, ..fleet.draft("1") });
     fleet.add(fleet.draft("2"));
     assert_eq!(fleet.back_to("1", false).plan, Plan { lane: Lane::High, ..Plan::default() });
@@ -209,7 +211,8 @@ fn the_agents_word_is_not_enough() {
 
 #[test]
 fn a_later_signer_notices_a_tree_that_the_original_does_not_name() {
-    let (fleet, out) = (Fleet::with(&["1", "2"]), tempfile::tempdir().unwrap());
+    let fleet = Fleet::with(&["1", "2"]);
+    let out = tempfile::tempdir().unwrap();
     let release = fleet.rollback("1", |rollback| rollback.write(&[], out.path())).unwrap();
     assert!(crate::review::review(&release, &fleet.bundle, 0).is_ok());
     std::fs::write(ReleasePaths(out.path()).original(), &fleet.archive[1].signed).unwrap();

@@ -41,7 +41,8 @@ async fn run(command: &[String], message: &Value) -> Result<(), SendError> {
     let program = &command[0];
     let failed = |error: std::io::Error| format!("{program} cannot be run: {error}");
     // Not pipes: the program need not read, and what it leaves running need not close them.
-    let (mut input, mut errors) = (scratch_file().map_err(failed)?, scratch_file().map_err(failed)?);
+    let mut input = scratch_file().map_err(failed)?;
+    let mut errors = scratch_file().map_err(failed)?;
     writeln!(input, "{message}").and_then(|()| input.rewind()).map_err(failed)?;
     let mut start = tokio::process::Command::new(program);
     start.args(&command[1..]).stdin(input).stdout(Stdio::null()).stderr(errors.try_clone().map_err(failed)?);

@@ -94,7 +94,8 @@ fn shortened(text: &str, most: usize) -> String {
 
 /// For a webhook or a command.
 pub(super) fn json(message: &Message, origin: &Origin) -> Value {
-    let (notice, release) = (&message.notice, message.notice.release.as_ref());
+    let notice = &message.notice;
+    let release = message.notice.release.as_ref();
     json!({
         "id": origin.id(message),
         "key": origin.key(message),
@@ -147,7 +148,8 @@ pub(super) fn slack(messages: &[Message], origin: &Origin) -> Value {
 
 /// Events API v2.
 pub(super) fn pagerduty(message: &Message, origin: &Origin, routing_key: &str) -> Value {
-    let (notice, key) = (&message.notice, origin.key(message));
+    let notice = &message.notice;
+    let key = origin.key(message);
     if message.resolved {
         return json!({ "routing_key": routing_key, "event_action": "resolve", "dedup_key": key });
     }

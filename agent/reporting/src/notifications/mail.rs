@@ -114,8 +114,8 @@ pub(super) async fn send(
     mail: &Mail,
     (subject, text): (String, String),
 ) -> Result<Option<String>, SendError> {
-    let (from, to) =
-        (with_ascii_domain(&mail.from.email), mail.to.iter().map(|to| with_ascii_domain(&to.email)));
+    let from = with_ascii_domain(&mail.from.email);
+    let to = mail.to.iter().map(|to| with_ascii_domain(&to.email));
     let id = format!("<{:016x}@{}>", getrandom::u64().unwrap_or_default(), from.domain());
     let named = |name: &Option<String>, address| lettre::message::Mailbox::new(name.clone(), address);
     let head = lettre::Message::builder()
@@ -126,7 +126,8 @@ pub(super) async fn send(
         mail.to.iter().zip(to.clone()).fold(head, |head, (to, address)| head.to(named(&to.name, address)));
     let letter = head.singlepart(SinglePart::plain(text)).map_err(|error| error.to_string())?.formatted();
 
-    let ((transport, server), deadline) = (transport(mail)?, Instant::now() + TIMEOUT);
+    let (transport, server) = transport(mail)?;
+    let deadline = Instant::now() + TIMEOUT;
     // The error says whether the server has refused.
     let send_to = async |to: Vec<Address>| {
         let envelope = Envelope::new(Some(from.clone()), to).map_err(|error| (false, error.to_string()))?;

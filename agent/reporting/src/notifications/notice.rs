@@ -78,7 +78,8 @@ impl Notice {
     }
 
     pub(super) fn new(event: EventKind, severity: Severity, title: String, text: String) -> Self {
-        let (key, unix_ms) = (event.as_str().to_owned(), groundswell_units::clock::unix_ms());
+        let key = event.as_str().to_owned();
+        let unix_ms = groundswell_units::clock::unix_ms();
         Self {
             key,
             revision: String::new(),
@@ -106,8 +107,8 @@ impl Notice {
     /// That a rollout began or ended. `None` if that was before this agent kept records.
     pub(super) fn of_record(record: &RolloutRecord, status: &Status) -> Option<Self> {
         let RolloutRecord { rollout, component, version, order, .. } = record.clone();
-        let (release, machines) =
-            (Release { rollout, component, version, order }, count(record.members, "machine"));
+        let release = Release { rollout, component, version, order };
+        let machines = count(record.members, "machine");
         let unix_ms = if record.ending.is_some() { record.ended_unix_ms? } else { record.began_unix_ms? };
         let notice = match record.ending {
             None => {
@@ -200,7 +201,8 @@ pub(super) fn conditions(
 
 fn waiting_rollout(status: &Status, one: &RolloutStatus) -> Option<Notice> {
     let about = |event, what: &str| {
-        let (component, version) = (one.component.clone(), one.version.clone());
+        let component = one.component.clone();
+        let version = one.version.clone();
         let release = Release { rollout: one.rollout, component, version, order: one.order };
         Notice::about(release, event, Severity::Warning, what, explanation(status, one))
     };
@@ -249,7 +251,8 @@ fn lost_machines(
         "" => known.describe(&one.enrolment.node),
         zone => format!("{} (zone {zone})", known.describe(&one.enrolment.node)),
     };
-    let (names, all): (Vec<String>, _) = (lost.iter().map(name).collect(), status.members.len());
+    let names: Vec<String> = lost.iter().map(name).collect();
+    let all = status.members.len();
     let or = if lost.len() * 2 > all { " Or the machine that sends this is cut off from them." } else { "" };
     let text = format!(
         "Not heard from: {}.{or}\nStart their agents, or remove those that are gone with `swell fleet retire`.",

@@ -291,7 +291,8 @@ impl Outbox {
             Fate::Sent(refused) => {
                 queue.refused.clone_from(refused);
                 queue.sent += messages.len() as u64;
-                (queue.failures, queue.last_sent_unix_ms) = (0, Some(groundswell_units::clock::unix_ms()));
+                queue.failures = 0;
+                queue.last_sent_unix_ms = Some(groundswell_units::clock::unix_ms());
                 queue.waiting.retain(|one| !is_meant(one));
             }
             Fate::SentByOther => {
@@ -321,7 +322,9 @@ impl Outbox {
     /// After its settings have changed, or a test has reached it.
     pub(super) fn retry_now(&mut self, receiver: &str, now: u64) {
         if let Some(queue) = self.queues.get_mut(receiver) {
-            (queue.failures, queue.paused_until, queue.refused) = (0, 0, None);
+            queue.failures = 0;
+            queue.paused_until = 0;
+            queue.refused = None;
             queue.waiting.iter_mut().for_each(|one| one.due = now);
         }
     }

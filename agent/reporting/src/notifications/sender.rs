@@ -99,7 +99,8 @@ impl Notifier {
             Stored::default()
         });
         stored.outbox = stored.whole_outbox.take().unwrap_or(stored.outbox);
-        let (since, fleet_name) = (stored.observed_unix_ms, status.fleet_name.clone());
+        let since = stored.observed_unix_ms;
+        let fleet_name = status.fleet_name.clone();
         let origin = Origin {
             fleet: status.fleet,
             fleet_name,
@@ -159,7 +160,8 @@ impl Notifier {
     /// `records` are of the rollouts that began or ended since the last call.
     pub fn observe(&self, status: &Status, records: &[RolloutRecord]) {
         let mut state = self.state();
-        let (now, running) = (state.now(), state.started.elapsed());
+        let now = state.now();
+        let running = state.started.elapsed();
         let State { stored, config, origin, is_new, rollbacks, admitted, .. } = &mut *state;
         if admitted.0 != status.census {
             let unheard =
@@ -178,7 +180,8 @@ impl Notifier {
         }
         origin.fleet_name.clone_from(&status.fleet_name);
         origin.machine = own_name(status);
-        let (before, is_first) = (stored.outbox.clone(), stored.observed_unix_ms == 0);
+        let before = stored.outbox.clone();
+        let is_first = stored.observed_unix_ms == 0;
         let is_past =
             |one: &&RolloutRecord| *is_new && running < SETTLES_IN && one.began_unix_ms == one.ended_unix_ms;
         for notice in
@@ -220,7 +223,8 @@ impl Notifier {
         let mut state = self.state();
         let now = state.now();
         let State { stored, config, troubles, .. } = &mut *state;
-        let (current, before) = (troubles.notices(status, config.lost_after, now), stored.outbox.clone());
+        let current = troubles.notices(status, config.lost_after, now);
+        let before = stored.outbox.clone();
         let stays = |open: &Notice| {
             let mut machines = open
                 .subject
@@ -368,7 +372,8 @@ impl Notifier {
         };
         self.change(|outbox, _| outbox.begin_sending(name, due));
         let items: Vec<Item> = due.iter().map(|one| one.item(name)).collect();
-        let (mut mine, mut claimed) = (Vec::new(), Vec::new());
+        let mut mine = Vec::new();
+        let mut claimed = Vec::new();
         for ((message, item), claim) in due.iter().zip(&items).zip(fleet.claim(&items).await) {
             match claim {
                 Claim::Mine(count) => {

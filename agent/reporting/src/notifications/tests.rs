@@ -55,7 +55,8 @@ fn send(outbox: &mut Outbox, receiver: &str, now: u64) -> Vec<String> {
 
 #[test]
 fn a_hold_is_told_once_escalates_and_is_resolved_for_those_who_heard() {
-    let (mut outbox, receivers) = (Outbox::default(), receivers());
+    let mut outbox = Outbox::default();
+    let receivers = receivers();
     let mut at = |now, current| {
         outbox.update(current, |_| false, &receivers, now);
         // As after a restart.
@@ -83,12 +84,14 @@ fn machines_that_die_together_are_one_notice_with_the_same_revision_everywhere()
     let seen = |silent_s: [u64; 3]| {
         let mut status = sample::status(Vec::new());
         for (member, silent) in status.members.iter_mut().zip(silent_s) {
-            (member.linked, member.silent_ms) = (false, Some(silent * 1000));
+            member.linked = false;
+            member.silent_ms = Some(silent * 1000);
         }
         found(&status)
     };
     assert!(seen([299, 250, 20]).is_empty());
-    let (early, late) = (seen([300, 250, 20]), seen([400, 350, 20]));
+    let early = seen([300, 250, 20]);
+    let late = seen([400, 350, 20]);
     assert_eq!((early.len(), early[0].title.as_str()), (1, "2 of 12 machines are lost"));
     assert_eq!(early[0].revision, late[0].revision);
     assert_ne!(early[0].revision, seen([400, 350, 300])[0].revision);
@@ -102,7 +105,8 @@ fn the_policy_is_told_of_at_thirty_days_seven_and_its_end() {
     assert!(left(31).is_empty());
     let told =
         [30, 8, 7, 0].map(|days| left(days).remove(0)).map(|notice| (notice.revision, notice.severity));
-    let (warning, critical) = (Severity::Warning, Severity::Critical);
+    let warning = Severity::Warning;
+    let critical = Severity::Critical;
     assert_eq!(
         told,
         [("1-30", warning), ("1-30", warning), ("1-7", critical), ("1-0", critical)]
@@ -112,9 +116,11 @@ fn the_policy_is_told_of_at_thirty_days_seven_and_its_end() {
 
 #[test]
 fn a_day_of_failures_and_a_storm_keep_the_rollback_and_bounded_memory() {
-    let (mut outbox, receivers) = (Outbox::default(), receivers());
+    let mut outbox = Outbox::default();
+    let receivers = receivers();
     outbox.add(of_record(0, Some(Ending::Stopped)), &receivers, 0);
-    let (failed, mut tries) = (Fate::Failed(SendError::from("it answered 500".to_owned())), 0);
+    let failed = Fate::Failed(SendError::from("it answered 500".to_owned()));
+    let mut tries = 0;
     for now in 0..86_400 {
         let due = outbox.due("chat", false, now);
         if !due.is_empty() {
@@ -137,7 +143,8 @@ fn a_day_of_failures_and_a_storm_keep_the_rollback_and_bounded_memory() {
 
 #[test]
 fn a_rollback_that_is_fixed_while_its_receiver_is_down_is_told_and_then_resolved() {
-    let (mut outbox, mut receivers) = (Outbox::default(), receivers());
+    let mut outbox = Outbox::default();
+    let mut receivers = receivers();
     receivers[1].after = Duration::ZERO;
     outbox.add(of_record(1, Some(Ending::Stopped)), &receivers, 0);
     outbox.update(Vec::new(), |_| false, &receivers, 10);
@@ -147,7 +154,8 @@ fn a_rollback_that_is_fixed_while_its_receiver_is_down_is_told_and_then_resolved
 
 #[test]
 fn a_message_that_is_refused_keeps_no_other_back() {
-    let (mut outbox, receivers) = (Outbox::default(), receivers());
+    let mut outbox = Outbox::default();
+    let receivers = receivers();
     for sequence in [1, 2, 1] {
         outbox.add(of_record(sequence, None), &receivers, 0);
     }
@@ -161,13 +169,16 @@ fn a_message_that_is_refused_keeps_no_other_back() {
 
 #[test]
 fn one_machine_sends_and_another_takes_over_when_it_dies() {
-    let (mut boards, start) = ([Board::default(), Board::default()], Instant::now());
+    let mut boards = [Board::default(), Board::default()];
+    let start = Instant::now();
     let mut ask = |reached: &[usize], sender, step, (revision, count), after| {
         let items = [(Item::new("chat", "held", revision), count)];
         let answer = |index: &usize| boards[*index].answer(node(sender), step, &items, start + after)[0];
         decide(&reached.iter().map(answer).collect::<Vec<Answer>>())
     };
-    let (both, now, raised) = (&[0, 1], Duration::ZERO, ("", 1));
+    let both = &[0, 1];
+    let now = Duration::ZERO;
+    let raised = ("", 1);
     assert_eq!(
         [1, 2].map(|sender| ask(both, sender, Step::Claim, raised, now)),
         [Claim::Mine(1), Claim::Taken]
@@ -223,7 +234,9 @@ fn a_done_rollout_whose_devices_do_not_come_back_is_told_until_a_later_one_follo
         stop_at: 2,
         ..DeviceTally::default()
     };
-    (web.ending, web.hold, web.gates.devices) = (Some(Ending::Done), Hold::Ended, vec![tally]);
+    web.ending = Some(Ending::Done);
+    web.hold = Hold::Ended;
+    web.gates.devices = vec![tally];
     let told = found(&sample::status(vec![web.clone()]));
     assert!(
         told[0].title.ends_with("is held: no more devices begin") && told[0].text.contains("cut them off"),
@@ -237,7 +250,8 @@ fn a_machine_that_was_just_admitted_is_not_lost() {
     let mut status = sample::status(Vec::new());
     status.members.iter_mut().for_each(|member| (member.silent_ms, member.linked) = (Some(0), true));
     let new = status.members.iter_mut().find(|member| member.enrolment.node != status.node).unwrap();
-    (new.silent_ms, new.linked) = (None, false);
+    new.silent_ms = None;
+    new.linked = false;
     let is_lost = |known_for: Duration| {
         let all = conditions(&status, &|_| known_for, 5 * MINUTE, 1_800_000_000);
         all.iter().any(|one| one.event == EventKind::MachineLost)
@@ -248,7 +262,8 @@ fn a_machine_that_was_just_admitted_is_not_lost() {
 #[test]
 fn a_message_about_a_release_names_its_audience() {
     let mut record = RolloutRecord::of(&sample::rollout("web", 1));
-    (record.began_unix_ms, record.select.rings) = (Some(1), vec!["staging".to_owned()]);
+    record.began_unix_ms = Some(1);
+    record.select.rings = vec!["staging".to_owned()];
     let text = Notice::of_record(&record, &sample::status(Vec::new())).unwrap().text;
     assert!(text.starts_with("Only for ring staging.\n"), "{text}");
     assert!(!of_record(1, None).text.contains("Only for"));
@@ -256,7 +271,9 @@ fn a_message_about_a_release_names_its_audience() {
 
 #[test]
 fn a_trouble_that_was_queued_before_a_restart_is_sent_only_if_it_is_seen_again() {
-    let (data, well, mut ill) = (tempfile::tempdir().unwrap(), fleet(), fleet());
+    let data = tempfile::tempdir().unwrap();
+    let well = fleet();
+    let mut ill = fleet();
     fail(&mut ill, 1);
     ill.health.troubles[0].kind = TroubleKind::Behind;
     let config = NotificationsConfig { receivers: receivers(), lost_after: Duration::ZERO, page: None };

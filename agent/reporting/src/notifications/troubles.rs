@@ -76,8 +76,8 @@ fn notice(item: &Item, event: EventKind, severity: Severity, wording: &Wording) 
     {
         let _ = write!(text, "\nTry: {remedy}");
     }
-    let (component, environment) =
-        (item.component.as_ref().map_or("", |name| name.as_str()), &item.environment);
+    let component = item.component.as_ref().map_or("", |name| name.as_str());
+    let environment = &item.environment;
     let title =
         if environment.is_empty() { item.title.clone() } else { format!("{} ({environment})", item.title) };
     let notice = Notice::new(event, severity, title, text);
@@ -107,7 +107,9 @@ mod tests {
 
     #[test]
     fn a_trouble_that_spreads_or_comes_and_goes_is_one_matter() {
-        let (well, mut ill, mut troubles) = (fleet(), fleet(), Troubles::default());
+        let well = fleet();
+        let mut ill = fleet();
+        let mut troubles = Troubles::default();
         fail(&mut ill, 1);
         assert_eq!(troubles.notices(&ill, LOST_AFTER, 0), []);
         let [first] = &troubles.notices(&ill, LOST_AFTER, 20)[..] else { panic!("it has lasted") };
@@ -122,7 +124,8 @@ mod tests {
 
     #[test]
     fn each_environment_is_told_of_apart() {
-        let (mut status, mut troubles) = (fleet(), Troubles::default());
+        let mut status = fleet();
+        let mut troubles = Troubles::default();
         status.node.members[4].enrolment.ring = "staging".to_owned();
         [1, 4].into_iter().for_each(|index| fail(&mut status, index));
         troubles.notices(&status, LOST_AFTER, 0);

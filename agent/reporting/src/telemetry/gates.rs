@@ -153,7 +153,8 @@ mod tests {
     use crate::telemetry::metrics::Metrics;
 
     fn pin(ring: &str, counter: u32) -> Pin {
-        let (machines, keeps) = (Machines::Ring(ring.to_owned()), Keeps::Running);
+        let machines = Machines::Ring(ring.to_owned());
+        let keeps = Keeps::Running;
         Pin {
             register: 7,
             policy: 1,
@@ -169,8 +170,8 @@ mod tests {
     #[test]
     fn holds_rings_and_pins_are_exported_while_they_last() {
         let mut status = sample::status(vec![sample::rollout("web", 2)]);
-        (status.rollouts[0].hold, status.rollouts[0].gates.rings) =
-            (Hold::Approval, vec![ring("a\"b", 0, 12)]);
+        status.rollouts[0].hold = Hold::Approval;
+        status.rollouts[0].gates.rings = vec![ring("a\"b", 0, 12)];
         status.pins = vec![PinStatus { pin: pin("staging", 1), in_force: true, signed_by: Vec::new() }];
         let metrics = Metrics::new();
         metrics.set_status(&status);
@@ -183,7 +184,8 @@ mod tests {
         ] {
             assert!(text.contains(expected), "no {expected:?} in\n{text}");
         }
-        (status.rollouts[0].ending, status.pins[0].in_force) = (Some(Ending::Done), false);
+        status.rollouts[0].ending = Some(Ending::Done);
+        status.pins[0].in_force = false;
         metrics.set_status(&status);
         assert!(!metrics.render().contains("ring="));
     }

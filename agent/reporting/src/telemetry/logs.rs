@@ -21,7 +21,8 @@ pub fn log_event(event: &Event, signed_by: &[SignedBy]) {
     let message = describe_event(event);
     let rollout = rollout_of(event).map(|rollout| rollout.0.short());
     let trace_id = rollout_of(event).filter(|_| logging::is_json()).map(trace_id);
-    let (rollout, trace_id) = (rollout.as_deref(), trace_id.as_deref());
+    let rollout = rollout.as_deref();
+    let trace_id = trace_id.as_deref();
     match level_of(event) {
         Level::WARN => tracing::warn!(target: "groundswell", rollout, trace_id, signed_by, "{message}"),
         Level::INFO => tracing::info!(target: "groundswell", rollout, trace_id, signed_by, "{message}"),

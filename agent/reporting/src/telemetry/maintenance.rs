@@ -62,7 +62,8 @@ impl MaintenanceMetrics {
         };
         let whole = |number: Option<u64>| number.map(|number| number as f64);
         for job in &view.jobs {
-            let (of, last) = (vec![("name", job.name.clone())], job.runs.first());
+            let of = vec![("name", job.name.clone())];
+            let last = job.runs.first();
             add(OK, &of, last.map(|run| f64::from(run.outcome == Outcome::Ok)));
             add(SUCCEEDED, &of, whole(job.succeeded));
             add(DURATION, &of, last.map(|run| run.took_ms as f64 / 1_000.0));

@@ -103,7 +103,8 @@ impl Metrics {
     /// All metrics at zero.
     pub fn new() -> Self {
         let mut registry = Registry::with_prefix("groundswell");
-        let (events, usage) = (EventMetrics::default(), UsageMetrics::default());
+        let events = EventMetrics::default();
+        let usage = UsageMetrics::default();
         let components = ComponentMetrics::default();
         events.register(&mut registry);
         components.register(&mut registry);

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_run_of_failures_is_seen_between_samples_and_ends_with_its_probe() {
-        let (log, second) = (ProbeLog::default(), Some(Duration::from_secs(1)));
+        let log = ProbeLog::default();
+        let second = Some(Duration::from_secs(1));
         let tcp = log.counter(&Probe::new(ProbeAction::Tcp { port: 1 }));
         let process = log.counter(&Probe::new(ProbeAction::Process));
         [None, None, None, second, None].into_iter().for_each(|took| tcp.count(took));

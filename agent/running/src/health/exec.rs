@@ -72,7 +72,8 @@ pub async fn read_output(
     let title = shorten(&groundswell_secrets::mask::mask(&command.join(" ")), COMMAND_MAX);
     let (mut errand, [mut output, mut errors]) =
         start(command, subject).map_err(|error| format!("`{title}` cannot be run: {error}"))?;
-    let (mut tail, mut error_tail) = (Vec::new(), Vec::new());
+    let mut tail = Vec::new();
+    let mut error_tail = Vec::new();
     let outcome = tokio::select! {
         biased;
         () = errand.wait() => ExecOutcome::Ended,
@@ -119,7 +120,8 @@ fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, 
         program.environment.insert("SWELL_PORT".to_owned(), address.port().to_string());
         program.environment.insert("SWELL_ADDRESS".to_owned(), address.to_string());
     }
-    let ((output, output_writer), (errors, error_writer)) = (io::pipe()?, io::pipe()?);
+    let (output, output_writer) = io::pipe()?;
+    let (errors, error_writer) = io::pipe()?;
     let mut command = sandbox::keeper_command(&subject.shim, &image::on_machine(program), &subject.directory)
         .map_err(io::Error::other)?;
     command.stdout(output_writer).stderr(error_writer);

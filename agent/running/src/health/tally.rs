@@ -151,7 +151,9 @@ mod tests {
 
     #[test]
     fn one_failing_probe_outweighs_all_others() {
-        let (mut good, mut bad, unknown) = (tally(1, 1), tally(1, 1), tally(1, 1));
+        let mut good = tally(1, 1);
+        let mut bad = tally(1, 1);
+        let unknown = tally(1, 1);
         good.succeeded(None);
         fail(&mut bad);
         assert_eq!(overall_health(&[good.clone(), unknown.clone(), bad.clone()]), Health::Unhealthy);

@@ -55,7 +55,8 @@ impl Launcher {
         let text =
             groundswell_release::text::decode(groundswell_release::disk::read_bounded(path, 1 << 20).ok()?)
                 .ok()?;
-        let (file, path): (toml::Table, _) = (text.parse().ok()?, std::path::absolute(path).ok()?);
+        let file: toml::Table = text.parse().ok()?;
+        let path = std::path::absolute(path).ok()?;
         file.get("component")?
             .as_array()?
             .iter()
@@ -129,7 +130,9 @@ impl Launcher {
         program: Option<&Program>,
         signals: &mut mpsc::UnboundedReceiver<Signal>,
     ) -> Ending {
-        let (mut timeout, mut since, mut killed_for) = (self.timeout_of(program), Instant::now(), None);
+        let mut timeout = self.timeout_of(program);
+        let mut since = Instant::now();
+        let mut killed_for = None;
         loop {
             tokio::select! {
                 biased;
@@ -242,7 +245,8 @@ impl Child {
 fn signals() -> io::Result<mpsc::UnboundedReceiver<Signal>> {
     let (sender, receiver) = mpsc::unbounded_channel();
     for kind in [Signal::TERM, Signal::INT, Signal::HUP, Signal::CHILD] {
-        let (mut arrivals, sender) = (signal(SignalKind::from_raw(kind.as_raw()))?, sender.clone());
+        let mut arrivals = signal(SignalKind::from_raw(kind.as_raw()))?;
+        let sender = sender.clone();
         tokio::spawn(async move { while arrivals.recv().await.is_some() && sender.send(kind).is_ok() {} });
     }
     Ok(receiver)

@@ -109,7 +109,8 @@ impl RunAs {
         let user =
             user.ok_or_else(|| format!("this machine has no user {wanted}: create it, or change `user`"))?;
         let group = self.group.as_deref().map(find_group).transpose()?.unwrap_or(user.gid);
-        let (own_user, own_group) = (geteuid().as_raw(), getegid().as_raw());
+        let own_user = geteuid().as_raw();
+        let own_group = getegid().as_raw();
         let is_own = user.uid.as_raw() == own_user && group.as_raw() == own_group;
         if !is_own && own_user != 0 {
             return Err(format!("only an agent that runs as root can start programs as {}", user.name));
@@ -219,7 +220,9 @@ impl Rights {
     fn parse(text: &OsStr) -> Option<Self> {
         let mut parts = text.to_str()?.split(' ');
         let mut number = || parts.next()?.parse::<u32>().ok();
-        let (user, group, no_new_privileges) = (number()?, number()?, number()? == 1);
+        let user = number()?;
+        let group = number()?;
+        let no_new_privileges = number()? == 1;
         let groups = parts.map(str::parse).collect::<Result<_, _>>().ok()?;
         Some(Self { user, group, groups, no_new_privileges })
     }
@@ -229,7 +232,8 @@ impl Rights {
         // Programs may reopen /dev/stdout, which only the owner of the file or pipe can do.
         chown_output(io::stdout().as_fd(), self);
         chown_output(io::stderr().as_fd(), self);
-        let (user, group) = (Uid::from_raw(self.user), Gid::from_raw(self.group));
+        let user = Uid::from_raw(self.user);
+        let group = Gid::from_raw(self.group);
         if (user, group) != (geteuid(), getegid()) {
             let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
             set_thread_groups(&groups)?;

@@ -38,8 +38,8 @@ impl Folders {
         slot: &Path,
         extra: &[PathBuf],
     ) -> Result<(), ServiceError> {
-        let (own, missing) =
-            ([&self.state, &self.cache, &self.logs], extra.iter().filter(|path| !path.exists()));
+        let own = [&self.state, &self.cache, &self.logs];
+        let missing = extra.iter().filter(|path| !path.exists());
         for folder in own.into_iter().chain(missing) {
             if own.contains(&folder) { create_private(folder) } else { fs::create_dir_all(folder) }
                 .and_then(|()| account.map_or(Ok(()), |account| chown_folder(folder, account)))
@@ -59,7 +59,8 @@ impl Folders {
 /// Checks that the account can reach the version in `slot`.
 pub fn check_access(account: &Account, slot: &Path) -> Result<(), ServiceError> {
     let Some(folder) = account.inaccessible_ancestor(slot) else { return Ok(()) };
-    let (name, folder) = (account.name(), folder.display());
+    let name = account.name();
+    let folder = folder.display();
     let what = format!("{name} may not enter {folder}, which contains its version: run `chmod o+x {folder}`");
     Err(ServiceError::Account { what })
 }

@@ -85,8 +85,9 @@ pub(super) async fn run_guard(words: &[OsString]) -> io::Result<u8> {
     let _ignored = signal(SignalKind::terminate())?;
     let pid =
         pid.to_str().and_then(|pid| Pid::from_raw(pid.parse().ok()?)).ok_or(io::ErrorKind::InvalidInput)?;
-    let (lease, boot, began) =
-        (File::open(file).ok(), proc::boot_id()?, proc::stat(pid).map(|stat| stat.started_ticks));
+    let lease = File::open(file).ok();
+    let boot = proc::boot_id()?;
+    let began = proc::stat(pid).map(|stat| stat.started_ticks);
     while proc::stat(pid).is_some_and(|stat| !stat.zombie && Some(stat.started_ticks) == began) {
         if !lease.as_ref().is_some_and(|lease| is_in_force(lease, &boot)) {
             // Its runner then removes what else is left, such as its container.
@@ -107,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_lease_holds_until_its_end_and_only_in_this_boot() {
-        let (data, boot) = (tempfile::tempdir().unwrap(), proc::boot_id().unwrap());
+        let data = tempfile::tempdir().unwrap();
+        let boot = proc::boot_id().unwrap();
         extend(data.path(), "db", Deadline::after(Duration::from_secs(600))).unwrap();
         let file = File::open(path(data.path(), "db")).unwrap();
         assert!(is_in_force(&file, &boot) && !is_in_force(&file, "another"));

@@ -182,7 +182,8 @@ async fn rotate_periodically(path: PathBuf, file: Weak<File>) {
         checks.tick().await;
         let Some(file) = file.upgrade() else { return };
         if file.metadata().is_ok_and(|metadata| metadata.len() > FILE_MAX) {
-            let (path, file) = (path.clone(), Arc::clone(&file));
+            let path = path.clone();
+            let file = Arc::clone(&file);
             let cut = tokio::task::spawn_blocking(move || rotate(&path, &file)).await;
             if let Ok(Err(error)) = cut {
                 tracing::warn!(%error, "could not rotate a service's output");
@@ -332,7 +333,8 @@ mod tests {
         lock_if_possible(file);
         let began = Instant::now();
         std::thread::scope(|scope| {
-            let (path, shared) = (&path, file);
+            let path = &path;
+            let shared = file;
             scope.spawn(move || rotate(path, shared).expect("cut"));
             std::thread::sleep(LOCK_PATIENCE / 20);
             file.write_all(b"late\n").and_then(|()| file.unlock()).expect("write");

@@ -13,7 +13,8 @@ use super::ServiceError;
 pub async fn own_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError> {
     static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _alone = ALONE.lock().await;
-    let (shim, path) = (shim.to_owned(), data.join(OWN_COPY));
+    let shim = shim.to_owned();
+    let path = data.join(OWN_COPY);
     let copied = async {
         let copy = std::path::absolute(&path)?;
         tokio::task::spawn_blocking(move || match refresh_copy(&shim, &copy) {

@@ -112,6 +112,7 @@ fn walk(folder: &OwnedFd, visit: Visit<'_>, depth: u32) -> io::Result<()> {
 }
 
 fn give_to(file: &OwnedFd, account: &Account) -> io::Result<()> {
-    let (user, group) = (Uid::from_raw(account.uid()), Gid::from_raw(account.gid()));
+    let user = Uid::from_raw(account.uid());
+    let group = Gid::from_raw(account.gid());
     Ok(chownat(file, "", Some(user), Some(group), AtFlags::EMPTY_PATH)?)
 }

@@ -93,7 +93,8 @@ fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
 
 fn parse_line(line: &str) -> Option<Listed> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-    let ((ip, port), state) = (fields.get(1)?.split_once(':')?, *fields.get(3)?);
+    let (ip, port) = fields.get(1)?.split_once(':')?;
+    let state = *fields.get(3)?;
     Some(Listed {
         address: SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?),
         listens: state == LISTEN,

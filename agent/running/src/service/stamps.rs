@@ -15,7 +15,8 @@ pub(super) struct Stamper {
 
 impl Stamper {
     pub(super) fn stamp(&mut self, output: &[u8], now: Timestamp) -> Vec<u8> {
-        let (time, mut stamped) = (format!("{now:.3} "), Vec::new());
+        let time = format!("{now:.3} ");
+        let mut stamped = Vec::new();
         for line in output.split_inclusive(|byte| *byte == b'\n') {
             if !std::mem::replace(&mut self.is_within_line, !line.ends_with(b"\n")) {
                 stamped.extend(time.as_bytes());
@@ -44,7 +45,8 @@ mod tests {
 
     #[test]
     fn a_line_gets_one_time_however_it_is_written() {
-        let (mut stamper, at) = (Stamper::default(), |ms| Timestamp::from_millisecond(ms).unwrap());
+        let mut stamper = Stamper::default();
+        let at = |ms| Timestamp::from_millisecond(ms).unwrap();
         let own = "2001-01-01T00:00:00.000Z its own\n";
         let parts = [("one\n\ntw", 1_000), ("o\n", 2_000), (own, 3_001)];
         let file = parts.map(|(text, ms)| stamper.stamp(text.as_bytes(), at(ms))).concat();

@@ -96,7 +96,8 @@ impl Watch {
             }
         };
         let receive = async {
-            let (mut from, mut line) = (BufReader::new(from), Vec::new());
+            let mut from = BufReader::new(from);
+            let mut line = Vec::new();
             while (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await? > 0 {
                 let text = String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r']).to_owned();
                 if let Some(lines) = &lines {
@@ -134,7 +135,8 @@ pub(super) async fn run(words: &[OsString]) -> io::Result<u8> {
     };
     let main = Pid::from_child(&child.map_err(cannot_run)?);
     let copying = std::thread::spawn(move || copy_output(output, agent));
-    let (mut status, mut was_late) = (None, false);
+    let mut status = None;
+    let mut was_late = false;
     loop {
         let reaped = reap(main);
         status = status.or(reaped.main);

@@ -80,7 +80,8 @@ async fn a_slow_page_ends_with_the_timeout_and_its_connection_is_closed() {
     for start in [Vec::new(), response(200, "", "up 1\n")] {
         let (closed, mut is_closed) = tokio::sync::mpsc::unbounded_channel();
         let server = Server::start(move |mut stream, _| {
-            let (start, closed) = (start.clone(), closed.clone());
+            let start = start.clone();
+            let closed = closed.clone();
             async move {
                 let _ = stream.write_all(&start).await;
                 let _ = closed.send(stream.read_u8().await.is_err());
@@ -140,7 +141,8 @@ async fn redirects_lead_only_to_the_component() {
 async fn a_large_page_is_read_off_the_runtime() {
     let page = |count: u32| {
         let line = |index: u32| {
-            let (route, bound) = (index / 20, index % 20);
+            let route = index / 20;
+            let bound = index % 20;
             format!(
                 "http_server_request_duration_seconds_bucket{{http_route=\"/api/v1/things/{route}\",\
                  http_response_status_code=\"200\",le=\"{bound}\"}} {count}\n"
@@ -156,7 +158,9 @@ async fn a_large_page_is_read_off_the_runtime() {
         let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("schedstat");
         Duration::from_nanos(text.split(' ').next().and_then(|field| field.parse().ok()).expect("time"))
     };
-    let (mut scraper, began, busy_before) = (Scraper::default(), Instant::now(), busy());
+    let mut scraper = Scraper::default();
+    let began = Instant::now();
+    let busy_before = busy();
     scrape(&mut scraper, &server.endpoint(), PATIENCE).await.expect("page").expect_err("first");
     assert_eq!(scrape(&mut scraper, &server.endpoint(), PATIENCE).await, Ok(share(0, 4400)));
     let on_runtime = busy() - busy_before;

@@ -175,8 +175,8 @@ async fn an_answer_that_may_lack_data_is_no_number() {
 #[tokio::test]
 async fn a_query_takes_its_token_and_tenant_through_a_proxy() {
     let echo = response(400, "", r#"{"status":"error","error":"sesame-second is too old"}"#);
-    let (proxy, folder) =
-        (Server::answering(vec![one_with(""), echo]).await, tempfile::tempdir().expect("folder"));
+    let proxy = Server::answering(vec![one_with(""), echo]).await;
+    let folder = tempfile::tempdir().expect("folder");
     let lines = format!(
         "[prometheus]\nurl = 'http://mimir.invalid/prometheus'\ntoken = 'file:token'\nproxy = 'http://{}'\n\
          headers = {{ X-Scope-OrgID = 'shop' }}",

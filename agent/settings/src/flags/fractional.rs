@@ -50,7 +50,8 @@ impl Fractional {
         let shares: Vec<_> = args.iter().skip(skips_first.into()).map(share).collect::<Option<_>>()?;
         let total =
             Some(shares.iter().map(|(_, weight)| weight).sum::<u64>()).filter(|total| *total < 1 << 31)?;
-        let (bucket, mut end) = ((u64::from(murmur3::murmur3_32_of_slice(&user, 0)) * total) >> 32, 0);
+        let bucket = (u64::from(murmur3::murmur3_32_of_slice(&user, 0)) * total) >> 32;
+        let mut end = 0;
         shares.into_iter().find_map(|(variant, weight)| {
             end += weight;
             (bucket < end).then_some(variant)

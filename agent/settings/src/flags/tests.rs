@@ -59,7 +59,8 @@ fn a_share_has_its_size_and_keeps_its_users_as_it_grows() {
         };
         (0..4_000).filter(is_on).collect()
     };
-    let (few, more) = (users(10), users(25));
+    let few = users(10);
+    let more = users(25);
     assert!((340..460).contains(&few.len()) && (900..1_100).contains(&more.len()));
     assert!(few.iter().all(|user| more.contains(user)));
 }
@@ -103,7 +104,8 @@ fn checks_name_the_cause() {
 
 #[test]
 fn no_context_makes_a_rule_grow_without_bound() {
-    let (so_far, item) = (json!({"var": "accumulator"}), json!({"var": "current"}));
+    let so_far = json!({"var": "accumulator"});
+    let item = json!({"var": "current"});
     for (step, start) in [
         (json!({"merge": [so_far, [item]]}), json!([])),
         (json!({"cat": [so_far, so_far]}), json!("x")),

@@ -80,7 +80,10 @@ fn apply_to_value(text: &str, patch: &Patch, indent: &str) -> String {
     let Some(found) = found.filter(|found| !found.is_empty()) else { return write(patch, indent) };
     let gap = &text[1..text.len() - text[1..].trim_start().len()];
     let inner = gap.rsplit_once('\n').map_or(indent, |(_, inner)| inner);
-    let (mut edited, mut done, mut end, mut left) = (String::new(), 0, 0, patch.by_key());
+    let mut edited = String::new();
+    let mut done = 0;
+    let mut end = 0;
+    let mut left = patch.by_key();
     for (key, value) in found {
         let start = value.get().as_ptr().addr() - text.as_ptr().addr();
         end = start + value.get().len();

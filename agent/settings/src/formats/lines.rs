@@ -30,10 +30,13 @@ struct Section {
 type Sections = BTreeMap<Option<String>, Section>;
 
 fn read(text: &str, format: Format) -> Result<Sections, String> {
-    let (mut sections, mut section, mut at) = (Sections::from([(None, Section::default())]), None, 0);
+    let mut sections = Sections::from([(None, Section::default())]);
+    let mut section = None;
+    let mut at = 0;
     let line_end = |from: usize| text[from..].find('\n').map_or(text.len(), |end| from + end + 1);
     while at < text.len() {
-        let (start, line) = (at, &text[at..line_end(at)]);
+        let start = at;
+        let line = &text[at..line_end(at)];
         let mistake = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
         at += line.len();
         if line.trim().is_empty() || line.trim_start().starts_with(['#', ';']) {
@@ -74,7 +77,8 @@ fn read(text: &str, format: Format) -> Result<Sections, String> {
             })
             .filter(|next| !next.trim_start().starts_with(['#', ';', '[']))
         {
-            (entry.text, entry.span.end) = (format!("{}\n{}", entry.text, next.trim()), at + next.len());
+            entry.text = format!("{}\n{}", entry.text, next.trim());
+            entry.span.end = at + next.len();
             at = line_end(at);
         }
         let section = sections.entry(section.clone()).or_default();
@@ -93,7 +97,8 @@ fn read_value(text: &str, from: usize, format: Format) -> Option<Entry> {
     };
     match line.chars().next().filter(|first| "\"'".contains(*first)) {
         Some(quote) if format == Format::Env => {
-            let (mut value, mut letters) = (String::new(), text[start..].char_indices().skip(1));
+            let mut value = String::new();
+            let mut letters = text[start..].char_indices().skip(1);
             loop {
                 match letters.next()? {
                     (at, letter) if letter == quote => return entry(value, at + 1),
@@ -193,7 +198,8 @@ fn write(pieces: &[(String, bool)], before: &str, format: Format) -> Result<(Str
 
 fn with_edits(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
     edits.sort_by_key(|(span, _)| (span.start, span.end));
-    let (mut edited, mut done) = (String::new(), 0);
+    let mut edited = String::new();
+    let mut done = 0;
     for (span, value) in edits {
         edited.extend([&text[done..span.start], &value]);
         done = span.end;
@@ -209,7 +215,8 @@ fn whole_lines(text: &str) -> String {
 type Edited = (String, Vec<String>);
 
 pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<Edited, String> {
-    let (mut edits, mut disputed) = (Vec::new(), Vec::new());
+    let mut edits = Vec::new();
+    let mut disputed = Vec::new();
     let keys = read(text, format)?.into_values().flat_map(|section| section.entries);
     for (key, entry) in keys.flat_map(|(key, all)| all.into_iter().map(move |entry| (key.clone(), entry))) {
         let before = &text[entry.span.clone()];
@@ -233,8 +240,11 @@ pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<Ed
 
 /// All lines of a key in `over` take the place of all its lines in `text`.
 pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, String> {
-    let (text, over) = (whole_lines(text), whole_lines(over));
-    let (sections, mut edits, mut added) = (read(&text, format)?, Vec::new(), String::new());
+    let text = whole_lines(text);
+    let over = whole_lines(over);
+    let sections = read(&text, format)?;
+    let mut edits = Vec::new();
+    let mut added = String::new();
     for (name, new) in read(&over, format)? {
         let section = sections.get(&name);
         added.extend(name.filter(|_| section.is_none()).map(|name| format!("\n[{name}]\n")));
@@ -266,7 +276,8 @@ pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Res
         .ok_or("there is no key")?;
     let equals =
         if format == Format::Ini && (text.contains(" = ") || !text.contains('=')) { " = " } else { "=" };
-    let (pieces, sections) = ([(value.to_owned(), true)], read(text, format)?);
+    let pieces = [(value.to_owned(), true)];
+    let sections = read(text, format)?;
     let disputed = |suits_all: bool| if suits_all { Vec::new() } else { vec![key.to_owned()] };
     match sections.get(&name).and_then(|section| section.entries.get(key)).map(Vec::as_slice) {
         Some([entry]) => {

@@ -177,7 +177,8 @@ impl Document {
                 self.format.parse(lines::merge(&self.text, &over.text, self.format)?)
             }
             (Value::Object(_), Value::Object(_)) => {
-                let (mut patch, mut expected) = (over.read_patch(), self.value.clone());
+                let mut patch = over.read_patch();
+                let mut expected = self.value.clone();
                 patch.merge_over(&self.value, &over.value);
                 keys::merge(&mut expected, over.value.clone());
                 self.apply(&patch, |found| *found == expected || self.may_differ(found, &expected) && keys::is_merged(found, &over.value))
@@ -196,7 +197,8 @@ impl Document {
             let is_meant = |edited: &Self| keys::at(&edited.value, path) == Some(&new.text().into());
             return edited.filter(is_meant).ok_or_else(|| format!("{NOT_IN_PLACE}: edit the file by hand"));
         }
-        let ((value, patch), mut expected) = (self.format.patch_of(new)?, self.value.clone());
+        let (value, patch) = self.format.patch_of(new)?;
+        let mut expected = self.value.clone();
         keys::put(&mut expected, path, value.clone())?;
         self.apply(&patch.at(path, Mode::Merge), |found| {
             *found == expected || self.may_differ(found, &expected) && keys::at(found, path) == Some(&value)
@@ -244,8 +246,8 @@ impl Document {
 
     /// How its numbers are written, by dotted key.
     pub fn numbers(&self) -> std::collections::BTreeMap<String, String> {
-        let (mut found, mut unread) =
-            (std::collections::BTreeMap::new(), vec![(String::new(), self.read_patch(), &self.value)]);
+        let mut found = std::collections::BTreeMap::new();
+        let mut unread = vec![(String::new(), self.read_patch(), &self.value)];
         while let Some((key, patch, value)) = unread.pop() {
             let digits = patch
                 .text

@@ -169,7 +169,8 @@ proptest! {
             (Env, "a=${secret:x}\nb=y"),
             (Env, "a=\"${secret:x}\"\nb=y"),
         ] {
-            let (document, expected) = (read(format, text), json!({"a": value, "b": "y"}));
+            let document = read(format, text);
+            let expected = json!({"a": value, "b": "y"});
             prop_assert_eq!(&filled(&document, &value).unwrap().value, &expected);
             prop_assert_eq!(document.set(&["a"], &json!(value).into()).unwrap().value, expected);
         }

@@ -79,7 +79,8 @@ fn write(patch: &Patch) -> Result<toml_edit::Value, String> {
 fn apply_to_item(item: &mut Item, patch: &Patch) -> Result<(), String> {
     if patch.mode == Mode::Replace || !(item.is_table_like() || item.is_array() || item.is_array_of_tables())
     {
-        let (mut value, was_table) = (write(patch)?, item.is_table());
+        let mut value = write(patch)?;
+        let was_table = item.is_table();
         if let Some(before) = item.as_value() {
             *value.decor_mut() = before.decor().clone();
         }

@@ -107,7 +107,10 @@ fn dedented(text: &str) -> (String, usize) {
 
 /// The characters outside quotes and comments, each with its place and its depth in brackets.
 fn marks(text: &str) -> impl Iterator<Item = (usize, char, usize)> {
-    let (mut until, mut is_escaped, mut depth, mut before) = (None, false, 0_usize, ' ');
+    let mut until = None;
+    let mut is_escaped = false;
+    let mut depth = 0_usize;
+    let mut before = ' ';
     text.char_indices().filter_map(move |(at, letter)| {
         let last = std::mem::replace(&mut before, letter);
         match (until, letter) {
@@ -164,7 +167,8 @@ struct Entry {
 
 /// Also returns the comments after the last.
 fn entries(block: &str) -> (Vec<Entry>, String) {
-    let (mut all, mut pending): (Vec<Entry>, _) = (Vec::new(), String::new());
+    let mut all: Vec<Entry> = Vec::new();
+    let mut pending = String::new();
     let mut is_in_literal = false;
     for line in block.lines() {
         let is_list = all.first().is_none_or(|first| first.head == "-");
@@ -196,7 +200,8 @@ fn entries(block: &str) -> (Vec<Entry>, String) {
 
 /// A value's anchor and tag, and what follows them.
 fn properties(value: &str) -> (Vec<&str>, &str) {
-    let (mut found, mut rest) = (Vec::new(), value);
+    let mut found = Vec::new();
+    let mut rest = value;
     while let Some(word) =
         rest.trim_start_matches(' ').split([' ', '\n']).next().filter(|word| word.starts_with(['&', '!']))
     {
@@ -209,7 +214,9 @@ fn properties(value: &str) -> (Vec<&str>, &str) {
 /// The lines of a block with the items of `{…}` or `[…]`.
 fn flow_as_block(flow: &str) -> String {
     let flow = flow.lines().map(without_comment).map(str::trim).collect::<Vec<_>>().join(" ");
-    let (flow, mut start, mut block) = (flow.trim(), 1, String::new());
+    let flow = flow.trim();
+    let mut start = 1;
+    let mut block = String::new();
     for (at, ..) in marks(flow).filter(|(_, letter, depth)| (*letter, *depth) == (',', 1) || *depth == 0) {
         let item = flow.get(std::mem::replace(&mut start, at + 1)..at).unwrap_or_default().trim();
         block += &match key_end(item).filter(|_| flow.starts_with('{')) {
@@ -232,12 +239,10 @@ struct Inner {
 
 fn inner(entry: &Entry) -> Option<Inner> {
     let (own, rest) = properties(&entry.value);
-    let ((first, below), opening) =
-        (rest.split_once('\n')?, Some(own.iter().map(|word| format!(" {word}")).collect()));
-    let (start, content) = (
-        without_comment(first).trim(),
-        below.lines().find(|line| is_content(line)).unwrap_or_default().trim(),
-    );
+    let (first, below) = rest.split_once('\n')?;
+    let opening = Some(own.iter().map(|word| format!(" {word}")).collect());
+    let start = without_comment(first).trim();
+    let content = below.lines().find(|line| is_content(line)).unwrap_or_default().trim();
     let (opening, (block, indent)) = match if start.is_empty() { content } else { start }.chars().next()? {
         '{' | '[' => (opening, (flow_as_block(rest), 2)),
         '*' => (opening, (format!("<<: {start}\n"), 2)),
@@ -302,7 +307,9 @@ pub(super) fn apply(text: &str, patch: &Patch) -> String {
 }
 
 fn apply_to_block(block: &str, patch: &Patch) -> String {
-    let ((all, after), mut left, mut edited) = (entries(block), patch.by_key(), String::new());
+    let (all, after) = entries(block);
+    let mut left = patch.by_key();
+    let mut edited = String::new();
     for entry in &all {
         let is_alias = patch.mode == Mode::Written && entry.value.trim_start().starts_with('*');
         let changed =
@@ -328,15 +335,16 @@ fn apply_to_entry(entry: &Entry, patch: &Patch) -> String {
             None => block[1..].to_owned(),
         };
     }
-    let (new, (own, _)) = (write_value(patch), properties(&entry.value));
+    let new = write_value(patch);
+    let (own, _) = properties(&entry.value);
     // An overlay's value has a tag only if it brings one.
     let stays = |word: &&&str| {
         (word.starts_with('&') || patch.key_text.is_none())
             && !properties(&new).0.iter().any(|other| other[..1] == word[..1])
     };
     let kept: String = own.iter().filter(stays).map(|word| format!(" {word}")).collect();
-    let (old, (first, rest)) =
-        (entry.value.lines().next().unwrap_or_default(), new.split_once('\n').unwrap_or_default());
+    let old = entry.value.lines().next().unwrap_or_default();
+    let (first, rest) = new.split_once('\n').unwrap_or_default();
     let comment =
         if first.contains('#') || !rest.is_empty() { "" } else { &old[without_comment(old).len()..] };
     format!("{kept}{first}{comment}\n{rest}")

@@ -30,7 +30,8 @@ pub async fn fetch(
     cipher: Cipher,
     mut allowed: Vec<PathBuf>,
 ) -> io::Result<u64> {
-    let (snapshots, head) = (Snapshots::new(data, copy.head.component.as_str()), copy.head.clone());
+    let snapshots = Snapshots::new(data, copy.head.component.as_str());
+    let head = copy.head.clone();
     if let Some(id) = blocking(move || Ok(fetched_before(&snapshots, &head))).await? {
         return Ok(id);
     }
@@ -38,7 +39,8 @@ pub async fn fetch(
     if !holders.is_empty() {
         pull_intact(caller, copy, holders, &store, &cipher).await?;
     }
-    let (data, head) = (data.to_owned(), copy.head.clone());
+    let data = data.to_owned();
+    let head = copy.head.clone();
     allowed.push(Path::new("state").join(head.component.as_str()));
     blocking(move || {
         let read = |name| store.decrypt(&head, &name, &cipher);
@@ -79,7 +81,9 @@ async fn pull_intact(
     for holder in holders.iter().chain(holders) {
         let pulled = async {
             pull(caller, *holder, copy, store, drop).await?;
-            let (store, head, cipher) = (store.clone(), copy.head.clone(), cipher.clone());
+            let store = store.clone();
+            let head = copy.head.clone();
+            let cipher = cipher.clone();
             blocking(move || store.verify(&head, &cipher)).await
         };
         let Err(error) = pulled.await else { return Ok(()) };

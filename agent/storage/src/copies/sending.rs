@@ -104,7 +104,8 @@ impl Outgoing {
                 bytes_per_second.map_or(0, |rate| bytes as u64 * 1_000 / rate.max(1)),
             ))
         };
-        let (mut holders, mut problem) = (Vec::new(), None);
+        let mut holders = Vec::new();
+        let mut problem = None;
         for candidate in candidates.iter().take(wanted + SPARE_HOLDERS) {
             match push(caller, *candidate, &self.copy, &self.names, &self.read, pause).await {
                 Ok(()) => holders.push(*candidate),

@@ -67,7 +67,8 @@ impl CopyStore {
         let objects: Vec<_> = batch_items(batch)
             .map(|(name, bytes)| (name.to_string(), [bytes, &Digest::of(bytes).0].concat()))
             .collect();
-        let (bytes, mut used) = (objects.iter().map(|(_, bytes)| bytes.len() as u64).sum(), self.lock());
+        let bytes = objects.iter().map(|(_, bytes)| bytes.len() as u64).sum();
+        let mut used = self.lock();
         if self.check_room(bytes, &mut used).is_err() {
             self.prune(head, &mut used, |index, _| index == 0)?;
             self.check_room(bytes, &mut used)?;
@@ -140,7 +141,8 @@ impl CopyStore {
         used: &mut Option<u64>,
         mut keep: impl FnMut(usize, &Head) -> bool,
     ) -> io::Result<()> {
-        let (folder, mut kept) = (self.folder(head), vec![head.clone()]);
+        let folder = self.folder(head);
+        let mut kept = vec![head.clone()];
         for (index, other) in copies_in(&folder).into_iter().map(|copy| copy.head).enumerate() {
             if keep(index, &other) || other.unix_ms == head.unix_ms {
                 kept.push(other);

@@ -113,7 +113,8 @@ async fn holders_see_neither_names_nor_content() {
 
 #[tokio::test]
 async fn only_changes_travel_and_two_damaged_holders_make_one_whole() {
-    let (fleet, mut content) = (Fleet::new(None), noise(0, 6 << 20));
+    let fleet = Fleet::new(None);
+    let mut content = noise(0, 6 << 20);
     let (first, _) = fleet.copy(&content, 1).await;
     for (holder, object) in [("0", 5), ("1", 9)] {
         fs::write(&files(&fleet.path(holder))[object], b"rot").unwrap();

@@ -25,7 +25,8 @@ pub async fn push<F: Future<Output = ()>>(
     let missing = decode_names(&call(caller, holder, copy, CopyStep::Begin, &encode_names(names)).await?);
     let mut rest = &missing[..];
     while !rest.is_empty() {
-        let (next, read) = (rest[..rest.len().min(BATCH_ITEMS)].to_vec(), Arc::clone(read));
+        let next = rest[..rest.len().min(BATCH_ITEMS)].to_vec();
+        let read = Arc::clone(read);
         let (batch, count) = blocking(move || fill_batch(&next, &*read)).await?;
         call(caller, holder, copy, CopyStep::Put, &batch).await?;
         rest = &rest[count..];
@@ -67,7 +68,8 @@ pub async fn serve(
     step: CopyStep,
     bytes: Vec<u8>,
 ) -> io::Result<Vec<u8>> {
-    let (store, copy) = (store.clone(), copy.clone());
+    let store = store.clone();
+    let copy = copy.clone();
     blocking(move || match step {
         CopyStep::Begin => Ok(encode_names(&store.begin(&copy.head, &bytes)?)),
         CopyStep::Put => store.put(&copy.head, &bytes).map(|()| Vec::new()),

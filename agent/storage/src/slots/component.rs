@@ -286,7 +286,9 @@ impl Component {
     /// Marks a slot incomplete and renames it for deletion. Returns the new path.
     pub(super) fn discard(&self, short: &str) -> Result<PathBuf, SlotError> {
         let layout = &self.0.layout;
-        let (slot, index, trash) = (layout.slot(short), layout.index(short), layout.trash(short));
+        let slot = layout.slot(short);
+        let index = layout.index(short);
+        let trash = layout.trash(short);
         disk::remove(&index)
             .and_then(|()| disk::rename(&slot, &trash))
             .and_then(|()| disk::sync_directory(&layout.slots))

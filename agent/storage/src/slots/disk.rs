@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn a_directory_that_cannot_be_renamed_is_moved_entry_by_entry() {
         let dir = tempfile::tempdir().unwrap();
-        let (from, to) = (dir.path().join("1"), dir.path().join("trash-1"));
+        let from = dir.path().join("1");
+        let to = dir.path().join("trash-1");
         fs::create_dir_all(from.join("bin")).unwrap();
         fs::write(from.join("bin/server"), "x").unwrap();
         symlink("bin", from.join("link")).unwrap();
@@ -184,7 +185,8 @@ mod tests {
     #[test]
     fn paths_are_swapped_without_atomic_exchange() {
         let dir = tempfile::tempdir().unwrap();
-        let (one, other) = (dir.path().join("staging-1"), dir.path().join("2"));
+        let one = dir.path().join("staging-1");
+        let other = dir.path().join("2");
         fs::create_dir(&one).unwrap();
         fs::write(&other, "a file").unwrap();
         exchange_by_renames(&one, &other).unwrap();

@@ -106,7 +106,8 @@ impl Inventory {
         let changes = find_changes(&self.path, index, tree, &mut checks).map(Arc::new);
         let right = checks.intact_files(tree);
         let mut last_scan = self.last_scan();
-        (last_scan.checks, last_scan.intact) = (checks, right);
+        last_scan.checks = checks;
+        last_scan.intact = right;
         last_scan.changes = changes?;
         Ok(Arc::clone(&last_scan.changes))
     }

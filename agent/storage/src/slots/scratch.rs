@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn cancelling_fails_reads_and_writes() {
-        let (folder, cancelled) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
+        let folder = tempfile::tempdir().unwrap();
+        let cancelled = Arc::new(AtomicBool::new(false));
         let mut file =
             ScratchSpace::in_directory(folder.path()).cancelled_by(cancelled.clone()).file().unwrap();
         file.write_all(b"x").unwrap();

@@ -243,7 +243,8 @@ impl Component {
     fn publish(&self, tree: &Digest, index: &Tree) -> Result<Staged, StageError> {
         let layout = &self.0.layout;
         let short = short_name(tree);
-        let (path, staging) = (layout.slot(&short), layout.staging(&short));
+        let path = layout.slot(&short);
+        let staging = layout.staging(&short);
         let mut state = self.lock();
         let failed = || SlotError::disk("complete", &path);
         if disk::existing(&path).map_err(failed())?.is_some() {
@@ -289,7 +290,8 @@ fn inodes_and_bytes(tree: &Tree, chunk_sizes: impl Iterator<Item = u64>) -> (u64
 
 fn check_index_bytes(index: &[u8]) -> Result<(), StageError> {
     if index.len() > TREE_ENCODING_BYTES_MAX {
-        let (found, limit) = (index.len() as u64, TREE_ENCODING_BYTES_MAX as u64);
+        let found = index.len() as u64;
+        let limit = TREE_ENCODING_BYTES_MAX as u64;
         return Err(TreeError::TooLarge { what: "bytes of encoding", found, limit }.into());
     }
     Ok(())

@@ -129,7 +129,8 @@ impl Content {
 
     /// The first reader records the digest.
     pub(super) fn open_reflink(&self, part: &Part) -> Result<File, SnapshotError> {
-        let (file, path) = (self.open(part)?, self.digest_path(part));
+        let file = self.open(part)?;
+        let path = self.digest_path(part);
         let mut hasher = blake3::Hasher::new();
         let hashed = for_each_block(&file, |offset, block| {
             hasher.update(&offset.to_le_bytes()).update(block);
@@ -181,7 +182,9 @@ pub(super) fn for_each_block(
     file: &File,
     mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (length, mut offset, mut buffer) = (file.metadata()?.len(), 0, vec![0; BLOCK]);
+    let length = file.metadata()?.len();
+    let mut offset = 0;
+    let mut buffer = vec![0; BLOCK];
     while let Some(data) = next_data(file, offset..length)? {
         offset = data.start - data.start % BLOCK as u64;
         while offset < data.end {

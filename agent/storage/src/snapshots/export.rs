@@ -66,8 +66,8 @@ impl Export {
         match self.pieces.get(digest).ok_or(std::io::ErrorKind::NotFound).at(&self.root)? {
             Source::Chunk(part) => self.content.read_chunk(part, digest),
             Source::Range { of, offset, length } => {
-                let (reflink, mut bytes) =
-                    (of.map(|part| self.content.open(&part)).transpose()?, vec![0; *length]);
+                let reflink = of.map(|part| self.content.open(&part)).transpose()?;
+                let mut bytes = vec![0; *length];
                 reflink.as_ref().unwrap_or(&self.scratch).read_exact_at(&mut bytes, *offset).at(&self.root)?;
                 Ok(bytes)
             }

@@ -65,7 +65,8 @@ impl Handle {
     }
 
     fn follow(self, link: &Self, links: u32) -> io::Result<Self> {
-        let (found, target) = (link.metadata()?, link.target()?);
+        let found = link.metadata()?;
+        let target = link.target()?;
         // A folder's owner can move root's link in it, which changes the meaning of a relative one.
         let is_fixed = is_trusted(self.metadata()?.uid()) || target.is_absolute() && found.nlink() == 1;
         if !is_trusted(found.uid()) || !is_fixed {
@@ -85,7 +86,8 @@ impl Handle {
 
     fn create_for_owner(&self, name: &OsStr) -> io::Result<Self> {
         fs::create_dir(self.at(name))?;
-        let (child, above) = (self.child(name)?, self.metadata()?);
+        let child = self.child(name)?;
+        let above = self.metadata()?;
         if geteuid().is_root() && child.metadata()?.is_dir() && names(&child.path())?.is_empty() {
             lchown(child.at("."), Some(above.uid()), Some(above.gid()))?;
         }
@@ -170,7 +172,8 @@ impl Handle {
 
     /// Refuses a state folder whose contents a restore could not replace.
     pub(super) fn check_replaceable(&self, store: &Path) -> io::Result<()> {
-        let (real, store) = (self.real_path()?, store.canonicalize()?);
+        let real = self.real_path()?;
+        let store = store.canonicalize()?;
         if store.starts_with(&real) || real.starts_with(&store) {
             return Err(io::Error::other("it holds the snapshots themselves; name other folders in [state]"));
         }

@@ -28,9 +28,12 @@ impl Snapshots {
         read: impl Fn(&Digest) -> io::Result<Vec<u8>>,
     ) -> Result<Snapshot, SnapshotError> {
         self.add(version, Reason::Fetched, |_, snapshot| {
-            (snapshot.copy_of, snapshot.unix_ms) = (Some(owner), unix_ms);
-            let (content, mut flush) = (Content::of(self, snapshot.id), Flush::default());
-            let (mut writer, mut folders) = (index::Writer::create(self, snapshot.id)?, HashSet::new());
+            snapshot.copy_of = Some(owner);
+            snapshot.unix_ms = unix_ms;
+            let content = Content::of(self, snapshot.id);
+            let mut flush = Flush::default();
+            let mut writer = index::Writer::create(self, snapshot.id)?;
+            let mut folders = HashSet::new();
             for piece in index {
                 let mut rest = &piece.at(&self.root)?[..];
                 while !rest.is_empty() {
@@ -38,8 +41,8 @@ impl Snapshots {
                     check(&record, allowed, &mut folders)?;
                     match &record {
                         Record::Entry { kind: Kind::File { length, .. }, .. } => {
-                            (snapshot.files, snapshot.bytes) =
-                                (snapshot.files + 1, snapshot.bytes.saturating_add(*length));
+                            snapshot.files += 1;
+                            snapshot.bytes = snapshot.bytes.saturating_add(*length);
                         }
                         Record::Part(part @ Part::Chunk { digest, .. }) if !content.has(part) => {
                             let bytes = read(digest).at(&self.root)?;

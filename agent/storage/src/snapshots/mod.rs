@@ -260,7 +260,8 @@ impl Snapshots {
     /// Reading the files would take far longer than linking them, and the service is waiting. Whatever this thread
     /// does not get to is hashed when it is first read.
     fn hash_reflinks_later(&self, id: u64) {
-        let (snapshots, content) = (self.clone(), Content::of(self, id));
+        let snapshots = self.clone();
+        let content = Content::of(self, id);
         let _ = std::thread::Builder::new()
             .name("snapshot-hash".to_owned())
             .spawn(move || snapshots.check_parts(id, |part| content.lacks_digest(part)));

@@ -22,7 +22,8 @@ const NEW: &str = "new";
 const OLD: &str = "old";
 
 pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotError> {
-    let (mut stages, mut moves) = (Vec::new(), Vec::new());
+    let mut stages = Vec::new();
+    let mut moves = Vec::new();
     let swapped = unpack(snapshots, id, &mut stages)
         .and_then(|()| stages.iter().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
     if swapped.is_ok() {
@@ -64,7 +65,8 @@ fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(),
 /// Links may have changed since the snapshot.
 fn check_apart(folder: &Handle, stages: &[Stage]) -> io::Result<()> {
     for stage in stages {
-        let (one, other) = (folder.real_path()?, stage.folder.real_path()?);
+        let one = folder.real_path()?;
+        let other = stage.folder.real_path()?;
         if one.starts_with(&other) || other.starts_with(&one) {
             return Err(io::Error::other(format!(
                 "it now overlaps with {:?}; separate them again",
@@ -92,7 +94,8 @@ impl Stage {
     fn begin(folder: Handle, shown: &Path, attributes: Option<Attributes>) -> io::Result<Self> {
         folder.remove_stage()?;
         let private = create_private(&folder).inspect_err(|_| drop(folder.remove_stage()))?;
-        let (shown, flush) = (shown.to_owned(), Flush::default());
+        let shown = shown.to_owned();
+        let flush = Flush::default();
         Ok(Self { shown, folder, attributes, private, unfinished: Vec::new(), file: None, flush })
     }
 
@@ -138,7 +141,9 @@ impl Stage {
 
     /// Notes every rename, so that it can be undone.
     fn swap(&self, moves: &mut Vec<(PathBuf, PathBuf)>) -> io::Result<()> {
-        let (present, old, new) = (self.folder.path(), self.private.at(OLD), self.private.at(NEW));
+        let present = self.folder.path();
+        let old = self.private.at(OLD);
+        let new = self.private.at(NEW);
         for (names, from, to) in
             [(self.folder.state_names()?, &present, &old), (folder::names(&new)?, &new, &present)]
         {

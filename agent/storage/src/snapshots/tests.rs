@@ -117,11 +117,13 @@ fn skipped_files_outlive_the_earlier_snapshot_and_a_kept_mtime_hides_nothing() {
     machine.snapshots.settle_time = Duration::ZERO;
     machine.write("same", noise(900_000));
     let path = machine.write("changed", "one");
-    let (first, old) = (machine.snapshot(), path.metadata().unwrap());
+    let first = machine.snapshot();
+    let old = path.metadata().unwrap();
     while index::Stamp::of(&path.metadata().unwrap()) == index::Stamp::of(&old) {
         File::open(machine.write("changed", "two")).unwrap().set_modified(old.modified().unwrap()).unwrap();
     }
-    let (second, before) = (machine.snapshot(), picture(&machine.state));
+    let second = machine.snapshot();
+    let before = picture(&machine.state);
     machine.snapshots.remove(first.id).unwrap();
     fs::remove_dir_all(&machine.state).unwrap();
     machine.snapshots.restore(second.id).unwrap();
@@ -205,7 +207,8 @@ fn nothing_that_a_service_leaves_fails_a_switch_or_is_lost_in_a_restore() {
 fn a_restore_that_died_half_way_can_be_repeated() {
     let machine = Machine::new();
     let moved = machine.write("a/file", "one");
-    let (id, before) = (machine.create(&["a", "", "missing"]).unwrap().id, picture(&machine.state));
+    let id = machine.create(&["a", "", "missing"]).unwrap().id;
+    let before = picture(&machine.state);
     fs::rename(moved, machine.write(Path::new(folder::STAGE).join("old/file"), "")).unwrap();
     assert_eq!(machine.snapshot().files, 0, "the stage is not state");
     machine.snapshots.restore(id).unwrap();
@@ -217,7 +220,8 @@ fn a_missing_folder_counts_as_empty() {
     let machine = Machine::new();
     let id = machine.create(&["later"]).unwrap().id;
     machine.snapshots.restore(id).unwrap();
-    let (inside, beside) = (machine.write("later/file", ""), machine.write("file", ""));
+    let inside = machine.write("later/file", "");
+    let beside = machine.write("file", "");
     machine.snapshots.restore(id).unwrap();
     assert!(!inside.exists() && beside.exists());
 }

@@ -83,7 +83,8 @@ fn services_survive_an_agent_restart_and_reload_applies_new_settings() {
     }
 
     // An invalid configuration changes nothing; a valid one restarts only the changed component.
-    let (config, client) = (fleet.machine(0).config_path(), fleet.client(0));
+    let config = fleet.machine(0).config_path();
+    let client = fleet.client(0);
     let written = std::fs::read_to_string(&config).expect("the configuration");
     std::fs::write(&config, format!("{written}\nusre = \"www-data\"\n")).expect("written");
     let error = block_on(client.reload()).expect_err("an unknown field");

@@ -129,7 +129,8 @@ fn output_is_followed_across_restarts_and_switches_until_the_pipe_closes() {
 #[test]
 fn followers_cannot_lock_out_other_commands() {
     let fleet = begin();
-    let (client, web) = (fleet.client(0), ComponentName::new("web").expect("a name"));
+    let client = fleet.client(0);
+    let web = ComponentName::new("web").expect("a name");
     let mut readers = Vec::new();
     while let Ok(reader) = block_on(client.logs(&web, &LogRequest::last(0, true))) {
         readers.push(reader);

@@ -144,7 +144,8 @@ fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signed_comm
     fleet.kill(1);
     fleet.start(1);
     fleet.until_ready();
-    let (other, state) = (fleet.machine(1).node(), fleet.machine(1).data("state/jobs/file"));
+    let other = fleet.machine(1).node();
+    let state = fleet.machine(1).data("state/jobs/file");
     let there = format!("--socket {}", fleet.machine(1).socket().display());
     let until_listed = |words: &str| {
         let is_listed = |line: &str| line.starts_with("jobs") && line.contains(words);

@@ -9,7 +9,8 @@ use crate::support::read;
 
 #[test]
 fn a_machine_gets_only_its_own_build_also_on_the_way_back() {
-    let (fleet, own) = (begin(2), platforms::own());
+    let fleet = begin(2);
+    let own = platforms::own();
     // 386 comes first, so it is the build in the manifest's fixed fields.
     for version in 1..=2 {
         let build = format!(

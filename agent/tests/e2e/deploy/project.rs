@@ -41,7 +41,9 @@ impl Fleet {
         let clients = Clients(Arc::default());
         for (machine, keeps) in self.machines().iter().flat_map(|machine| [(machine, false), (machine, true)])
         {
-            let (address, seen, mut connection) = (machine.service(), Arc::downgrade(&clients.0), None);
+            let address = machine.service();
+            let seen = Arc::downgrade(&clients.0);
+            let mut connection = None;
             std::thread::spawn(move || {
                 while let Some(seen) = seen.upgrade() {
                     match get(address, &mut connection, "/work", keeps) {

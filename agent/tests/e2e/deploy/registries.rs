@@ -14,10 +14,9 @@ const LOGIN: &str = "bWU6cmlnaHQ=";
 
 /// Its manifest, its configuration and its layer.
 fn image(name: &str) -> [String; 3] {
-    let (layer, named) = (
-        name.repeat(1000),
-        |text: &str| json!({ "digest": format!("sha256:{}", sha256(text.as_bytes())), "size": text.len() }),
-    );
+    let layer = name.repeat(1000);
+    let named =
+        |text: &str| json!({ "digest": format!("sha256:{}", sha256(text.as_bytes())), "size": text.len() });
     let processor = if name == "foreign" { "s390x".to_owned() } else { platforms::own() };
     let config = json!({ "os": "linux", "architecture": processor, "rootfs": { "diff_ids": [named(&layer)["digest"]] } }).to_string();
     [
@@ -35,14 +34,15 @@ fn answer(mut stream: &TcpStream, manifests_asked: &mut Vec<String>) -> std::io:
     let head: Vec<String> =
         reader.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let path: Vec<&str> = head[0].split(['/', ' ']).collect();
-    let (name, is_manifest) = (path[3], path.contains(&"manifests"));
+    let name = path[3];
+    let is_manifest = path.contains(&"manifests");
     let is_first = is_manifest && !manifests_asked.iter().any(|asked| asked == name);
     manifests_asked.extend(is_manifest.then(|| name.to_owned()));
     let from = head
         .iter()
         .find_map(|line| line.strip_prefix("range: bytes=")?.trim_end_matches('-').parse::<usize>().ok());
-    let ([manifest, config, layer], error) =
-        (image(name), |code| json!({ "errors": [{ "code": code }] }).to_string());
+    let [manifest, config, layer] = image(name);
+    let error = |code| json!({ "errors": [{ "code": code }] }).to_string();
     let is_layer = head[0].contains(&sha256(layer.as_bytes()));
     let (status, body) = match name {
         _ if !head.iter().any(|line| line.ends_with(LOGIN)) => {
@@ -68,8 +68,10 @@ fn answer(mut stream: &TcpStream, manifests_asked: &mut Vec<String>) -> std::io:
 #[test]
 #[ignore = "long"]
 fn what_passes_is_waited_out_and_what_lasts_is_named() {
-    let (fleet, listener) = (begin(1), TcpListener::bind("127.0.0.1:0").unwrap());
-    let (registry, mut asked) = (listener.local_addr().unwrap().to_string(), Vec::new());
+    let fleet = begin(1);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let registry = listener.local_addr().unwrap().to_string();
+    let mut asked = Vec::new();
     std::thread::spawn(move || {
         listener.incoming().flatten().for_each(|stream| drop(answer(&stream, &mut asked)));
     });

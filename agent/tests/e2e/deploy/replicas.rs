@@ -21,8 +21,9 @@ fn dns_of(machine: &Machine) -> SocketAddr {
 }
 
 fn ask(fleet: &Fleet, name: &str) -> Option<Message> {
-    let (socket, mut query, mut answer) =
-        (UdpSocket::bind("127.0.0.1:0").unwrap(), Message::query(), [0; 512]);
+    let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut query = Message::query();
+    let mut answer = [0; 512];
     query.add_query(Query::query(Name::from_ascii(name).unwrap(), RecordType::SRV));
     socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     socket.send_to(&query.to_vec().unwrap(), dns_of(fleet.machine(0))).unwrap();
@@ -56,7 +57,8 @@ fn until_served(fleet: &Fleet, count: usize, text: &str) -> BTreeSet<usize> {
             RData::SRV(data) => machines.iter().position(|machine| machine.service().port() == data.port),
             _ => None,
         });
-        let (seated, named): (BTreeSet<_>, BTreeSet<_>) = (seated.collect(), named.collect());
+        let seated: BTreeSet<_> = seated.collect();
+        let named: BTreeSet<_> = named.collect();
         let serve = seated.iter().all(|machine| fleet.get(*machine, "/").is_ok_and(|said| said == text));
         (seated.len() == count && named == seated && serve).then_some(seated)
     })

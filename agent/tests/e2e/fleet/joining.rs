@@ -33,7 +33,8 @@ fn a_token_for_one_admits_one_through_any_member() {
 
 #[test]
 fn mistakes_at_joining_name_their_cause() {
-    let (mut fleet, other) = (Fleet::joined(&["a"]), Fleet::founded());
+    let mut fleet = Fleet::joined(&["a"]);
+    let other = Fleet::founded();
     fleet.says(&format!("join {} --config x/agent.toml", &fleet.token[..200]), 3, &["cut short"]);
     fleet.says(&format!("join {} --config a/agent.toml", other.token), 6, &["another fleet"]);
     fleet.says("join --config a/agent.toml --labels rack=7", 2, &["zone, ring and class"]);

@@ -57,10 +57,8 @@ fn three_hubs_tell_every_device_of_a_release_when_all_return_at_once() {
     fleet.ok(&format!("fleet enrol {} --device @a", ids.join(" ")));
     publish(&fleet, "1", "");
     fleet.until_confirmed("web", "1");
-    let (frame, addresses) = (
-        check_in_frame(&fleet),
-        HUBS.map(|hub| address_of_peer(&fleet.machine(hub).link.to_string()).unwrap()),
-    );
+    let frame = check_in_frame(&fleet);
+    let addresses = HUBS.map(|hub| address_of_peer(&fleet.machine(hub).link.to_string()).unwrap());
 
     let began = Instant::now();
     let mut waits = tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -71,10 +69,12 @@ fn three_hubs_tell_every_device_of_a_release_when_all_return_at_once() {
         let device = |(index, key): (u32, KeyPair)| {
             let mut named = addresses.to_vec();
             named.rotate_left(index as usize % HUBS.len());
-            let (hubs, frame) = (Hubs::open(link.clone(), key, named, fleet.path("none")), frame.clone());
+            let hubs = Hubs::open(link.clone(), key, named, fleet.path("none"));
+            let frame = frame.clone();
             tokio::spawn(async move {
                 sleep(BETWEEN_DEVICES * index).await;
-                let (began, mut pause) = (Instant::now(), Duration::from_secs(4));
+                let began = Instant::now();
+                let mut pause = Duration::from_secs(4);
                 loop {
                     if let Some((_, answer)) = hubs.check_in(&frame, |_| false).await.answer {
                         let Ok(Frame::Device(Message::Answer(answer))) = Frame::decode(&answer) else {
@@ -92,7 +92,8 @@ fn three_hubs_tell_every_device_of_a_release_when_all_return_at_once() {
         join_all((0..).zip(keys).map(device)).await.into_iter().map(Result::unwrap).collect::<Vec<_>>()
     });
     waits.sort();
-    let (median, longest) = (waits[waits.len() / 2], waits[waits.len() - 1]);
+    let median = waits[waits.len() / 2];
+    let longest = waits[waits.len() - 1];
     eprintln!(
         "{count} devices in {:.0?}; a check-in took {median:.0?}, and at most {longest:.1?}",
         began.elapsed()

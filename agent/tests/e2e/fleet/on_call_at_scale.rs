@@ -31,14 +31,18 @@ fn grow(fleet: &mut Fleet, numbers: std::ops::Range<usize>, jobs: usize) {
 /// Each of three readers sees a machine fail twice, and cures it.
 fn measure(fleet: &Fleet, machines: usize) {
     for round in 0..6 {
-        let (ill, reader) = (name(machines - 1 - round / 2 % 2), name(round / 2 * machines / 4));
-        let (status, began) = (format!("status @{reader}"), Instant::now());
+        let ill = name(machines - 1 - round / 2 % 2);
+        let reader = name(round / 2 * machines / 4);
+        let status = format!("status @{reader}");
+        let began = Instant::now();
         fleet.write(&format!("{ill}/data/state/web/ill"), "");
         fleet.until_prints(&status, &format!("! web is unhealthy on {ill}\n"));
-        let (seen, began) = (began.elapsed(), Instant::now());
+        let seen = began.elapsed();
+        let began = Instant::now();
         fleet.ok(&format!("component task web cure --machine {ill} @{reader}"));
         fleet.until_prints(&status, "nothing needs attention");
-        let (over, began) = (began.elapsed(), Instant::now());
+        let over = began.elapsed();
+        let began = Instant::now();
         fleet.ok(&status);
         println!(
             "{machines} machines: seen after {seen:.1?}, over after {over:.1?}, a status in {:.1?}",

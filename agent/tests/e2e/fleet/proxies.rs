@@ -43,7 +43,8 @@ fn start_proxy(hub: SocketAddr) -> SocketAddr {
 
 #[test]
 fn a_device_and_a_member_join_and_update_over_a_websocket_through_a_proxy() {
-    let (mut fleet, socket) = (Fleet::founded(), free_address());
+    let mut fleet = Fleet::founded();
+    let socket = free_address();
     fleet.prepare("a", "");
     let wss = format!("\"/ip4/{}/tcp/{}/tls/ws\", ", socket.ip(), socket.port());
     fleet.machine("a").edit("listen = [", &format!("announce = ['wss://{HUB}']\nlisten = [{wss}"));

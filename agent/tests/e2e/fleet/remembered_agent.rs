@@ -58,7 +58,8 @@ fn a_change_waits_in_the_bundle_while_the_agent_is_off() {
 
 #[test]
 fn an_agent_of_another_fleet_is_not_used() {
-    let (fleet, other) = (Fleet::joined(&["a"]), Fleet::founded());
+    let fleet = Fleet::joined(&["a"]);
+    let other = Fleet::founded();
     let socket = fleet.path("a/data/agent.sock").display().to_string();
     other.says(&format!("fleet agent {socket}"), 6, &["another fleet"]);
     other.write("fleet/agent.address", format!("\u{feff}{socket}\r\n"));

@@ -46,7 +46,8 @@ fn impatient_fleet(names: &[&str]) -> Fleet {
 
 #[test]
 fn no_request_fails_while_agents_come_and_go() {
-    let (mut fleet, address) = (impatient_fleet(&["a"]), free_address());
+    let mut fleet = impatient_fleet(&["a"]);
+    let address = free_address();
     release_web(
         &fleet,
         "1",
@@ -59,7 +60,8 @@ fn no_request_fails_while_agents_come_and_go() {
         while stopped.recv_timeout(std::time::Duration::from_millis(5))
             == Err(std::sync::mpsc::RecvTimeoutError::Timeout)
         {
-            let (mut stream, mut answer) = (TcpStream::connect(address).unwrap(), String::new());
+            let mut stream = TcpStream::connect(address).unwrap();
+            let mut answer = String::new();
             stream.write_all(b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n").unwrap();
             stream.read_to_string(&mut answer).unwrap();
             assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");

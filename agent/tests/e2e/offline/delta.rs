@@ -129,7 +129,8 @@ fn file_round_trips() {
 #[test]
 fn directory_round_trips() {
     let fixture = Fixture::new();
-    let (old, new) = (fixture.read("old"), fixture.read("new"));
+    let old = fixture.read("old");
+    let new = fixture.read("new");
     fixture.write("one/bin/server", &old);
     fixture.write("one/readme", b"one");
     fixture.write("two/bin/server", &new);
@@ -238,7 +239,8 @@ fn a_delta_is_explained_and_drawn() {
 #[test]
 fn a_delta_between_directories_is_explained_with_the_old_one() {
     let fixture = Fixture::new();
-    let (old, new) = (fixture.read("old"), fixture.read("new"));
+    let old = fixture.read("old");
+    let new = fixture.read("new");
     fixture.write("before/kept", &old);
     fixture.write("before/app", &old);
     fixture.write("after/kept", &old);

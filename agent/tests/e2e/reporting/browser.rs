@@ -26,8 +26,8 @@ pub(crate) struct Browser {
 
 impl Browser {
     pub(crate) fn start() -> Self {
-        let ((input, to), (from, output)) =
-            (std::io::pipe().expect("a pipe"), std::io::pipe().expect("a pipe"));
+        let (input, to) = std::io::pipe().expect("a pipe");
+        let (from, output) = std::io::pipe().expect("a pipe");
         let profile = tempfile::tempdir().expect("a folder");
         let mut command = Command::new("chromium");
         command.args(FLAGS.split_whitespace()).arg(format!("--user-data-dir={}", profile.path().display()));
@@ -45,7 +45,8 @@ impl Browser {
             .spawn()
             .expect("chromium");
         drop(command);
-        let (from, (requests, errors)) = (BufReader::new(from), Default::default());
+        let from = BufReader::new(from);
+        let (requests, errors) = Default::default();
         let mut browser =
             Self { process, to, from, session: Value::Null, calls: 0, requests, errors, _profile: profile };
         let target =

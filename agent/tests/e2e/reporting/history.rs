@@ -100,7 +100,8 @@ fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets() {
         .find(|vote| has_failed(vote))
         .map(|vote| fleet.place_of(&vote.node))
         .expect("a member");
-    let (asked, dead) = ((failed + 1) % 3, (failed + 2) % 3);
+    let asked = (failed + 1) % 3;
+    let dead = (failed + 2) % 3;
     until("the stop in the history", || {
         read(fleet.machine(asked).data("audit.jsonl")).contains("Stopped, with")
     });
@@ -123,8 +124,8 @@ fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets() {
     for mut entry in
         tar::Archive::new(flate2::read::GzDecoder::new(file)).entries().expect("entries").flatten()
     {
-        let (name, mut text) =
-            (entry.path().expect("a name").file_name().unwrap().display().to_string(), String::new());
+        let name = entry.path().expect("a name").file_name().unwrap().display().to_string();
+        let mut text = String::new();
         entry.read_to_string(&mut text).expect("text");
         assert!(!text.contains("sesame"), "{name}: {text}");
         files.insert(name, text);

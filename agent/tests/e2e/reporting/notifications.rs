@@ -27,9 +27,12 @@ fn until_settled(fleet: &Fleet, counts: &[u64]) {
 
 #[test]
 fn each_kind_of_receiver_gets_one_message_for_an_event() {
-    let (server, (smtp, mails), notes) =
-        (HttpServer::start(), smtp_server(), tempfile::tempdir().expect("a folder"));
-    let (at, token, said) = (server.address, notes.path().join("token"), notes.path().join("said"));
+    let server = HttpServer::start();
+    let (smtp, mails) = smtp_server();
+    let notes = tempfile::tempdir().expect("a folder");
+    let at = server.address;
+    let token = notes.path().join("token");
+    let said = notes.path().join("said");
     write(&token, "\u{feff}Bearer sesame\r\n");
     let receivers = format!(
         "[[receiver]]\nwebhook = 'http://{at}/hook'\nheaders.Authorization = 'file:{}'

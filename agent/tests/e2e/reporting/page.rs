@@ -224,8 +224,8 @@ fn large_fleets_paint_soon_and_stay_smooth() {
     for machines in [12, 1_000, 10_000, 100_000] {
         let agent = block_on(TestServer::new());
         let fleet = large_fleet(machines, 0);
-        let (rollout, shown) =
-            (format!("rollout?id={}", fleet.0.rollouts[0].rollout), agent.fake.shown.clone());
+        let rollout = format!("rollout?id={}", fleet.0.rollouts[0].rollout);
+        let shown = agent.fake.shown.clone();
         *shown.lock().unwrap() = Some(fleet);
         let web =
             Web::start(Command::new(SWELL).args(["web", "--read-only", "--socket"]).arg(agent.socket()));
@@ -256,8 +256,8 @@ fn large_fleets_paint_soon_and_stay_smooth() {
         let gaps: Vec<f64> = serde_json::from_value(browser.value(FRAMES)).expect("times");
         voting.join().expect("votes");
         browser.until_text("#heading", &format!("{} healthy", machines / 2 + 5 * machines / 12 - 1));
-        let (late, worst) =
-            (gaps.iter().filter(|gap| **gap > 50.0).count(), gaps.iter().copied().fold(0.0, f64::max));
+        let late = gaps.iter().filter(|gap| **gap > 50.0).count();
+        let worst = gaps.iter().copied().fold(0.0, f64::max);
         println!(
             "{machines} machines, scrolling while votes arrive: {} frames, {late} over 50 ms, the longest {worst:.0} ms",
             gaps.len()

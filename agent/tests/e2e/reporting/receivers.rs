@@ -84,13 +84,15 @@ impl HttpServer {
 /// Returns its address, and the mails that it has taken.
 pub(crate) fn smtp_server() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
-    let (address, mails) = (listener.local_addr().expect("an address"), Arc::<Mutex<Vec<String>>>::default());
+    let address = listener.local_addr().expect("an address");
+    let mails = Arc::<Mutex<Vec<String>>>::default();
     let kept = Arc::clone(&mails);
     spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             let (from, mut to) = stream.split();
-            let (mut lines, mut mail, mut answer) =
-                (BufReader::new(from).lines(), None::<String>, "220 ready\r\n");
+            let mut lines = BufReader::new(from).lines();
+            let mut mail = None::<String>;
+            let mut answer = "220 ready\r\n";
             while to.write_all(answer.as_bytes()).await.is_ok() {
                 let Ok(Some(line)) = lines.next_line().await else { break };
                 answer = match (&mut mail, line.as_str()) {

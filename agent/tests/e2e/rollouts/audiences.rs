@@ -68,7 +68,8 @@ fn each_ring_gets_and_leaves_its_own_releases() {
     fleet.start(3);
     fleet.until_installed(first, PRODUCTION);
 
-    let (node, socket) = (fleet.machine(0).node(), fleet.machine(0).socket());
+    let node = fleet.machine(0).node();
+    let socket = fleet.machine(0).socket();
     fleet.exits(&format!("fleet enrol {node} --ring production --socket {}", socket.display()), 0);
     let says_so = || fleet.exits("status", 0).contains("3s was released for other labels");
     until("the machine says that it keeps its version", says_so);

@@ -53,13 +53,15 @@ impl CorruptPeer {
             .into_iter()
             .map(|blob| (blob.digest, std::fs::read(release.blob_path(&blob.digest)).expect("a blob")))
             .collect();
-        let (blobs, served) = (Arc::new(blobs), Arc::new(AtomicU64::new(0)));
+        let blobs = Arc::new(blobs);
+        let served = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&served);
         let tasks = vec![
             tokio::spawn(async move { while events.recv().await.is_some() {} }),
             tokio::spawn(async move {
                 while let Some((_, stream)) = streams.recv().await {
-                    let (blobs, counter) = (Arc::clone(&blobs), Arc::clone(&counter));
+                    let blobs = Arc::clone(&blobs);
+                    let counter = Arc::clone(&counter);
                     tokio::spawn(async move { serve(stream, &blobs, &counter).await });
                 }
             }),

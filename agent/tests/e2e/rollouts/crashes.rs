@@ -37,7 +37,9 @@ fn a_publisher_may_die_after_the_first_copies() {
     let release = fleet.signed(&fleet.draft("1.0", 1));
     // The publisher is ranked last, so the fleet does not wait for its trial.
     let ranked = fleet.rank_order(&release);
-    let (slow, first, publisher) = (&ranked[..2], ranked[2], ranked[3]);
+    let slow = &ranked[..2];
+    let first = ranked[2];
+    let publisher = ranked[3];
     for index in slow {
         slow_download(&fleet, *index, 60_000);
     }

@@ -81,7 +81,8 @@ fn after_a_rotation_two_people_sign_a_rollback_that_overtakes_a_rollout() {
 #[test]
 fn snapshots_are_listed_verified_and_removed_unless_pinned() {
     let fleet = begin(1);
-    let (data, state) = (fleet.machine(0).data(""), fleet.draft("1.0", 1).tree);
+    let data = fleet.machine(0).data("");
+    let state = fleet.draft("1.0", 1).tree;
     Snapshots::new(&data, COMPONENT).create(&[state], "1.0", Reason::Switch).expect("a snapshot");
     let record = json!({ "versions": [{
         "tree": "00".repeat(32), "version": "1.0", "bytes": 1, "confirmed": true, "ran_unix_ms": 1, "snapshot": 1

@@ -41,7 +41,8 @@ fn noise(seed: u64, bytes: usize) -> Vec<u8> {
 
 /// All files under a folder, with their sizes. Skips files that vanish during the walk.
 pub(crate) fn files(folder: &Path) -> Vec<(PathBuf, u64)> {
-    let (mut found, mut pending) = (Vec::new(), vec![folder.to_owned()]);
+    let mut found = Vec::new();
+    let mut pending = vec![folder.to_owned()];
     while let Some(folder) = pending.pop() {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             match entry.metadata() {

@@ -14,7 +14,8 @@ async fn a_stop_ends_all_processes_and_returns_the_output() {
     let fixture = Fixture::new();
     let script = format!("echo hello; trap '' TERM; setsid sleep 300 & echo $! >child; {STAY}");
     let instance = fixture.start(Program { grace: SHORT, ..fixture.script(&script) }).await;
-    let (main, child) = (running(&instance).await, fixture.read("child").await);
+    let main = running(&instance).await;
+    let child = fixture.read("child").await;
     let began = Instant::now();
     assert_eq!(stop(instance).await, ["hello"]);
     assert!(began.elapsed() >= SHORT);
@@ -99,8 +100,11 @@ async fn silence_and_going_into_the_background_are_explained() {
 async fn the_next_agent_adopts_one_instance_and_removes_the_other() {
     let mut fixture = Fixture::new();
     let program = fixture.script(STAY);
-    let (kept, orphan) = (fixture.start(program.clone()).await, fixture.start(program.clone()).await);
-    let (id, pid, orphan_pid) = (kept.id.clone(), running(&kept).await, running(&orphan).await);
+    let kept = fixture.start(program.clone()).await;
+    let orphan = fixture.start(program.clone()).await;
+    let id = kept.id.clone();
+    let pid = running(&kept).await;
+    let orphan_pid = running(&orphan).await;
     drop((kept, orphan));
 
     fixture.restart_agent();

@@ -99,7 +99,8 @@ async fn an_adopted_socket_keeps_the_mode_that_its_program_chose() {
         running(&instance).await;
         assert_eq!(is_nonblocking(&socket), nonblocking);
         socket.listener.set_nonblocking(!nonblocking).expect("as a program may");
-        let (id, before) = (socket.id.clone(), identity(&socket));
+        let id = socket.id.clone();
+        let before = identity(&socket);
         drop((instance, socket));
 
         fixture.restart_agent();

@@ -47,7 +47,9 @@ fn any_user_gets_exactly_the_named_capabilities() {
 
 #[test]
 fn a_read_only_root_leaves_writable_paths_and_a_private_tmp() {
-    let (slot, state, hidden) = (folder(), folder(), tempfile::tempdir_in("/tmp").expect("a folder"));
+    let slot = folder();
+    let state = folder();
+    let hidden = tempfile::tempdir_in("/tmp").expect("a folder");
     let outside = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     write(&slot.path().join("file"), "released");
     let script =
@@ -87,12 +89,14 @@ fn secrets_are_private_and_removed_even_after_a_kill() {
 
 #[test]
 fn the_watchdog_kills_once_pings_stop() {
-    let (slot, interval) = (folder(), Duration::from_secs(2));
+    let slot = folder();
+    let interval = Duration::from_secs(2);
     let program = shell(slot.path(), "echo $WATCHDOG_USEC $((WATCHDOG_PID - $$)) $NOTIFY_SOCKET; sleep 60");
     let mut keeper = Keeper::start(&Program { watchdog: Some(interval), ..program });
     let line = first_line(&keeper);
     let socket = line.strip_prefix("2000000 0 ").expect("interval and pid");
-    let (sender, begun) = (UnixDatagram::unbound().expect("a socket"), Instant::now());
+    let sender = UnixDatagram::unbound().expect("a socket");
+    let begun = Instant::now();
     until("the last ping", || {
         sender.send_to(b"WATCHDOG=1", socket).expect("it lives while it pings");
         begun.elapsed() > interval * 5 / 4

@@ -88,7 +88,8 @@ async fn an_exec_probe_runs_as_the_services_user() {
 async fn a_user_reads_only_its_own_state_and_changes_nothing_of_its_version() {
     let account = nobody().await;
     let fixture = Fixture::with_keepers();
-    let (data, slot) = (fixture.directory.path(), fixture.version("1", "").program.slot);
+    let data = fixture.directory.path();
+    let slot = fixture.version("1", "").program.slot;
     set_mode(data, 0o711);
     fs::create_dir(slot.join("keys")).expect("a folder");
     fs::write(slot.join("keys/key"), "xyz").expect("a private file");
@@ -98,7 +99,8 @@ async fn a_user_reads_only_its_own_state_and_changes_nothing_of_its_version() {
     let released = scan();
     // As an earlier agent left it.
     std::os::unix::fs::chown(slot.join("keys"), Some(65_534), None).expect("an owner");
-    let (own, other) = (Folders::of(data, "web"), Folders::of(data, "db"));
+    let own = Folders::of(data, "web");
+    let other = Folders::of(data, "db");
     other.prepare(None, &slot, &[]).expect("folders");
     fs::write(other.state.join("orders"), "").expect("written");
     fs::create_dir_all(own.cache.join("d/".repeat(300))).expect("deep folders");

@@ -146,7 +146,8 @@ async fn an_address_in_use_is_named_with_its_owner_and_harms_no_service() {
         supervisor.check_ports(&service).await.unwrap_err(),
         switch(&mut supervisor, &service).await.unwrap_err(),
     ] {
-        let (text, owner) = (error.to_string(), format!("process {}", std::process::id()));
+        let text = error.to_string();
+        let owner = format!("process {}", std::process::id());
         assert!(text.contains(&taken.to_string()) && text.contains(&owner), "{text}");
     }
     // 192.0.2.0/24 is reserved for documentation: no machine has it.

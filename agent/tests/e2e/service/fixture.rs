@@ -133,9 +133,11 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) fn start(address: SocketAddr, clients: usize) -> Self {
-        let (stop, served) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let served = Arc::new(AtomicU32::new(0));
         let client = |_| {
-            let (stop, served) = (Arc::clone(&stop), Arc::clone(&served));
+            let stop = Arc::clone(&stop);
+            let served = Arc::clone(&served);
             spawn(async move {
                 let mut failures = Vec::new();
                 while !stop.load(Ordering::Relaxed) && failures.len() < 10 {

@@ -51,7 +51,8 @@ pub(crate) fn shell(script: &str) -> Probe {
 }
 
 pub(crate) fn in_slot(slot: &Path) -> ProbeTarget {
-    let (addresses, shim) = (Vec::new(), SWELL.into());
+    let addresses = Vec::new();
+    let shim = SWELL.into();
     ProbeTarget {
         program: Program {
             slot: slot.to_owned(),

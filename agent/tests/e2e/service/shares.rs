@@ -39,7 +39,8 @@ async fn traffic_moves_in_shares_across_agents_and_runners_and_no_request_fails(
 async fn the_old_version_answers_what_a_hung_one_leaves_waiting() {
     let fixture = Fixture::new();
     let mut supervisor = fixture.open().await;
-    let (blue, mut green) = (fixture.version("blue", ""), fixture.version("green", ""));
+    let blue = fixture.version("blue", "");
+    let mut green = fixture.version("green", "");
     green.program.grace = std::time::Duration::from_millis(100);
     let old = switch(&mut supervisor, &blue).await.expect("start");
     let address = supervisor.ports()[0].address;

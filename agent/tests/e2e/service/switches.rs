@@ -17,7 +17,8 @@ async fn switch_under_load(switches: u32, switch_mode: SwitchMode) {
     let mut supervisor = fixture.open().await;
     let version = |number| Service { switch_mode, ..fixture.version(&format!("1.{number}"), "") };
     let first = switch(&mut supervisor, &version(0)).await.expect("first version");
-    let (load, begun) = (Load::start(supervisor.ports()[0].address, 16), Instant::now());
+    let load = Load::start(supervisor.ports()[0].address, 16);
+    let begun = Instant::now();
     for number in 1..=switches {
         switch(&mut supervisor, &version(number)).await.expect("switch");
         load.more(50).await;

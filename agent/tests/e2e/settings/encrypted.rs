@@ -28,7 +28,8 @@ fn only_its_audience_reads_an_encrypted_release() {
     }
 
     let keys = std::fs::read(fleet.current(1, "web").with_file_name("active").join(KEYS_FILE)).expect("keys");
-    let (envelope, holder) = (Envelope::parse(&keys).expect("an envelope"), fleet.machine(1).node());
+    let envelope = Envelope::parse(&keys).expect("an envelope");
+    let holder = fleet.machine(1).node();
     let ask = Call::Key {
         header: envelope.binding.text.clone(),
         sealed: envelope.sealed_for(&holder).map(|key| BASE64.encode(key)),

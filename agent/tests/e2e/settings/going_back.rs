@@ -12,7 +12,8 @@ const BACK: &str = "rollback site --key fleet/keys/release.key --yes";
 fn until_values(fleet: &Fleet, workers: u32, password: &str) {
     let expected = format!("WORKERS={workers}\nPASSWORD={password}\n");
     until(&expected, || {
-        let (last, client) = (fleet.machines().len() - 1, fleet.client(0));
+        let last = fleet.machines().len() - 1;
+        let client = fleet.client(0);
         let newest = fleet.machine(0).status()?.node.rollouts.pop()?;
         let is_archived = block_on(client.releases(&newest.component)).ok()?.last()?.completed;
         let has_them = read(fleet.current(last, "site").join("app.env")) == expected;

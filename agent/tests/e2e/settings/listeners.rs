@@ -60,7 +60,8 @@ fn no_listener_lets_an_agent_outgrow_its_memory() {
     fleet.ok("flag set other on --new --wait");
 
     let machine = fleet.machine(0);
-    let (pid, flags) = (machine.pid().expect("an agent"), machine.service());
+    let pid = machine.pid().expect("an agent");
+    let flags = machine.service();
     let cap = Some(memory(pid, "VmData:") + CAP);
     prlimit(Pid::from_raw(pid.cast_signed()), Resource::Data, Rlimit { current: cap, maximum: cap })
         .expect("a cap");
@@ -73,7 +74,8 @@ fn no_listener_lets_an_agent_outgrow_its_memory() {
     assert!(ask(30_000).1.contains("shorter lists"));
     report("a rule that grows with its context");
 
-    let (large, padded) = (unfinished("POST /ofrep/v1/evaluate/flags", 256 << 10), " ".repeat(256 << 10));
+    let large = unfinished("POST /ofrep/v1/evaluate/flags", 256 << 10);
+    let padded = " ".repeat(256 << 10);
     let large_gets =
         |status| http(flags, "POST /ofrep/v1/evaluate/flags", &padded).is_some_and(|found| found.0 == status);
     let mut waiting = crowd(flags, 2_500, &large);
@@ -94,8 +96,8 @@ fn no_listener_lets_an_agent_outgrow_its_memory() {
         }
     }
     drop(crowd(web, 300, &unfinished("POST /login", 1 << 20)));
-    let (peers, request) =
-        (machine.peer_address().parse::<Multiaddr>().expect("an address"), vec![0; 4 << 20]);
+    let peers = machine.peer_address().parse::<Multiaddr>().expect("an address");
+    let request = vec![0; 4 << 20];
     let dialer = Dialer::default();
     let joins = (0..24).map(|seed| send_join_request(&dialer, peers.clone(), [seed; 32], &request));
     assert!(block_on(futures::future::join_all(joins)).iter().all(Result::is_err));

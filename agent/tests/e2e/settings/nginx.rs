@@ -42,7 +42,8 @@ fn begin(machines: usize) -> (Fleet, Vec<SocketAddr>) {
 fn outages_during(addresses: &[SocketAddr], work: impl FnOnce()) -> Vec<Duration> {
     let is_over = AtomicBool::new(false);
     let watch = |at: SocketAddr| {
-        let (mut since, mut longest) = (None, Duration::ZERO);
+        let mut since = None;
+        let mut longest = Duration::ZERO;
         while !is_over.load(Ordering::Relaxed) || since.is_some() && longest < Duration::from_secs(30) {
             let fails = http(at, "GET /", "").is_none_or(|(status, _)| status != 200);
             since = fails.then(|| since.unwrap_or_else(Instant::now));
@@ -66,7 +67,8 @@ fn a_good_change_is_reloaded_and_bad_ones_are_refused_or_taken_back() {
     let (fleet, addresses) = begin(4);
     let all_say =
         |text: &str| addresses.iter().all(|at| http(*at, "GET /", "") == Some((200, text.to_owned())));
-    let (load, pid) = (block_on(async { Load::start(&addresses) }), fleet.pid(0));
+    let load = block_on(async { Load::start(&addresses) });
+    let pid = fleet.pid(0);
 
     fleet.ok("config set greeting welcome --wait");
     assert!(all_say("welcome"));

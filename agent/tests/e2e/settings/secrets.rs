@@ -41,7 +41,8 @@ fn a_password_is_rotated_under_a_running_redis() {
     );
     fleet.write("web/change-password", include_str!("../../../../deploy/examples/redis/change-password"));
     fleet.release_web("1.0", "");
-    let (old, pid) = (password(&fleet, 0), fleet.pid(0));
+    let old = password(&fleet, 0);
+    let pid = fleet.pid(0);
     assert_eq!(redis(&fleet, 0, &old, "SET kept 1"), "OK");
 
     assert_eq!(fleet.ok("secret rotate --due --wait"), "no secret is due\n");
@@ -110,7 +111,8 @@ fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
     assert!(envelope.recipients().count() == 4 && envelope.sealed_for(&gone).is_none());
 
     let ask = groundswell_api::calls::Call::Key { header: envelope.binding.text.clone(), sealed: None };
-    let (client, holder) = (fleet.client(3), fleet.machine(0).node());
+    let client = fleet.client(3);
+    let holder = fleet.machine(0).node();
     assert!(block_on(groundswell_api::calls::Caller::call::<String>(&client, holder, ask)).is_err());
 
     std::fs::remove_file(fleet.path("site/secrets/db.secret")).expect("removed");

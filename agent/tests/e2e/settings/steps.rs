@@ -22,7 +22,8 @@ pub(super) fn begin(machines: usize) -> Fleet {
 
 /// The status and the body.
 pub(super) fn http(at: SocketAddr, request: &str, body: &str) -> Option<(u16, String)> {
-    let (mut stream, mut answer) = (TcpStream::connect(at).ok()?, String::new());
+    let mut stream = TcpStream::connect(at).ok()?;
+    let mut answer = String::new();
     let head =
         format!("{request} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: {}", body.len());
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).ok()?;

@@ -142,7 +142,8 @@ fn a_kernel_is_confirmed_only_when_the_machine_is_back_at_work() {
 #[test]
 fn hooks_are_checked_first_and_a_first_system_goes_back_to_the_machines_own() {
     let mut computer = Computer::begin();
-    let (log, booted) = (computer.path("log"), computer.path("booted"));
+    let log = computer.path("log");
+    let booted = computer.path("booted");
     let hook = |name| {
         format!("{name} = ['sh', '-c', 'test ! -e {0}.{name} && echo {name} >> {0}']\n", log.display())
     };

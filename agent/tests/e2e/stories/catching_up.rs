@@ -36,7 +36,8 @@ fn a_service_never_starts_with_the_settings_of_another_version() {
     fleet.plan = "trial_s = 1".to_owned();
     fleet.publish_pair("1", SLEEPS);
     fleet.until_confirmed("web", "1");
-    let (pid, starts) = (fleet.until_web_runs("1"), fleet.data("cache/web/starts"));
+    let pid = fleet.until_web_runs("1");
+    let starts = fleet.data("cache/web/starts");
 
     // The settings are in place, and the code waits.
     fleet.ok("pin web --reason test --until 1h --key fleet/keys/operator.key");

@@ -41,7 +41,8 @@ fn shares_rise_although_the_agent_is_killed_and_no_request_fails() {
     let mut fleet = begin(1, "");
     let (address, server, definition) = http_service();
     fleet.release("web", "1", &server, &definition);
-    let (old, load) = (fleet.until_web_runs("1"), Load::start(address, 1));
+    let old = fleet.until_web_runs("1");
+    let load = Load::start(address, 1);
     fleet.plan = "trial_s = 9\ntraffic = [5, 25, 100]".to_owned();
     fleet.publish("web", "2", &server, &definition);
     let during = fleet.until_web("a share", |view| view.share == Some(25));
@@ -59,7 +60,8 @@ fn blue_green_shows_clients_no_bad_version_and_goes_back_to_the_same_process() {
     let mut fleet = begin(1, "");
     let (address, server, definition) = http_service();
     fleet.release("web", "1", &server, &definition);
-    let (blue, load) = (fleet.until_web_runs("1"), Load::start(address, 1));
+    let blue = fleet.until_web_runs("1");
+    let load = Load::start(address, 1);
     fleet.plan = "trial_s = 4\ntraffic = 'blue-green'\nprobes = [{ http = { path = '/health' }, period_ms = 100, timeout_ms = 5000 }]".to_owned();
     let bad = format!("printf '\\nfail_after_ms = 0' >> service.toml; {server}");
     fleet.publish("web", "2", &bad, &definition.replace("http = '/health'", "notify = true"));
@@ -76,7 +78,8 @@ fn scale_and_stop_last_across_agents() {
     let mut fleet = begin(1, "");
     let (address, server, definition) = http_service();
     fleet.release("web", "1", &server, &format!("{definition}instances = {{ min = 1, max = 3 }}"));
-    let (first, load) = (fleet.until_web_runs("1"), Load::start(address, 1));
+    let first = fleet.until_web_runs("1");
+    let load = Load::start(address, 1);
     fleet.act("web", &Action::Scale { instances: 3 });
     fleet.act("web", &Action::Restart);
     until_gone(first);

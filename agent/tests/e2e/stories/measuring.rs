@@ -42,7 +42,8 @@ impl Fleet {
 fn serve(listener: TcpListener, page: impl Fn(&str) -> String + Send + 'static) -> JoinHandle<()> {
     spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            let mut stream = BufReader::new(stream);
+            let mut head = String::new();
             while stream.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
             let body = page(head.lines().next().unwrap_or_default());
             let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -130,10 +131,13 @@ fn the_endpoint_is_found_and_its_errors_outlast_a_release_and_the_agent() {
         "[ports]\nsql = {{ address = '{sql}', opened_by = 'program' }}\nadmin = {{ address = '{admin}', opened_by = 'program' }}"
     );
     fleet.release("web", "1", SLEEPS, &ports);
-    let (asked, failed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let (counts, failures) = (Arc::clone(&asked), Arc::clone(&failed));
+    let asked = Arc::new(AtomicU64::new(0));
+    let failed = Arc::new(AtomicU64::new(0));
+    let counts = Arc::clone(&asked);
+    let failures = Arc::clone(&failed);
     let server = serve(block_on(TcpListener::bind(admin)).expect("its port"), move |_| {
-        let (good, bad) = (counts.fetch_add(1, Ordering::Relaxed) * 1_000, failures.load(Ordering::Relaxed));
+        let good = counts.fetch_add(1, Ordering::Relaxed) * 1_000;
+        let bad = failures.load(Ordering::Relaxed);
         format!(
             "# TYPE http_requests_total counter\nhttp_requests_total{{code=\"200\"}} {good}\nhttp_requests_total{{code=\"500\"}} {bad}\n"
         )

@@ -353,7 +353,8 @@ fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
 fn a_client_may_ask_again_after_a_stream_that_outlasts_its_version() {
     let model = Model::begin();
     model.release("1", "none", "");
-    let (address, mut kept) = (model.address, None);
+    let address = model.address;
+    let mut kept = None;
     ask(address, &mut kept, 0, 100).expect("an answer");
     let client = std::thread::spawn(move || {
         ask(address, &mut kept, 0, STREAMED)?;

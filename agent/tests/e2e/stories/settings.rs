@@ -18,7 +18,8 @@ fn a_service_is_signalled_for_a_value_restarted_for_a_secret_and_saved_from_a_fa
     change(&fleet, "token", "a 'b\" $c", "secret set token --file token --wait");
     let definition = "config = ['db']\nreload = 'HUP'\nenvironment.TOKEN = '${secret:token}'";
     fleet.release("web", "1.0", SERVER, definition);
-    let (pid, seen) = (fleet.until_web_runs("1.0"), fleet.data("cache/web/seen"));
+    let pid = fleet.until_web_runs("1.0");
+    let seen = fleet.data("cache/web/seen");
     assert_eq!(read(&seen), "one a 'b\" $c a 'b\" $c\n");
 
     fleet.crash_and_restart(0);

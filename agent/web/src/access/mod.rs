@@ -143,7 +143,8 @@ impl Access {
 
     /// Without tokens, a foreign site could point its own name at 127.0.0.1 and read the page.
     pub(crate) fn knows_host(&self, host: &str) -> bool {
-        let (name, host) = (host_name(host), host.to_lowercase());
+        let name = host_name(host);
+        let host = host.to_lowercase();
         name == "localhost"
             || name.ends_with(".localhost")
             || name.parse::<IpAddr>().is_ok()

@@ -34,7 +34,8 @@ impl Throttle {
     pub(super) fn count(&mut self, from: IpAddr, now: Instant) -> u32 {
         self.0.retain(|_, (_, last)| now < *last + FORGET_AFTER);
         let (tries, last) = self.0.entry(self.key(from)).or_insert((0, now));
-        (*tries, *last) = (tries.saturating_add(1), now);
+        *tries = tries.saturating_add(1);
+        *last = now;
         *tries
     }
 }
@@ -45,7 +46,8 @@ mod tests {
 
     #[test]
     fn waits_double_for_one_network_and_are_forgotten() {
-        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let now = Instant::now();
         let address = |network, host| IpAddr::from([0x2001, 0xdb8, 0, network, 0, 0, 0, host]);
         let waits = [1, 2, 3, 4, 5].map(|host| {
             throttle.count(address(1, host), now);

@@ -44,7 +44,8 @@ impl Tls {
             // Those without a certificate may have a token, and otherwise get a page that says what they lack.
             builder.allow_unauthenticated().build().map_err(|error| unusable(path, error))
         };
-        let (mut all, mut authorities) = (RootCertStore::empty(), Vec::new());
+        let mut all = RootCertStore::empty();
+        let mut authorities = Vec::new();
         for (path, role) in
             [(&config.operator_authority, Role::Operator), (&config.client_authority, Role::Reader)]
         {

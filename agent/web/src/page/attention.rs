@@ -110,7 +110,8 @@ pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>
             _ => Tone::Warn,
         };
         let [requests, errors, latency] = Figure::OF_REQUESTS.map(|figure| figure_cell(figure, &row.figures));
-        let (name, ready) = (view.component_link(&row.component), badge(tone, &row.describe_ready()));
+        let name = view.component_link(&row.component);
+        let ready = badge(tone, &row.describe_ready());
         // A phone shows only the first columns.
         [
             name,

@@ -79,7 +79,8 @@ fn counts_now(rollout: &RolloutStatus) -> Counts {
 /// One bar of all machines by their votes, with a mark at the end of each wave.
 pub(super) fn progress(rollout: &RolloutStatus) -> Markup {
     use State::{Confirmed, Failed, GoingBack, Healthy, Skipped, Staged, Trial, Waiting};
-    let (counts, mut at) = (counts_now(rollout), 0);
+    let counts = counts_now(rollout);
+    let mut at = 0;
     let parts = [Confirmed, Healthy, GoingBack, Failed, Trial, Skipped, Staged, Waiting].map(|state| {
         let width = counts[state as usize];
         at += width;
@@ -194,7 +195,8 @@ impl Grid {
 
 /// In steps, with 0 at the bottom of a box that is `top` high.
 fn line(top: u32, value: impl Fn(usize) -> i64) -> String {
-    let (mut path, mut last) = (format!("M0 {top}"), 0);
+    let mut path = format!("M0 {top}");
+    let mut last = 0;
     for at in 0..COLUMNS {
         if value(at) != std::mem::replace(&mut last, value(at)) {
             let _ = write!(path, "H{at}V{}", i64::from(top) - last);
@@ -233,13 +235,16 @@ pub(super) fn over_time(
             .unwrap_or(COLUMNS)
             .min(COLUMNS - 1)
     };
-    let (grid, top) = (Grid::new(rollout, steps, &ranks, column), rollout.members.max(1));
+    let grid = Grid::new(rollout, steps, &ranks, column);
+    let top = rollout.members.max(1);
     let sum = |at: usize, states: &[State]| {
         states.iter().map(|state| i64::from(grid.all[at][*state as usize])).sum()
     };
     let running = line(top, |at| sum(at, &[State::Trial, State::Healthy, State::Confirmed]));
-    let (open, failed) = (line(top, |at| grid.open[at].into()), line(top, |at| sum(at, &[State::Failed])));
-    let (now, paths) = (describe(&grid.all[COLUMNS - 1]), grid.raster());
+    let open = line(top, |at| grid.open[at].into());
+    let failed = line(top, |at| sum(at, &[State::Failed]));
+    let now = describe(&grid.all[COLUMNS - 1]);
+    let paths = grid.raster();
     let axis = html! { div.across aria-hidden="true" { span { "0" } span { (span(length / 2)) } span { (span(length)) } } };
     html! {
         (ask_juror)

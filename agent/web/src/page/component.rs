@@ -28,7 +28,8 @@ pub(super) fn sections(
     health: &Health<'_>,
     details: &Details,
 ) -> Option<(String, Sections)> {
-    let (agent, name) = (&view.snapshot.agent, address.component()?);
+    let agent = &view.snapshot.agent;
+    let name = address.component()?;
     let mut all: Vec<Installation<'_>> =
         health.installations.iter().filter(|one| *one.component == name).copied().collect();
     let mut rows = rows(agent, &all);

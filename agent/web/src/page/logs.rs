@@ -8,8 +8,8 @@ use crate::operations::LogNews;
 
 pub(super) fn sections(view: &View<'_>, address: &Address, news: &[LogNews]) -> Option<(String, Sections)> {
     let name = address.component()?;
-    let (title, heading) =
-        (format!("Logs of {name}"), html! { h1 { "Logs of " (view.component_link(&name)) } });
+    let title = format!("Logs of {name}");
+    let heading = html! { h1 { "Logs of " (view.component_link(&name)) } };
     if view.mode < Mode::Admin {
         let why =
             format!("Logs need a key. Run `swell web` where yours is, or `swell logs {name} --machine all`.");

@@ -18,7 +18,8 @@ use super::{Address, Sections, View};
 const PREFIX_MIN: usize = 6;
 
 fn find<'a>(view: &View<'a>, name: &str) -> Option<&'a MemberStatus> {
-    let (members, wanted) = (&view.snapshot.agent.node.members, name.trim().to_lowercase());
+    let members = &view.snapshot.agent.node.members;
+    let wanted = name.trim().to_lowercase();
     let has_name = |one: &&MemberStatus| {
         view.wording.names.name(&one.enrolment.node).is_some_and(|own| own.eq_ignore_ascii_case(&wanted))
     };
@@ -33,9 +34,12 @@ pub(super) fn sections(
     address: &Address,
     health: &Health<'_>,
 ) -> Option<(String, Sections)> {
-    let (agent, member) = (&view.snapshot.agent, find(view, &address.name)?);
-    let (node, enrolment) = (member.enrolment.node, &member.enrolment);
-    let (name, report) = (view.wording.machine(&node), agent.health.report_of(&node));
+    let agent = &view.snapshot.agent;
+    let member = find(view, &address.name)?;
+    let node = member.enrolment.node;
+    let enrolment = &member.enrolment;
+    let name = view.wording.machine(&node);
+    let report = agent.health.report_of(&node);
     let labels = [("zone", &enrolment.zone), ("ring", &enrolment.ring), ("class", &enrolment.class)];
     let heading = html! {
         h1 { (name) }

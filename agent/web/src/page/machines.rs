@@ -28,8 +28,9 @@ pub(super) fn is_silent(agent: &AgentStatus, member: &MemberStatus) -> Option<bo
 }
 
 pub(super) fn sections(view: &View<'_>, address: &Address, health: &Health<'_>) -> Sections {
-    let (agent, status, search) =
-        (&view.snapshot.agent, &view.snapshot.agent.node, address.search.trim().to_lowercase());
+    let agent = &view.snapshot.agent;
+    let status = &view.snapshot.agent.node;
+    let search = address.search.trim().to_lowercase();
     let is_wanted = |member: &&MemberStatus| {
         let one = &member.enrolment;
         let mut texts =

@@ -87,8 +87,8 @@ pub(crate) struct Details {
 
 impl Address {
     pub(crate) fn rollout(&self, snapshot: &Snapshot) -> Option<RolloutId> {
-        let (wanted, kept) =
-            (self.id.trim().to_lowercase(), snapshot.agent.node.rollouts.iter().map(|one| one.rollout));
+        let wanted = self.id.trim().to_lowercase();
+        let kept = snapshot.agent.node.rollouts.iter().map(|one| one.rollout);
         let mut all = kept.chain(snapshot.records.iter().map(|one| one.rollout));
         all.find(|id| wanted.len() >= 6 && id.to_string().starts_with(&wanted))
     }
@@ -188,7 +188,8 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn new(view: &View<'_>, address: &Address, details: &Details) -> Self {
-        let (agent, mut status) = (&view.snapshot.agent, StatusCode::OK);
+        let agent = &view.snapshot.agent;
+        let mut status = StatusCode::OK;
         let installations = installations(agent, &view.snapshot.records);
         let health =
             Health { items: find(agent, &installations, view.wording), installations: &installations };
@@ -237,7 +238,8 @@ impl Page {
     }
 
     pub(crate) fn without_agent(address: &Address, why: Option<&str>) -> Self {
-        let (title, summary) = ("No answer from the agent".to_owned(), why.unwrap_or_default().to_owned());
+        let title = "No answer from the agent".to_owned();
+        let summary = why.unwrap_or_default().to_owned();
         let sections = vec![("unreachable", html! { h1 { (title) } (notice(Tone::Bad, &summary)) })];
         Self { status: StatusCode::BAD_GATEWAY, address: address.clone(), title, summary, sections }
     }

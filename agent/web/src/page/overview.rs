@@ -28,7 +28,8 @@ const CARDS_MAX: usize = 6;
 const RINGS_MAX: usize = 12;
 
 pub(super) fn sections(view: &View<'_>, health: &Health<'_>) -> Sections {
-    let (agent, status) = (&view.snapshot.agent, &view.snapshot.agent.node);
+    let agent = &view.snapshot.agent;
+    let status = &view.snapshot.agent.node;
     let name = if status.fleet_name.is_empty() { "Not in a fleet yet" } else { &status.fleet_name };
     let heading = html! {
         h1 { (name) }
@@ -64,7 +65,8 @@ fn devices(view: &View<'_>) -> Markup {
 }
 
 fn attention(view: &View<'_>, health: &Health<'_>) -> Markup {
-    let (agent, status) = (&view.snapshot.agent, &view.snapshot.agent.node);
+    let agent = &view.snapshot.agent;
+    let status = &view.snapshot.agent.node;
     let mut bad = agent.output_warnings();
     bad.extend(
         status
@@ -101,8 +103,8 @@ fn attention(view: &View<'_>, health: &Health<'_>) -> Markup {
         .chain(
             replicas::drained(placement).map(|(node, _)| format!("Drained: {}", view.wording.machine(&node))),
         );
-    let (coverage, is_well) =
-        (coverage(agent), health.items.is_empty() && bad.is_empty() && warnings.is_empty());
+    let coverage = coverage(agent);
+    let is_well = health.items.is_empty() && bad.is_empty() && warnings.is_empty();
     html! {
         @if is_well && coverage.is_none() && view.problem.is_none() { (notice(Tone::Good, "Nothing needs attention.")) }
         @else if is_well { (notice(Tone::Plain, "Nothing needs attention, as far as is known.")) }
@@ -180,11 +182,13 @@ fn or<'a>(name: &'a str, none: &'a str) -> &'a str {
 
 fn fleet(view: &View<'_>) -> Markup {
     let agent = &view.snapshot.agent;
-    let (mut zones, mut rings) = (BTreeMap::<&str, BTreeMap<&str, (usize, usize)>>::new(), BTreeSet::new());
+    let mut zones = BTreeMap::<&str, BTreeMap<&str, (usize, usize)>>::new();
+    let mut rings = BTreeSet::new();
     for member in &agent.node.members {
         let (all, silent) =
             zones.entry(&member.enrolment.zone).or_default().entry(&member.enrolment.ring).or_default();
-        (*all, *silent) = (*all + 1, *silent + usize::from(is_silent(agent, member) == Some(true)));
+        *all += 1;
+        *silent += usize::from(is_silent(agent, member) == Some(true));
         rings.insert(member.enrolment.ring.as_str());
     }
     if zones.len() <= 1 && rings.len() <= 1 {

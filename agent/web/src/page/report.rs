@@ -39,7 +39,8 @@ fn signed(entry: &Entry, names: &Admitted) -> Markup {
 
 impl Report<'_> {
     pub fn html(&self) -> String {
-        let (policy, checked) = (self.bundle.newest_policy(), self.verification);
+        let policy = self.bundle.newest_policy();
+        let checked = self.verification;
         let title = format!("Changes to the fleet {}", policy.name);
         let number = |kind| self.entries.iter().filter(|entry| entry.kind == kind).count().to_string();
         let roles = RoleName::ALL.map(|name| {
@@ -100,7 +101,8 @@ impl Report<'_> {
         for entry in self.entries.iter().filter(is_told) {
             entry.rollout.into_iter().for_each(|id| by_rollout.entry(id).or_default().push(entry));
         }
-        let (mut running, mut undone) = (BTreeMap::new(), BTreeSet::new());
+        let mut running = BTreeMap::new();
+        let mut undone = BTreeSet::new();
         for done in self.entries.iter().filter(|entry| entry.kind == Kind::Done) {
             let rolls_back =
                 done.rollout.and_then(|id| by_rollout.get(&id)).is_some_and(|all| all[0].rolls_back);

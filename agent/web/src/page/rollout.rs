@@ -20,9 +20,10 @@ use crate::signing::Order;
 
 /// With its title. `None` if the agent knows nothing of it.
 pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Option<(String, Sections)> {
-    let (snapshot, id) = (view.snapshot, address.rollout(view.snapshot)?);
-    let (status, entries) =
-        (&snapshot.agent.node, snapshot.entries.iter().rev().filter(|entry| entry.rollout == Some(id)));
+    let snapshot = view.snapshot;
+    let id = address.rollout(view.snapshot)?;
+    let status = &snapshot.agent.node;
+    let entries = snapshot.entries.iter().rev().filter(|entry| entry.rollout == Some(id));
     let entries = ("entries", history::entry_table(view, "Its latest history", entries));
     let Some(rollout) = status.rollouts.iter().find(|one| one.rollout == id) else {
         let record = snapshot.records.iter().find(|one| one.rollout == id)?;
@@ -102,7 +103,8 @@ fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
 }
 
 fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
-    let (tally, plan) = (&rollout.tally, &rollout.plan);
+    let tally = &rollout.tally;
+    let plan = &rollout.plan;
     let starts = [0].into_iter().chain(rollout.targets.iter().copied());
     let waves = (1..).zip(starts.zip(&rollout.targets)).map(|(number, (first, end))| {
         let votes = rollout.votes.get(first as usize..*end as usize).unwrap_or_default();

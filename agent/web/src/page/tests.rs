@@ -29,11 +29,15 @@ fn pages(snapshot: &Snapshot, steps: &[Step], address: &Address) -> [String; 4] 
 #[tokio::test]
 async fn text_of_users_stays_text_on_every_page() {
     let (mut snapshot, steps) = snapshot(12).await;
-    let (status, hostile) = (&mut snapshot.agent.node, || HOSTILE.to_owned());
+    let status = &mut snapshot.agent.node;
+    let hostile = || HOSTILE.to_owned();
     status.fleet_name = hostile();
-    (status.members[0].enrolment.zone, status.members[0].enrolment.ring) = (hostile(), hostile());
+    status.members[0].enrolment.zone = hostile();
+    status.members[0].enrolment.ring = hostile();
     let web = &mut status.rollouts[0];
-    (web.version, web.note, web.votes[0].note) = (hostile(), hostile(), format!("`{HOSTILE}`"));
+    web.version = hostile();
+    web.note = hostile();
+    web.votes[0].note = format!("`{HOSTILE}`");
     snapshot.records = [RolloutRecord::of(web)].into();
     snapshot.entries = [Entry { rollout: Some(web.rollout), ..Entry::new(Kind::Command, hostile()) }].into();
     let address = Address { search: hostile(), ..Address::default() };
@@ -50,7 +54,8 @@ async fn text_of_users_stays_text_on_every_page() {
 #[tokio::test]
 async fn a_rollout_is_explained_in_the_words_of_the_command_line() {
     let (snapshot, steps) = snapshot(12).await;
-    let (status, [_, page, ..]) = (&snapshot.agent.node, pages(&snapshot, &steps, &Address::default()));
+    let status = &snapshot.agent.node;
+    let [_, page, ..] = pages(&snapshot, &steps, &Address::default());
     for line in explain_with(status, &status.rollouts[0], &Wording::sample()).lines() {
         assert!(page.contains(&parts::sentence(line).0), "{line}");
     }

@@ -24,14 +24,15 @@ fn highest(points: &[Figures], figure: Figure) -> Option<i64> {
 
 /// It ends at the right edge, and has gaps where nothing was measured.
 fn line(points: &[Figures], figure: Figure, places: usize) -> String {
-    let (top, places) =
-        (i128::from(highest(points, figure).unwrap_or(0).max(1)), places.max(points.len()).max(2));
-    let (mut path, mut is_down) = (String::new(), false);
+    let top = i128::from(highest(points, figure).unwrap_or(0).max(1));
+    let places = places.max(points.len()).max(2);
+    let mut path = String::new();
+    let mut is_down = false;
     for (place, point) in (places - points.len()..).zip(points) {
         let value = figure.of(point);
         if let Some(value) = value {
-            let (x, y) =
-                (place as i128 * SIZE / (places as i128 - 1), SIZE - i128::from(value.max(0)) * SIZE / top);
+            let x = place as i128 * SIZE / (places as i128 - 1);
+            let y = SIZE - i128::from(value.max(0)) * SIZE / top;
             let _ = if is_down { write!(path, "L{x} {y}") } else { write!(path, "M{x} {y}h0") };
         }
         is_down = value.is_some();

@@ -43,8 +43,8 @@ pub(super) fn known_visitor(site: &Site, peer: &Peer, headers: &HeaderMap) -> Op
     if site.access.is_open() {
         return Some(Visitor { role: Role::Reader, name: String::new() });
     }
-    let (name, lines) =
-        (cookie_name(peer), headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok()));
+    let name = cookie_name(peer);
+    let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
     let cookies = lines
         .flat_map(|line| line.split(';'))
         .filter_map(|pair| pair.trim().strip_prefix(&name)?.strip_prefix('='));
@@ -79,10 +79,8 @@ async fn admit(site: &Site, peer: &Peer, mut request: Request, next: Next) -> Re
             request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
         });
     if site.access.is_open() && !site.access.knows_host(&host) {
-        let (why, todo) = (
-            format!("it has no token, and is not called {host:?}"),
-            "open it as localhost, or add the name to `hosts` in [web]",
-        );
+        let why = format!("it has no token, and is not called {host:?}");
+        let todo = "open it as localhost, or add the name to `hosts` in [web]";
         return refusal(
             StatusCode::MISDIRECTED_REQUEST,
             &Problem::refused("this page does not answer", why, todo),
@@ -152,7 +150,8 @@ struct Arrival<'a> {
 fn enter(site: &Site, peer: &Peer, arrival: &Arrival<'_>, token: &str, then: &str) -> Response {
     match site.access.by_token(token, peer.address) {
         Ok((visitor, cookie)) => {
-            let (has_tls, own) = (site.access.config().certificate.is_some(), room::of_cookie(&cookie));
+            let has_tls = site.access.config().certificate.is_some();
+            let own = room::of_cookie(&cookie);
             // With TLS, another port would need the certificate.
             if !has_tls && room::is_loopback(arrival.host) && arrival.room.as_ref() != Some(&own) {
                 // The cookie gets the folder that the browser sees, of which a proxy may hide a part.

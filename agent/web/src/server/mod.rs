@@ -98,9 +98,10 @@ impl Drop for AddressPlace {
 
 /// Runs until it is dropped.
 pub async fn serve(listener: TcpListener, site: Site) {
-    let (site, places) = (Arc::new(site), Arc::default());
-    let (router, port) =
-        (routes::router(Arc::clone(&site)), listener.local_addr().map_or(0, |own| own.port()));
+    let site = Arc::new(site);
+    let places = Arc::default();
+    let router = routes::router(Arc::clone(&site));
+    let port = listener.local_addr().map_or(0, |own| own.port());
     server::accept(listener, LIMITS, |stream, from, place| {
         let address = from.ip().to_canonical();
         let Some(address_place) = AddressPlace::take(&places, address) else {
@@ -147,7 +148,8 @@ async fn secure(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Rout
 }
 
 async fn answer(stream: Box<dyn Stream>, peer: Peer, router: Router) {
-    let (streams, routes) = (peer.closing.clone(), Handler::of_router(router.layer(Extension(peer))));
+    let streams = peer.closing.clone();
+    let routes = Handler::of_router(router.layer(Extension(peer)));
     let handler = Handler::new(move |mut request| {
         room::take_from(&mut request);
         routes.answer(request)

@@ -71,7 +71,8 @@ async fn details(
     latest: &Latest,
     snapshot: &Snapshot,
 ) -> Details {
-    let (mut details, asks) = (Details::default(), latest.problem.is_none());
+    let mut details = Details::default();
+    let asks = latest.problem.is_none();
     if let Some(id) = address.rollout(snapshot).filter(|_| address.page == Name::Rollout) {
         details.steps = site.feed.timeline(id, &snapshot.agent, asks).await;
     }
@@ -98,11 +99,13 @@ async fn render(site: &Arc<Site>, visitor: &Visitor, address: &Address, logs: Ar
         _ => Mode::Reader,
     };
     let details = Details { logs, ..details(site, mode, address, &latest, &snapshot).await };
-    let (site, address) = (Arc::clone(site), address.clone());
+    let site = Arc::clone(site);
+    let address = address.clone();
     let turn = DRAWING.acquire().await;
     // An agent's own tasks run on these threads too.
     let draw = move || {
-        let (_turn, status) = (turn, &snapshot.agent.node);
+        let _turn = turn;
+        let status = &snapshot.agent.node;
         let wording = Wording { names: (site.names)().with_names_in(status), ..Wording::of(status) };
         Page::new(
             &View { snapshot: &snapshot, wording: &wording, mode, problem: latest.problem.as_deref() },
@@ -144,7 +147,8 @@ async fn changes(
     let Ok(Query(address)) = asked else { return StatusCode::BAD_REQUEST.into_response() };
     let tail = known_visitor(&site, &peer, &headers)
         .and_then(|visitor| LogTail::start(&site, &visitor, &address, true));
-    let (closing, shared) = (peer.closing.clone(), Arc::new((site, peer, headers, address)));
+    let closing = peer.closing.clone();
+    let shared = Arc::new((site, peer, headers, address));
     let events = stream::unfold((None, tail), move |(sent, mut tail): (Option<Page>, Option<LogTail>)| {
         let shared = Arc::clone(&shared);
         async move {

@@ -173,7 +173,8 @@ fn read_fingerprints(mut from: impl Read, level: u32, hashes: &mut Vec<u64>) -> 
 /// `None` for windows that repeat the same few bytes, as padding does.
 fn hash(window: &[u8; WINDOW_BYTES]) -> Option<u64> {
     let (one, other) = window.split_first_chunk()?;
-    let (one, other) = (u64::from_le_bytes(*one), u64::from_le_bytes(*other.first_chunk()?));
+    let one = u64::from_le_bytes(*one);
+    let other = u64::from_le_bytes(*other.first_chunk()?);
     if one == other {
         return None;
     }

@@ -41,7 +41,8 @@ impl<'a> NameIndex<'a> {
 }
 
 fn is_similar_size(one: u64, other: u64) -> bool {
-    let (small, large) = (one.min(other), one.max(other));
+    let small = one.min(other);
+    let large = one.max(other);
     small > 0 && large / small < SIZE_RATIO_MAX
 }
 

@@ -20,7 +20,8 @@ pub fn bitcode(mut data: &[u8]) {
 
 fn assert_round_trip(module: &[u8]) {
     let Some(blocks) = super::count_blocks(module) else { return };
-    let (mut wide, mut rest) = (Vec::new(), module);
+    let mut wide = Vec::new();
+    let mut rest = module;
     if WideReader::new(&mut rest, blocks).read_to_end(&mut wide).is_ok() {
         let packed = &module[..module.len() - rest.len()];
         assert_eq!(narrowed(&wide).as_deref(), Some(packed), "module does not round-trip");

@@ -134,7 +134,8 @@ impl SummaryIndex {
         let mut done = 0;
         for mut records in [values.collect::<Vec<_>>(), summaries.collect()] {
             let is_contiguous = records.windows(2).all(|two| two[0].1.end == two[1].1.start);
-            let (first, last) = (records.first()?.1.start, records.last()?.1.end);
+            let first = records.first()?.1.start;
+            let last = records.last()?.1.end;
             if !is_contiguous {
                 return None;
             }

@@ -127,7 +127,9 @@ pub(crate) fn index(values: u64, version: u64) -> Vec<u8> {
         maker.plain(3, 16, &[number(*value), *digest]);
     }
     for (_, value) in &digests {
-        let (own, next, far) = (number(*value), number(value + 1), number(value * 7));
+        let own = number(*value);
+        let next = number(value + 1);
+        let far = number(value * 7);
         match value % 4 {
             0 => maker.plain(3, 4, &[own, value % MODULES, 64, 9, 0, 0, 1, 0, 0, next, far]),
             1 => maker.plain(3, 8, &[own, value % MODULES, 64, next]),

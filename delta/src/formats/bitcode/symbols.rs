@@ -26,7 +26,8 @@ pub(super) fn decode(table: &mut [u8], names_end: u64) {
 fn transform(table: &mut [u8], names_end: u64, convert: impl Fn(u32, u32) -> (u32, u32)) {
     let names_end = u32::try_from(names_end & 0xffff_ffff).unwrap_or_default();
     let mut symbols_at = usize::MAX;
-    let (mut begin, mut size) = (0_u32, 0_u32);
+    let mut begin = 0_u32;
+    let mut size = 0_u32;
     let (words, _) = table.as_chunks_mut::<4>();
     for (at, word) in words.iter_mut().enumerate() {
         let field = at.checked_sub(symbols_at).map(|at| at % SYMBOL_WORDS);
@@ -75,7 +76,8 @@ mod tests {
             encode(&mut table, names.iter().sum::<u32>().into());
             table
         };
-        let (one, other) = (encoded(&[5, 9, 4, 6]), encoded(&[5, 10, 4, 6]));
+        let one = encoded(&[5, 9, 4, 6]);
+        let other = encoded(&[5, 10, 4, 6]);
         assert_eq!(one.iter().zip(&other).filter(|(one, other)| one != other).count(), 1);
     }
 

@@ -95,8 +95,10 @@ fn one_more_type_or_value_changes_no_instruction() {
 
 #[test]
 fn index_round_trips_and_widens_independently_of_digest_order() {
-    let (old, new) = (index(300, 1), index(300, 2));
-    let (old_wide, new_wide) = (wide_of(&old).unwrap(), wide_of(&new).unwrap());
+    let old = index(300, 1);
+    let new = index(300, 2);
+    let old_wide = wide_of(&old).unwrap();
+    let new_wide = wide_of(&new).unwrap();
     assert_eq!(narrow_of(&old_wide), Some(old));
     assert_eq!(narrow_of(&new_wide), Some(new));
     // Only the 300 eight-byte digests differ, in nearly every byte.

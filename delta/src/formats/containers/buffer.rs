@@ -116,7 +116,8 @@ mod tests {
             }
             prop_assert_eq!(buffer.size(), bytes as u64);
             for (at, count) in reads.into_iter().chain([(0, bytes)]) {
-                let (mut read, mut expected) = (vec![0; count], vec![0; count]);
+                let mut read = vec![0; count];
+                let mut expected = vec![0; count];
                 let is_there = all.read_exact_at(&mut expected, at).is_ok();
                 prop_assert_eq!(buffer.read_exact_at(&mut read, at).is_ok(), is_there);
                 prop_assert!(!is_there || read == expected);

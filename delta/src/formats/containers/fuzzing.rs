@@ -15,7 +15,8 @@ const MEMORY_BYTES_MAX: u64 = 64 << 20;
 /// If the round trip fails.
 pub fn containers(mut data: &[u8]) {
     let sample = sample(take(&mut data));
-    let (mut old, mut new) = (sample.old.clone(), sample.new.clone());
+    let mut old = sample.old.clone();
+    let mut new = sample.new.clone();
     edit(&mut old, take_part(&mut data));
     edit(&mut new, data);
     let options = OpenLimits { plain_bytes_max: NEW_BYTES_MAX, memory_bytes_max: MEMORY_BYTES_MAX };

@@ -53,7 +53,8 @@ pub(crate) fn open(
         flatten(file, found, &mut plain)?;
         io::Result::Ok((plain.size() <= options.plain_bytes_max).then_some(OpenedFile { plain, layout }))
     };
-    let (old, new) = (opened(old, old_found, old_layout)?, opened(new, new_found, new_layout)?);
+    let old = opened(old, old_found, old_layout)?;
+    let new = opened(new, new_found, new_layout)?;
     Ok(old.zip(new))
 }
 

@@ -76,13 +76,14 @@ fn zip(plain: &[u8], level: u32) -> Vec<u8> {
 fn round_trip(old: &[u8], new: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let (opened_old, opened_new) = open(old, new, OPTIONS).unwrap()?;
     let all = |buffer: &dyn ReadAt| load(buffer, 0..buffer.size()).unwrap();
-    let (old_plain, new_plain) = (all(&opened_old.plain), all(&opened_new.plain));
+    let old_plain = all(&opened_old.plain);
+    let new_plain = all(&opened_new.plain);
     let mut encoded = Vec::new();
     opened_old.layout.encode(&mut encoded);
     opened_new.layout.encode(&mut encoded);
     let mut rest = &encoded[..];
-    let (old_layout, new_layout) =
-        (ContainerLayout::decode(&mut rest).unwrap(), ContainerLayout::decode(&mut rest).unwrap());
+    let old_layout = ContainerLayout::decode(&mut rest).unwrap();
+    let new_layout = ContainerLayout::decode(&mut rest).unwrap();
     assert!(rest.is_empty());
     assert_eq!(
         (&old_layout.plain_bytes(), &new_layout.plain_bytes()),
@@ -101,7 +102,8 @@ fn round_trip(old: &[u8], new: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 
 /// Whether a pair made with `compress` opens down to the original text.
 fn opens(compress: impl Fn(&[u8]) -> Vec<u8>) -> bool {
-    let (one, other) = (text(1, 60_000), text(2, 50_000));
+    let one = text(1, 60_000);
+    let other = text(2, 50_000);
     let around = |compressed: Vec<u8>| [&b"before "[..], &compressed, b" and after"].concat();
     // Check only the start: block headers may interrupt the text.
     let holds = |all: &[u8], part: &[u8]| all.windows(8_000).any(|window| window == &part[..8_000]);
@@ -137,7 +139,8 @@ fn bitcode_opens_nested_or_standalone() {
         let module = bitcode::samples::module(lot);
         (gzip(&[&b"member"[..], &module, &[0; 500], &text(lot, 5_000)].concat(), 6), module)
     };
-    let ((old, _), (new, module)) = (around(5), around(6));
+    let (old, _) = around(5);
+    let (new, module) = around(6);
     let (old_plain, new_plain) = round_trip(&old, &new).unwrap();
     for plain in [old_plain, new_plain] {
         assert!(!plain.windows(4).any(|four| four == bitcode::MAGIC));
@@ -179,7 +182,8 @@ fn xz_opens_when_its_first_chunk_is_uncompressed() {
     let compress = |plain: &[u8]| {
         lzma(plain, Stream::new_stream_encoder(Filters::new().lzma2(&options), Check::Crc32).unwrap())
     };
-    let (old, new) = ([&noise, &text(1, 60_000)[..]].concat(), [&noise, &text(2, 50_000)[..]].concat());
+    let old = [&noise, &text(1, 60_000)[..]].concat();
+    let new = [&noise, &text(2, 50_000)[..]].concat();
     let (old_plain, new_plain) = round_trip(&compress(&old), &compress(&new)).unwrap();
     let holds = |all: &[u8], part: &[u8]| all.windows(8_000).any(|window| window == &part[..8_000]);
     assert!(holds(&old_plain, &text(1, 60_000)) && holds(&new_plain, &text(2, 50_000)));
@@ -217,7 +221,8 @@ fn nothing_in_an_executable_is_opened() {
         file.extend([0; 128]);
         file
     };
-    let (old, new) = (executable(1), executable(2));
+    let old = executable(1);
+    let new = executable(2);
     assert!(open(&old, &new, OPTIONS).unwrap().is_none());
     let after = |mut file: Vec<u8>, seed| {
         file.extend(gzip(&text(seed, 20_000), 6));
@@ -229,7 +234,8 @@ fn nothing_in_an_executable_is_opened() {
 #[test]
 fn decompression_bombs_stay_closed() {
     let zeros = vec![0; 20 << 20];
-    let (bomb, other) = (gzip(&zeros, 6), gzip(&zeros[1..], 6));
+    let bomb = gzip(&zeros, 6);
+    let other = gzip(&zeros[1..], 6);
     assert!(open(&bomb, &other, OPTIONS).unwrap().is_none());
     let small = OpenLimits { plain_bytes_max: 10_000, ..OPTIONS };
     assert!(open(&gzip(&text(1, 10_001), 6), &gzip(&text(2, 10_001), 6), small).unwrap().is_none());
@@ -238,7 +244,8 @@ fn decompression_bombs_stay_closed() {
 #[test]
 fn containers_over_the_memory_limit_stay_closed() {
     let little = OpenLimits { memory_bytes_max: 1 << 20, ..OPTIONS };
-    let (old, new) = (xz(&text(1, 200_000), 6), xz(&text(2, 200_000), 6));
+    let old = xz(&text(1, 200_000), 6);
+    let new = xz(&text(2, 200_000), 6);
     assert!(open(&old, &new, little).unwrap().is_none());
     let (_, opened) = open(&old, &new, OPTIONS).unwrap().unwrap();
     assert_eq!(opened.layout.containers.len(), 1);
@@ -266,7 +273,8 @@ proptest! {
             }
             all
         };
-        let (old, mut new) = (make(0), make(1));
+        let old = make(0);
+        let mut new = make(1);
         round_trip(&old, &new);
         new.truncate(cut.min(new.len()));
         round_trip(&old, &new);

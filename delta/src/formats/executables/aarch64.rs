@@ -66,7 +66,8 @@ impl Scan<'_> {
         out: &mut Writer,
     ) {
         let Some(word) = self.word_at(0) else { return };
-        let (to, from) = (word as usize & 31, word as usize >> 5 & 31);
+        let to = word as usize & 31;
+        let from = word as usize >> 5 & 31;
         let long = u64::from(word);
         if is_branch(word) {
             let target = address.wrapping_add(signed(branch_offset(long, 0, 26).into()));

@@ -64,7 +64,8 @@ pub(super) fn holds_addresses(file: &ElfFile<'_>) -> io::Result<bool> {
     let is_relocations = |section: &&Section| section.kind == KIND_RELOCATIONS && section.is_loaded();
     let Some(section) = file.sections.iter().find(is_relocations) else { return Ok(true) };
     let count = section.bytes / RELOCATION_BYTES as u64;
-    let (mut matching, mut sampled) = (0, 0);
+    let mut matching = 0;
+    let mut sampled = 0;
     for sample in 0..SAMPLES.min(count) {
         let at = section.at.saturating_add(count * sample / SAMPLES * RELOCATION_BYTES as u64);
         let Some(entry) = file.source.get::<RELOCATION_BYTES>(at)? else { break };
@@ -123,7 +124,8 @@ pub(super) fn find_gnu_hash(file: &ElfFile<'_>, section: &Section, out: &mut Wri
         return Ok(());
     };
     let Some(header) = file.source.get::<HEADER_BYTES>(section.at)? else { return Ok(()) };
-    let (buckets, filter) = (u64::from(u32_at(&header, 0)), u64::from(u32_at(&header, 8)));
+    let buckets = u64::from(u32_at(&header, 0));
+    let filter = u64::from(u32_at(&header, 8));
     let start = HEADER_BYTES as u64 + filter * 8;
     let end = start + buckets * 4;
     if end > section.bytes {

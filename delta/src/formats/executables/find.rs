@@ -77,7 +77,8 @@ impl ElfFile<'_> {
 
     /// The file range of a section, clipped to the window. Never starts before the section, even if empty.
     pub(super) fn visible(&self, section: &Section) -> Range<u64> {
-        let (range, window) = (section.range(), &self.layout.window);
+        let range = section.range();
+        let window = &self.layout.window;
         let start = section.at.max(window.start);
         start..range.end.min(window.end).min(self.source.size()).max(start)
     }

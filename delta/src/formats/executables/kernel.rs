@@ -35,7 +35,8 @@ pub(super) fn is_offset_table(file: &ElfFile<'_>, section: &Section) -> io::Resu
         .filter(|section| section.is_code() && section.is_loaded())
         .map(|section| section.address..section.address.saturating_add(section.bytes))
         .collect();
-    let (mut all, mut into_code) = (0_u64, 0_u64);
+    let mut all = 0_u64;
+    let mut into_code = 0_u64;
     for_each_word(file, section, |_, address, word| {
         let target = address.wrapping_add(signed(u64::from(word)));
         all += 1;

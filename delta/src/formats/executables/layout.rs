@@ -80,7 +80,8 @@ impl Layout {
     pub(crate) fn read(bytes: &dyn ReadAt, window: Range<u64>) -> io::Result<Option<Self>> {
         let source = Source::new(bytes, 0..bytes.size());
         let mut layout = Self { window: window.clone(), ..Self::default() };
-        let (mut segments, mut headers) = (0, HEADERS_MAX);
+        let mut segments = 0;
+        let mut headers = HEADERS_MAX;
         let mut at = match read_element(&source, 0, &mut headers)? {
             Some(element) => {
                 let end = element.bytes;
@@ -273,7 +274,8 @@ fn search(source: &Source<'_>, range: Range<u64>) -> io::Result<Option<u64>> {
     const STEP_BYTES: Range<u64> = 4 << 10..256 << 10;
     let end = range.end.min(source.size());
     let overlap = MAGIC.len() as u64 - 1;
-    let (mut at, mut step) = (range.start, STEP_BYTES.start);
+    let mut at = range.start;
+    let mut step = STEP_BYTES.start;
     let mut buffer = Vec::new();
     while at + overlap < end {
         let bytes = (end - at).min(step);

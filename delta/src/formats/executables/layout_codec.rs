@@ -83,7 +83,10 @@ impl Layout {
             Ok(usize::try_from(count).unwrap_or_default())
         })?;
         let mut signed = || column(all, || numbers::take_signed(bytes));
-        let (ats, addresses, files, memories) = (signed()?, signed()?, signed()?, signed()?);
+        let ats = signed()?;
+        let addresses = signed()?;
+        let files = signed()?;
+        let memories = signed()?;
         if !bytes.is_empty() {
             return Err(Reason::Malformed("trailing bytes after the layout"));
         }

@@ -41,7 +41,8 @@ impl LinePredictor {
             best = best.min(if is_usable { key } else { u32::MAX });
         }
         let best = (best != u32::MAX).then_some((best % SLOTS) as usize)?;
-        let (old, new) = (self.old.get(best)?, self.new.get(best)?);
+        let old = self.old.get(best)?;
+        let new = self.new.get(best)?;
         Some(u64::from(old_value.wrapping_sub(*old).wrapping_add(*new)))
     }
 
@@ -49,7 +50,9 @@ impl LinePredictor {
         let (Ok(old), Ok(new)) = (u32::try_from(old_value), u32::try_from(new_value)) else { return };
         if old >= SMALLEST && old.abs_diff(new) <= MOVE_MAX {
             let slot = (self.next % SLOTS) as usize;
-            (self.old[slot], self.new[slot], self.at[slot]) = (old, new, at);
+            self.old[slot] = old;
+            self.new[slot] = new;
+            self.at[slot] = at;
             self.next = self.next.wrapping_add(1);
         }
     }

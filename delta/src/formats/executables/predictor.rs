@@ -241,7 +241,8 @@ impl<'a> Predictor<'a> {
         let Some(actual) = self.actual_target(reference, &last, new_value, before) else { return };
         let expected = last.projected == Some(Projected { position: actual, covered: true });
         if reference.kind.may_precede_length() {
-            let (old, new) = (Target::Position(last.target), Target::Position(actual));
+            let old = Target::Position(last.target);
+            let new = Target::Position(actual);
             self.previous = Some(PreviousField { old_at: reference.at, old, new, expected });
         }
         if expected && last.guess == Some(actual) {
@@ -332,7 +333,8 @@ impl<'a> Predictor<'a> {
         let Some(region) = self.regions.get(self.current) else { return nowhere };
         let spans = self.old.layout.span_at(at).zip(self.new.layout.span_at(new_at));
         let Some((old, new)) = spans else { return nowhere };
-        let (start, end) = (u64::from(region.old), u64::from(region.old) + u64::from(region.bytes));
+        let start = u64::from(region.old);
+        let end = u64::from(region.old) + u64::from(region.bytes);
         let to_old =
             |position: u64| position.saturating_add(region.old.into()).saturating_sub(region.new.into());
         let new_end = u64::from(new.position) + u64::from(new.bytes);

@@ -47,12 +47,14 @@ impl References {
     pub(super) fn new(mut parts: Vec<ReferenceSource>) -> Self {
         parts.retain(|part| !part.is_empty());
         parts.sort_by_key(|part| part.range().start);
-        let (mut end, mut left) = (0, REFERENCES_BYTES_MAX);
+        let mut end = 0;
+        let mut left = REFERENCES_BYTES_MAX;
         parts.retain(|part| {
             let size = part.memory_bytes();
             let fits = part.range().start >= end && size <= left;
             if fits {
-                (end, left) = (part.range().end, left - size);
+                end = part.range().end;
+                left -= size;
             }
             fits
         });
@@ -71,7 +73,8 @@ impl References {
 
     /// The stored references that lie entirely within `range`.
     pub(crate) fn within(&self, range: Range<u32>) -> impl Iterator<Item = Reference> {
-        let (start, end) = (range.start, range.end);
+        let start = range.start;
+        let end = range.end;
         let first = self.parts.partition_point(|part| part.range().end <= start);
         let parts = self.parts.iter().skip(first);
         parts

@@ -10,7 +10,8 @@ use crate::matching::Region;
 
 /// Runs the predictor over all regions. Returns each mispredicted field with its predicted and actual values.
 fn mispredicted(old: &[u8], new: &[u8], regions: &[Region]) -> Vec<(Reference, u64, u64)> {
-    let (old_layout, new_layout) = (read(old), read(new));
+    let old_layout = read(old);
+    let new_layout = read(new);
     let encoded = new_layout.encode(&old_layout);
     let decoded = Layout::decode(&encoded, &old_layout, 0..new.len() as u64).unwrap();
     let references = References::find(&old_layout, &old).unwrap();
@@ -86,14 +87,17 @@ fn program(gap: usize) -> Vec<SectionSpec> {
 
 #[test]
 fn references_to_moved_targets_are_predicted() {
-    let (old_parts, new_parts) = (program(0), program(80));
-    let (old, new) = (linked(62, &old_parts), linked(62, &new_parts));
+    let old_parts = program(0);
+    let new_parts = program(80);
+    let old = linked(62, &old_parts);
+    let new = linked(62, &new_parts);
     let region = |old: u64, new: u64, bytes: usize| Region {
         old: old.try_into().unwrap(),
         new: new.try_into().unwrap(),
         bytes: bytes.try_into().unwrap(),
     };
-    let (text_old, text_new) = (offset(&old_parts, 0), offset(&new_parts, 0));
+    let text_old = offset(&old_parts, 0);
+    let text_new = offset(&new_parts, 0);
     let rest = text_old + 32;
     let regions = [region(text_old, text_new, 32), region(rest, text_new + 112, old.len() - rest as usize)];
     let wrong = mispredicted(&old, &new, &regions);
@@ -105,8 +109,10 @@ fn references_to_moved_targets_are_predicted() {
 
 #[test]
 fn moved_code_is_equal_in_normalised_images() {
-    let (old, new) = (linked(62, &program(0)), linked(62, &program(80)));
-    let (old_layout, new_layout) = (read(&old), read(&new));
+    let old = linked(62, &program(0));
+    let new = linked(62, &program(80));
+    let old_layout = read(&old);
+    let new_layout = read(&new);
     let old_references = References::find(&old_layout, &&old[..]).unwrap();
     let new_references = References::find(&new_layout, &&new[..]).unwrap();
     let regions = [
@@ -126,7 +132,8 @@ fn moved_code_is_equal_in_normalised_images() {
 fn symbols(count: u32, rotated: u8, new_layout: bool) -> Vec<u8> {
     let align = |out: &mut Vec<u8>| out.resize(out.len().next_multiple_of(8), 0);
     let token = |token: u8| token.wrapping_add(rotated);
-    let (mut names, mut marks) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut marks = Vec::new();
     for number in 0..count {
         if number % 256 == 0 {
             marks.extend_from_slice(&(names.len() as u32).to_le_bytes());
@@ -138,7 +145,8 @@ fn symbols(count: u32, rotated: u8, new_layout: bool) -> Vec<u8> {
     align(&mut names);
     align(&mut marks);
     let texts: Vec<String> = (0..=255).map(|at: u8| format!("t{}", at.wrapping_sub(rotated))).collect();
-    let (mut tokens, mut index) = (Vec::new(), Vec::new());
+    let mut tokens = Vec::new();
+    let mut index = Vec::new();
     for text in texts {
         index.extend_from_slice(&(tokens.len() as u16).to_le_bytes());
         tokens.extend_from_slice(text.as_bytes());
@@ -167,7 +175,8 @@ fn kallsyms_is_predicted_despite_renumbered_tokens() {
                 part(".rodata", DATA, READ, symbols(1500, rotated, new_layout)),
             ]
         };
-        let (old, new) = (kernel(&parts(0)), kernel(&parts(5)));
+        let old = kernel(&parts(0));
+        let new = kernel(&parts(5));
         assert_eq!(old.len(), new.len());
         let region = Region { old: 0, new: 0, bytes: old.len() as u32 };
         let references = References::find(&read(&old), &&old[..]).unwrap();
@@ -219,7 +228,9 @@ fn any_parts(fill: &[u8]) -> Vec<SectionSpec> {
     for (word, value) in [0x0801_0000_ffff_fff1, 5, 1, 0, 72, 80, 96, 104, 120].into_iter().enumerate() {
         put(&mut parts[15], 8 * word, value);
     }
-    let (text, constants, functions) = (addresses[8], addresses[9], addresses[15]);
+    let text = addresses[8];
+    let constants = addresses[9];
+    let functions = addresses[15];
     let words = [
         (0, functions),
         (1, functions + 72),
@@ -284,7 +295,8 @@ proptest! {
         let archive = |gaps: &[usize]| {
             gaps.iter().flat_map(|gap| linked(62, &program(*gap))).collect::<Vec<u8>>()
         };
-        let (old, new) = (read(&archive(&gaps)), read(&archive(&new_gaps)));
+        let old = read(&archive(&gaps));
+        let new = read(&archive(&new_gaps));
         let encoded = new.encode(&old);
         let decoded = Layout::decode(&encoded, &old, new.window.clone()).unwrap();
         prop_assert_eq!(decoded.elements.len(), new_gaps.len());

@@ -113,7 +113,8 @@ impl BodyHeader for TensorHeader {
         let rest = Remainder::new(old, self.pairs.iter().map(TensorPair::old_range).collect());
         let mut remainder = applier.into_reader(&rest).with_counts(None);
         let mut decoder = Decoder::new(delta, self.coded)?;
-        let (mut old_block, mut new_block) = (vec![0; BLOCK_BYTES], vec![0; BLOCK_BYTES]);
+        let mut old_block = vec![0; BLOCK_BYTES];
+        let mut new_block = vec![0; BLOCK_BYTES];
         let mut done = 0;
         for pair in &self.pairs {
             copy(&mut remainder, new, pair.new_at - done)?;
@@ -252,7 +253,8 @@ mod tests {
 
     #[test]
     fn small_weight_changes_give_a_small_patch() {
-        let (old, new) = (weights(0), weights(1));
+        let old = weights(0);
+        let new = weights(1);
         let mut patch = Vec::new();
         diff(&old, &new, &Options::default(), &mut |_| {}, &mut patch).unwrap();
         assert!(patch.len() < new.len() * 2 / 5, "{} of {}", patch.len(), new.len());

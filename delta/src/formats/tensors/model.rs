@@ -116,7 +116,9 @@ impl Model {
 
     /// Picks the cheapest mode, estimating costs in half bits.
     pub(super) fn best_mode(&self, elements: impl Iterator<Item = (u64, u64)>) -> GroupMode {
-        let (mut difference_cost, mut literal_cost, mut same) = (0_u64, 0_u64, true);
+        let mut difference_cost = 0_u64;
+        let mut literal_cost = 0_u64;
+        let mut same = true;
         for (old, new) in elements {
             let moved = self.element.ordinal(new).wrapping_sub(self.element.ordinal(old));
             same &= moved == 0;

@@ -72,13 +72,15 @@ pub(crate) fn pairs(old: &[Tensor], new: &[Tensor]) -> Vec<TensorPair> {
 /// `pairs` must be sorted and non-overlapping in the new file.
 pub(crate) fn write_pairs(pairs: &[TensorPair], out: &mut Vec<u8>) {
     numbers::put(out, pairs.len() as u64);
-    let (mut old_end, mut new_end) = (0, 0);
+    let mut old_end = 0;
+    let mut new_end = 0;
     for pair in pairs {
         out.push(u8::try_from(pair.element.index()).expect("BUG: element type tag exceeds a byte"));
         numbers::put(out, pair.new_at - new_end);
         numbers::put_signed(out, pair.old_at.wrapping_sub(old_end).cast_signed());
         numbers::put(out, pair.bytes / pair.element.bytes() as u64);
-        (old_end, new_end) = (pair.old_at + pair.bytes, pair.new_at + pair.bytes);
+        old_end = pair.old_at + pair.bytes;
+        new_end = pair.new_at + pair.bytes;
     }
 }
 
@@ -90,7 +92,8 @@ pub(crate) fn read_pairs(
 ) -> Result<Vec<TensorPair>, Reason> {
     const OUTSIDE: Reason = Reason::Malformed("a tensor is outside its file");
     let count = numbers::take_at_most(bytes, TENSORS_MAX as u64, "tensors")?;
-    let (mut old_end, mut new_end) = (0_u64, 0_u64);
+    let mut old_end = 0_u64;
+    let mut new_end = 0_u64;
     let mut pairs = Vec::new();
     for _ in 0..count {
         let (number, rest) = bytes.split_first().ok_or(Reason::Truncated)?;

@@ -24,7 +24,8 @@ fn weights() -> impl Strategy<Value = (Vec<u8>, Vec<u8>)> {
         1 => special.prop_map(|bytes| Some(Ok(bytes))),
     ];
     proptest::collection::vec((old, new), 0..1500).prop_map(|elements| {
-        let (mut olds, mut news) = (Vec::new(), Vec::new());
+        let mut olds = Vec::new();
+        let mut news = Vec::new();
         for (old, new) in elements {
             olds.extend_from_slice(&old);
             news.extend_from_slice(&match new {
@@ -144,7 +145,8 @@ fn trained_weights_encode_to_under_a_quarter_of_their_size() {
         seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         f32::from(u16::try_from(seed >> 16).unwrap()) / 65536.0 - 0.5
     };
-    let (mut old, mut new) = (Vec::new(), Vec::new());
+    let mut old = Vec::new();
+    let mut new = Vec::new();
     for _ in 0..20_000 {
         let weight = random() * random() * 0.2;
         let trained = weight + random() * random() * 0.001;
@@ -164,7 +166,8 @@ fn trained_weights_encode_to_under_a_quarter_of_their_size() {
 fn safetensors_file(tensors: &[(&str, &[u8])]) -> Vec<u8> {
     let mut at = 0;
     let entries = tensors.iter().map(|(name, bytes)| {
-        let (start, end) = (at, at + bytes.len());
+        let start = at;
+        let end = at + bytes.len();
         at = end;
         format!(r#""{name}":{{"dtype":"BF16","shape":[{}],"data_offsets":[{start},{end}]}}"#, bytes.len() / 2)
     });
@@ -188,7 +191,8 @@ fn reordered_and_grown_tensors_round_trip() {
 
     let mut written = Vec::new();
     write_pairs(&found, &mut written);
-    let (old_bytes, new_bytes) = (old_file.len() as u64, new_file.len() as u64);
+    let old_bytes = old_file.len() as u64;
+    let new_bytes = new_file.len() as u64;
     assert_eq!(read_pairs(&mut &written[..], old_bytes, new_bytes).unwrap(), found);
 
     let delta = encode(&old_file, &new_file, &found).unwrap();

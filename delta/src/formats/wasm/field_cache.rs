@@ -134,7 +134,10 @@ impl FieldCache {
         if self.bytes.capacity() - self.bytes.len() < MORE_BYTES {
             self.bytes.reserve_exact(MORE_BYTES.max(self.bytes.len() / 4));
         }
-        (self.start, self.end, self.body, self.uncacheable) = (self.bytes.len(), at, None, false);
+        self.start = self.bytes.len();
+        self.end = at;
+        self.body = None;
+        self.uncacheable = false;
         self.start
     }
 
@@ -149,7 +152,9 @@ impl FieldCache {
 
     pub(super) fn roll_back(&mut self, savepoint: Savepoint) {
         self.bytes.truncate(savepoint.bytes);
-        (self.end, self.body, self.uncacheable) = (savepoint.end, savepoint.body, savepoint.uncacheable);
+        self.end = savepoint.end;
+        self.body = savepoint.body;
+        self.uncacheable = savepoint.uncacheable;
     }
 
     /// A block's entries, given its offset and the next block's.

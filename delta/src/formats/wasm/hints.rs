@@ -27,11 +27,13 @@ impl Hints {
         numbers::put(out, u64::from(self.words.end.saturating_sub(self.words.start)));
         for shifts in &self.shifts {
             numbers::put(out, shifts.runs.len() as u64);
-            let (mut from, mut shift) = (0, 0);
+            let mut from = 0;
+            let mut shift = 0;
             for run in &shifts.runs {
                 numbers::put(out, u64::from(run.from - from));
                 numbers::put_signed(out, i64::from(run.shift.wrapping_sub(shift).cast_signed()));
-                (from, shift) = (run.from, run.shift);
+                from = run.from;
+                shift = run.shift;
             }
         }
     }
@@ -48,7 +50,8 @@ impl Hints {
         let mut hints = Self { words: start..start + count, ..Self::default() };
         for shifts in &mut hints.shifts {
             let runs = numbers::take_at_most(bytes, RUNS_MAX as u64, "runs in a module's renumbering hints")?;
-            let (mut from, mut shift) = (0, 0_u32);
+            let mut from = 0;
+            let mut shift = 0_u32;
             for _ in 0..runs {
                 from += take_u32(bytes, u32::MAX - from)?;
                 let more = i32::try_from(numbers::take_signed(bytes)?);

@@ -111,7 +111,8 @@ impl BlockMap {
     /// Ends the form at `at`. `data_end` is an upper bound on the memory addresses of the data.
     pub(super) fn finish(&mut self, at: u64, data_end: u64) {
         self.end_block();
-        (self.end, self.data_end) = (at, data_end);
+        self.end = at;
+        self.data_end = data_end;
     }
 
     /// Forces every block to be parsed again.

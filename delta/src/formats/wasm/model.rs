@@ -73,8 +73,8 @@ impl Model for IndexModel<'_> {
     #[inline]
     fn learn(&mut self, field: &Field<u64>, old_value: u64, _: u32, new_value: u64) {
         let kind = kind_of(field.name);
-        let (old_value, new_value) =
-            (u32::try_from(old_value).unwrap_or_default(), u32::try_from(new_value).unwrap_or_default());
+        let old_value = u32::try_from(old_value).unwrap_or_default();
+        let new_value = u32::try_from(new_value).unwrap_or_default();
         if kind == FieldKind::Local {
             return self.locals.learn(old_value, new_value);
         }

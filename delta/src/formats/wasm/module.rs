@@ -194,7 +194,9 @@ impl ModuleParser {
 
     fn element_segment<T: Transcoder>(&mut self, transcoder: &mut T) -> Option<()> {
         let (flags, _) = transcoder.number().filter(|(flags, _)| *flags < 8)?;
-        let (active, explicit, expressions) = (flags & 1 == 0, flags & 2 != 0, flags & 4 != 0);
+        let active = flags & 1 == 0;
+        let explicit = flags & 2 != 0;
+        let expressions = flags & 4 != 0;
         if active {
             if explicit {
                 transcoder.number()?;

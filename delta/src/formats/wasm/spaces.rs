@@ -84,7 +84,8 @@ impl BucketedShiftMap {
         let runs = &self.shifts.runs;
         let next = match self.runs_before.get(bucket..bucket + 2) {
             Some(&[from, until]) => {
-                let (from, until) = (from as usize, until as usize);
+                let from = from as usize;
+                let until = until as usize;
                 let within = runs.get(from..until).unwrap_or_default();
                 from + within.partition_point(|run| run.from <= number)
             }

@@ -129,7 +129,8 @@ fn cheapest_runs(votes: &BTreeMap<u32, MajorityVote>) -> Vec<ShiftRun> {
     for (old_value, vote) in votes {
         let shift = vote.new_value.wrapping_sub(*old_value);
         let best = &paths[&best_shift];
-        let (best_cost, best_node) = (best.cost, (best.from, best_shift, best.previous));
+        let best_cost = best.cost;
+        let best_node = (best.from, best_shift, best.previous);
         base += 1;
         let switch_cost = best_cost + RUN_COST;
         if paths.get(&shift).is_none_or(|path| path.cost > switch_cost) {

@@ -96,7 +96,8 @@ proptest! {
     ) {
         let wide = wide_and_map(&module(&mut Dice::new(&entropy))).unwrap();
         let bytes = wide.0.len();
-        let (from, to) = (from.index(bytes) as u64, to.index(bytes) as u64);
+        let from = from.index(bytes) as u64;
+        let to = to.index(bytes) as u64;
         let mut all = fields(&wide, 0..bytes as u64);
         all.retain(|field| field.0 >= from && field.0 + u64::from(field.1) <= to);
         prop_assert_eq!(fields(&wide, from..to.max(from)), all);
@@ -115,18 +116,21 @@ proptest! {
             module[at] = byte;
         }
         let mapped = || {
-            let (map, mut wide) = (BlockMap::with_stride(stride, capacity), Vec::new());
+            let map = BlockMap::with_stride(stride, capacity);
+            let mut wide = Vec::new();
             let widened = widen_with(map, &mut &module[..], module.len() as u64, &mut wide).ok()?;
             Some((wide, widened.map))
         };
         let Some((wide, map)) = mapped() else { return Ok(()) };
         let without = mapped().unwrap().1.without_cache();
-        let (mut cached, mut parsed) = (FieldIndex::new(&wide, &map), FieldIndex::new(&wide, &without));
+        let mut cached = FieldIndex::new(&wide, &map);
+        let mut parsed = FieldIndex::new(&wide, &without);
         cached.set_words(1..1 << 20);
         parsed.set_words(1..1 << 20);
         let bytes = wide.len() as u64;
         let ranges = ranges.iter().map(|(from, to)| {
-            let (from, to) = (from.index(wide.len()) as u64, to.index(wide.len()) as u64);
+            let from = from.index(wide.len()) as u64;
+            let to = to.index(wide.len()) as u64;
             from.min(to)..from.max(to)
         });
         for range in std::iter::once(0..bytes).chain(ranges) {
@@ -272,10 +276,12 @@ fn mispredicted(
 ) -> (usize, usize) {
     let mut indices = IndexModel::new(FieldIndex::new(old, map), 0, hints);
     let mut fields: Vec<Field<u64>> = Vec::new();
-    let (mut wrong, mut all) = (0, 0);
+    let mut wrong = 0;
+    let mut all = 0;
     for region in regions {
         fields.clear();
-        let (at, end) = (region.old, region.old + region.bytes);
+        let at = region.old;
+        let end = region.old + region.bytes;
         let bytes = &old[at as usize..end as usize];
         indices.fields(&Piece { region: at..end, at, bytes, before: &[] }, &mut fields);
         for field in &fields {
@@ -286,7 +292,8 @@ fn mispredicted(
                 u64::from_le_bytes(bytes)
             };
             let new_at = field.at - region.old + region.new;
-            let (old_value, new_value) = (value(old, field.at), value(new, new_at));
+            let old_value = value(old, field.at);
+            let new_value = value(new, new_at);
             wrong += usize::from(indices.predict(field, old_value, new_at).unwrap_or(old_value) != new_value);
             all += 1;
             indices.learn(field, old_value, new_at, new_value);

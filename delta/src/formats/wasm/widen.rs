@@ -139,7 +139,8 @@ impl<R: Read> Widener<R> {
     /// Records the field about to be written.
     #[inline]
     fn record_field(&mut self, kind: FieldKind, bytes: u8) {
-        let (at, body) = (self.at(), self.body_id);
+        let at = self.at();
+        let body = self.body_id;
         self.map.cache().record(CachedField { at, bytes, kind, body, carried: self.is_first_in_block });
     }
 
@@ -159,7 +160,8 @@ impl<R: Read> Widener<R> {
         self.source.lift_fence();
         self.out.truncate(body.out);
         self.map.roll_back(self.at(), body.savepoint);
-        (self.opcode, self.at_block_start) = (body.opcode, body.at_block_start);
+        self.opcode = body.opcode;
+        self.at_block_start = body.at_block_start;
         self.out.push(wide::RAW | body.size_tag);
         self.out.extend_from_slice(&body.bytes.to_le_bytes());
         Some(body.bytes)
@@ -270,8 +272,10 @@ impl<R: Read> Transcoder for Widener<R> {
             return None;
         }
         self.source.fence(bytes as usize);
-        let (savepoint, out) = (self.map.cache().savepoint(), self.out.len());
-        let (opcode, at_block_start) = (self.opcode, self.at_block_start);
+        let savepoint = self.map.cache().savepoint();
+        let out = self.out.len();
+        let opcode = self.opcode;
+        let at_block_start = self.at_block_start;
         self.body = Some(BodyInProgress { out, begin, bytes, size_tag, savepoint, opcode, at_block_start });
         self.out.push(size_tag);
         Some(BodyEncoding::Parsed)
@@ -288,7 +292,8 @@ impl<R: Read> Transcoder for Widener<R> {
 
     #[inline]
     fn copy_verbatim_instructions(&mut self) {
-        let (from, body) = (self.at(), self.body_id);
+        let from = self.at();
+        let body = self.body_id;
         let rest = self.source.rest();
         let cache = self.map.cache();
         let bytes = verbatim_prefix(rest, |at| {
@@ -298,15 +303,18 @@ impl<R: Read> Transcoder for Widener<R> {
         if bytes > 0 {
             self.out.extend_from_slice(rest.get(..bytes).unwrap_or_default());
             self.source.skip(bytes);
-            (self.opcode, self.at_block_start) = (0, false);
+            self.opcode = 0;
+            self.at_block_start = false;
         }
     }
 
     #[inline]
     fn opcode(&mut self) -> Option<u8> {
         let opcode = self.byte()?;
-        (self.previous_opcode, self.opcode) = (self.opcode, opcode);
-        (self.is_first_in_block, self.at_block_start) = (self.at_block_start, false);
+        self.previous_opcode = self.opcode;
+        self.opcode = opcode;
+        self.is_first_in_block = self.at_block_start;
+        self.at_block_start = false;
         Some(opcode)
     }
 

@@ -26,7 +26,8 @@ fn zip_of(packed: &[u8], stored: &[u8]) -> Vec<u8> {
     let mut packer = DeflateEncoder::new(Vec::new(), Compression::new(6));
     packer.write_all(packed).expect("memory");
     let deflated = packer.finish().expect("memory");
-    let (mut zip, mut directory) = (Vec::new(), Vec::new());
+    let mut zip = Vec::new();
+    let mut directory = Vec::new();
     for (name, method, plain, content) in
         [(b"packed.bin", 8_u16, packed, &deflated[..]), (b"stored.txt", 0, stored, stored)]
     {

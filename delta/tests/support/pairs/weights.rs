@@ -22,7 +22,8 @@ pub(crate) fn pair(choices: &mut Choices<'_>) -> Pair {
         });
         let all: Vec<u8> = all.collect();
         let (kind, width) = if wide { ("F32", 4) } else { ("BF16", 2) };
-        let (middle, end) = (100 * width, all.len());
+        let middle = 100 * width;
+        let end = all.len();
         let rest = values - 100;
         let about = format!(
             "{{\"a\":{{\"dtype\":\"{kind}\",\"shape\":[10,10],\"data_offsets\":[0,{middle}]}},\

@@ -115,7 +115,8 @@ impl Node {
             self.rollouts.iter().partition(|one| is_own(one));
         let is_tied = |other: &&Rollout| {
             own.iter().any(|one| {
-                let (one, other) = (&one.manifest, &other.manifest);
+                let one = &one.manifest;
+                let other = &other.manifest;
                 one.bundle.is_some() && one.bundle == other.bundle
                     || (&one.component, one.order) == (&other.component, other.order)
                         && one.select.overlaps(&other.select)
@@ -220,8 +221,8 @@ impl Node {
             ending.take(quorum.quorum as usize).for_each(|fact| filling.add(fact));
         }
         // A device whose disk was replaced gets its own vote back.
-        let (vote, theirs) =
-            (self.registers.get(&Key::Vote(rollout.id, *device)), held.map_or(0, |one| one.vote));
+        let vote = self.registers.get(&Key::Vote(rollout.id, *device));
+        let theirs = held.map_or(0, |one| one.vote);
         match vote {
             Some(vote) if vote.rank > theirs => filling.add(vote),
             Some(vote) if vote.rank == theirs => {}

@@ -91,7 +91,8 @@ impl Node {
             self.rollouts.iter_mut().for_each(|rollout| rollout.set_role(&me, true));
         }
         if let Some(all) = &mut self.check_ins {
-            (all.line, all.due) = (line, all.due.min(now + line.every()));
+            all.line = line;
+            all.due = all.due.min(now + line.every());
         }
     }
 
@@ -120,7 +121,8 @@ impl Node {
         let pause = CHECK_IN_RETRY.times(1 << all.failures.min(16)).min(all.line.every());
         all.failures = all.failures.saturating_add(1);
         // The spread keeps devices that return together from failing together again.
-        (all.sent, all.due) = (None, now + Span(pause.0 / 2 + self.generator.below(pause.0 / 2 + 1)));
+        all.sent = None;
+        all.due = now + Span(pause.0 / 2 + self.generator.below(pause.0 / 2 + 1));
         all.may_stay = false;
     }
 
@@ -195,8 +197,10 @@ impl Node {
         let ranks = votes.iter().map(|(rollout, fact)| (*rollout, fact.rank)).collect();
         out.check_in(Frame::Device(Message::CheckIn(Box::new(check_in))).encode());
         if let Some(all) = &mut self.check_ins {
-            (all.round, all.sent, all.last_sent_at, all.is_outdated) =
-                (round, Some((now, ranks)), Some(now), false);
+            all.round = round;
+            all.sent = Some((now, ranks));
+            all.last_sent_at = Some(now);
+            all.is_outdated = false;
         }
     }
 
@@ -283,7 +287,9 @@ impl Node {
         all.orders_digest = answer.orders;
         if is_hub {
             let every = all.line.every();
-            (all.sent, all.answered_at, all.failures) = (None, Some(sent_at), 0);
+            all.sent = None;
+            all.answered_at = Some(sent_at);
+            all.failures = 0;
             all.due = now + every - Span(self.generator.below(every.0 / 8 + 1));
             all.delivered.extend(votes);
             all.delivered.retain(|id, _| {
@@ -349,7 +355,8 @@ impl Node {
         let Some(all) = &mut self.check_ins else { return };
         let before = all.hubs.clone();
         if let Some((digest, named)) = &answer.hubs {
-            (all.hubs_digest, all.hubs) = (*digest, named.iter().map(|(node, _)| *node).collect());
+            all.hubs_digest = *digest;
+            all.hubs = named.iter().map(|(node, _)| *node).collect();
             named.iter().for_each(|(node, addresses)| out.learn(*node, addresses));
         }
         all.hubs.retain(|other| *other != hub);

@@ -33,7 +33,8 @@ impl DeviceProgress {
 
     /// Call when ranks were opened or promoted.
     pub(in crate::node) fn note_change(&mut self, now: Time) {
-        (self.counted_at, self.view.changed_at) = (None, now);
+        self.counted_at = None;
+        self.view.changed_at = now;
     }
 }
 
@@ -75,18 +76,21 @@ impl Rollout {
     fn recount_devices(&mut self, now: Time) {
         let is_recent = self.devices.counted_at.is_some_and(|at| now < at + self.count_every());
         if !is_recent || self.devices.view.len() <= COUNT_AT_ONCE_MAX as usize {
-            (self.devices.tallies, self.devices.counted_at) = (self.count_devices(now), Some(now));
+            self.devices.tallies = self.count_devices(now);
+            self.devices.counted_at = Some(now);
         }
     }
 
     /// Adds the devices to the tally of the other members. Those that are off count as lost once their ring may end.
     /// Returns why they keep it from that.
     pub(in crate::node) fn add_devices_to_tally(&mut self) -> Option<Hold> {
-        let (current, mut hold) = (self.roster.current_ring(self.derived.open), None);
+        let current = self.roster.current_ring(self.derived.open);
+        let mut hold = None;
         let Tally { good, lost, earlier_good, earlier_lost, .. } = &mut self.tally;
         let has_evidence = *good > *earlier_good;
         for one in self.devices.tallies.iter().filter(|one| one.is_open) {
-            let (is_earlier, rest) = ((one.ring as usize) < current, one.devices - one.good);
+            let is_earlier = (one.ring as usize) < current;
+            let rest = one.devices - one.good;
             // For a device that is blocked it waits as for one that is off.
             let may_end = match has_evidence || one.good > 0 {
                 true => one.is_through() || self.devices.is_quiet,
@@ -95,7 +99,8 @@ impl Rollout {
             *good += one.good;
             *lost += if is_earlier || may_end { rest } else { 0 };
             if is_earlier {
-                (*earlier_good, *earlier_lost) = (*earlier_good + one.good, *earlier_lost + rest);
+                *earlier_good += one.good;
+                *earlier_lost += rest;
             }
             let own = match () {
                 () if one.is_held() && one.bad >= one.hold_at.min(one.stop_at) => Some(Hold::DevicesFailed),
@@ -125,8 +130,8 @@ impl Node {
     /// A device that is on gets two check-ins and the plan's time to stage. For one that is off nobody waits.
     fn are_devices_quiet(&self, rollout: &Rollout, now: Time) -> bool {
         let Some(tally) = rollout.devices.tallies.iter().rfind(|one| one.is_open) else { return false };
-        let (stage, quiet) =
-            (Span::seconds(rollout.manifest.plan.stage_s.into()), now.since(rollout.devices.view.changed_at));
+        let stage = Span::seconds(rollout.manifest.plan.stage_s.into());
+        let quiet = now.since(rollout.devices.view.changed_at);
         let ranks = tally.first_rank..tally.first_rank + tally.devices;
         let waiting = ranks.filter(|rank| !rollout.devices.view.has_answered(*rank));
         let devices = waiting.filter_map(|rank| rollout.roster.members.get(rank as usize));

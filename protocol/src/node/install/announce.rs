@@ -25,7 +25,8 @@ use crate::wire::frame::Entry;
 impl<O: Outbox> Installer<'_, O> {
     /// Every condition for a trial except a lease and fresh news.
     fn may_activate(&self) -> bool {
-        let (node, rollout) = (&*self.node, self.rollout());
+        let node = &*self.node;
+        let rollout = self.rollout();
         node.is_open_for_me(rollout)
             && node.blocking_trials(rollout).is_none()
             && node.is_ready(rollout, self.now)
@@ -132,8 +133,10 @@ impl<O: Outbox> Installer<'_, O> {
             return self.freshen_by_hub();
         }
         self.record_first_beacons();
-        let (now, rollout) = (self.now, self.rollout());
-        let (mut fresh, mut missing) = (0, Vec::new());
+        let now = self.now;
+        let rollout = self.rollout();
+        let mut fresh = 0;
+        let mut missing = Vec::new();
         for (juror, base) in rollout.install.baseline.iter() {
             match base {
                 Some(base) if self.node.has_fresh_beacon(juror, *base, rollout) => fresh += 1,
@@ -146,7 +149,8 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(now) {
             return;
         }
-        let (is_drawn, needed) = (rollout.has_drawn_jury(), rollout.roster.quorum.confirmers() as usize);
+        let is_drawn = rollout.has_drawn_jury();
+        let needed = rollout.roster.quorum.confirmers() as usize;
         let waited = now.since(rollout.install.freshening_since.unwrap_or(now));
         self.state_mut().lacks_news |= waited >= LANE_WAIT_MAX;
         if is_drawn && waited >= FRESHEN_TIMEOUT {
@@ -178,14 +182,18 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn begin_announcing(&mut self) {
-        let (now, slot, attempt) = (self.now, self.rollout().slot(), self.state().attempt);
+        let now = self.now;
+        let slot = self.rollout().slot();
+        let attempt = self.state().attempt;
         self.save_slots(|slots| (slots.trial, slots.trial_boots, slots.attempts) = (Some(slot), 0, attempt));
         self.forget_failed_rule();
         self.forget_complaint();
         let state = self.state_mut();
         state.retrying = Retrying::default();
-        (state.announced_at, state.lacks_news) = (Some(now), false);
-        (state.check, state.lease_refused) = (None, None);
+        state.announced_at = Some(now);
+        state.lacks_news = false;
+        state.check = None;
+        state.lease_refused = None;
         state.baseline = SortedMultimap::default();
         state.acknowledged.clear();
         state.old_version_failed = false;
@@ -211,7 +219,8 @@ impl<O: Outbox> Installer<'_, O> {
         if self.goes_by_hub() {
             return self.await_consents();
         }
-        let (me, rollout) = (self.node.me, self.node.rollouts.at(self.position));
+        let me = self.node.me;
+        let rollout = self.node.rollouts.at(self.position);
         if rollout.is_acknowledged(self.node.excused_jurors(rollout)) {
             // Another node may have announced a trial at the same moment.
             let may_switch = rollout.wave_admits_me() && !self.may_have_been_replaced();
@@ -220,7 +229,8 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(self.now) {
             return;
         }
-        let (jury, acknowledged) = (&rollout.roster.jury, &rollout.install.acknowledged);
+        let jury = &rollout.roster.jury;
+        let acknowledged = &rollout.install.acknowledged;
         mark!(AnnouncementRepeated if !acknowledged.is_empty());
         if let Some(vote) = self.node.registers.get(&Key::Vote(rollout.id, me)) {
             for juror in jury.iter().filter(|juror| **juror != me && !acknowledged.contains(juror)) {

@@ -15,17 +15,22 @@ impl Install {
 impl<O: Outbox> Installer<'_, O> {
     /// Call while the release is staged. Only the time counts in which nothing else is in its way.
     pub(super) fn is_put_off(&mut self) -> bool {
-        let (node, rollout, now) = (&*self.node, self.rollout(), self.now);
+        let node = &*self.node;
+        let rollout = self.rollout();
+        let now = self.now;
         let left = node.busy_time_left(rollout, now).filter(|_| node.is_ready_but_for_busy(rollout, now));
         let state = self.state_mut();
         match left {
             Some(left) => {
                 state.put_off_since.get_or_insert(now);
-                (state.deadline, state.drains) = (Some(now + left), true);
+                state.deadline = Some(now + left);
+                state.drains = true;
             }
             None if state.put_off_since.is_some() => {
-                (state.put_off_before, state.put_off_since) = (state.put_off_for(now), None);
-                (state.deadline, state.drains) = (None, false);
+                state.put_off_before = state.put_off_for(now);
+                state.put_off_since = None;
+                state.deadline = None;
+                state.drains = false;
             }
             None => {}
         }

@@ -28,8 +28,8 @@ impl Install {
 
     pub(in crate::node) fn handle_checked(&mut self, result: &CheckResult) {
         if let Some(run) = self.check.as_mut().filter(|run| run.answer_by.is_some()) {
-            (run.answer_by, run.result) =
-                (None, Some(CheckResult { passed: result.passed, note: to_note(&result.note) }));
+            run.answer_by = None;
+            run.result = Some(CheckResult { passed: result.passed, note: to_note(&result.note) });
         }
     }
 }

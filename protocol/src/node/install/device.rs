@@ -42,7 +42,8 @@ impl Install {
     }
 
     pub(in crate::node) fn restore_progress(&mut self, baked: Span, put_off: Span) {
-        (self.on_device().baked_before, self.put_off_before) = (baked, put_off);
+        self.on_device().baked_before = baked;
+        self.put_off_before = put_off;
     }
 
     fn baked_for(&self, now: Time) -> Span {
@@ -92,7 +93,9 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn freshen_by_hub(&mut self) {
         if self.has_answer_since(self.state().freshening_since.unwrap_or(self.now) - NEWS_FRESH_FOR) {
             let device = self.state_mut().on_device();
-            (device.checks_in_since, device.was_cut_off, device.baked_before) = (None, false, Span(0));
+            device.checks_in_since = None;
+            device.was_cut_off = false;
+            device.baked_before = Span(0);
             device.consents.clear();
             self.begin_announcing();
         }
@@ -120,10 +123,12 @@ impl<O: Outbox> Installer<'_, O> {
     /// Call when an announcement has timed out.
     pub(super) fn pause_after_refusal(&mut self) {
         let Some(every) = self.node.check_ins.as_ref().map(|all| all.line.every()) else { return };
-        let (now, device) = (self.now, self.state_mut().on_device());
+        let now = self.now;
+        let device = self.state_mut().on_device();
         let pause = REFUSED_PAUSE.times(1 << device.refusals.min(16)).min(every.max(REFUSED_PAUSE));
         device.refusals = device.refusals.saturating_add(1);
-        (self.state_mut().deadline, self.state_mut().lacks_news) = (Some(now + pause), true);
+        self.state_mut().deadline = Some(now + pause);
+        self.state_mut().lacks_news = true;
     }
 
     /// Jurors can then tell a device that was switched off from one that never came back from its switch.
@@ -151,7 +156,8 @@ impl<O: Outbox> Installer<'_, O> {
             self.state_mut().deadline = Some(since + CHECK_IN_AFTER_TRIAL);
         } else {
             let device = self.state_mut().on_device();
-            (device.checks_in_since, device.was_cut_off) = (None, true);
+            device.checks_in_since = None;
+            device.was_cut_off = true;
             self.fail(None, "the device could not check in while it ran");
         }
         false
@@ -180,7 +186,8 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// Jurors get no numbers from a device, so it says that it has baked only while its rules are clear.
     pub(super) fn bake_on_device(&mut self) {
-        let (now, rollout) = (self.now, self.rollout());
+        let now = self.now;
+        let rollout = self.rollout();
         let readings = self
             .readings(VoteState::Healthy)
             .zip(rollout.panel.as_ref())
@@ -188,7 +195,8 @@ impl<O: Outbox> Installer<'_, O> {
         let is_clear = readings
             .is_none_or(|(readings, panel)| readings.standing(panel.rules()) == Standing::Clear)
             && self.health_report().is_some_and(|report| report.health == Health::Healthy);
-        let (bake, beat) = (rollout.manifest.plan.bake_time(), Vote::baked_beat(rollout.panel.is_some()));
+        let bake = rollout.manifest.plan.bake_time();
+        let beat = Vote::baked_beat(rollout.panel.is_some());
         self.state_mut().healthy_since.get_or_insert(now);
         match bake.0.saturating_sub(self.state().baked_for(now).0) {
             0 if is_clear => drop(self.ensure_vote_with(VoteState::Healthy, beat)),
@@ -203,7 +211,8 @@ impl Node {
     pub(in crate::node) fn save_progress(&mut self, now: Time, out: &mut impl Outbox) {
         for rollout in self.rollouts.iter().filter(|one| self.check_ins.is_some() && !one.is_stopped()) {
             let install = &rollout.install;
-            let (baked, put_off) = (install.baked_for(now), install.put_off_for(now));
+            let baked = install.baked_for(now);
+            let put_off = install.put_off_for(now);
             if install.stage == Stage::Healthy && baked.0 > 0
                 || install.stage == Stage::Staged && put_off.0 > 0
             {

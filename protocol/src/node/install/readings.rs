@@ -120,7 +120,8 @@ impl<O: Outbox> Installer<'_, O> {
         let rollout = self.rollout();
         let sample =
             (0..).zip(&rollout.roster.members).filter(|(rank, _)| rollout.roster.is_in_sample(*rank));
-        let (mut failing, mut heard) = (0, 0);
+        let mut failing = 0;
+        let mut heard = 0;
         for vote in sample.filter_map(|(_, node)| rollout.vote_of(&self.node.registers, *node)) {
             let is_witness = match vote.effective_state() {
                 VoteState::Staged => true,
@@ -176,7 +177,8 @@ impl<O: Outbox> Installer<'_, O> {
 
     pub(super) fn forget_failed_rule(&mut self) {
         if let Some(reported) = &mut self.state_mut().reported {
-            (reported.failed, reported.at_failure) = (None, None);
+            reported.failed = None;
+            reported.at_failure = None;
         }
     }
 
@@ -202,7 +204,8 @@ impl<O: Outbox> Installer<'_, O> {
     /// The numbers for a vote of this state. `None` under `judge = 1`.
     pub(super) fn readings(&self, state: VoteState) -> Option<Box<Readings>> {
         self.rollout().panel.as_ref()?;
-        let (unreported, unmeasured) = (Reported::default(), Measured::default());
+        let unreported = Reported::default();
+        let unmeasured = Measured::default();
         let reported = self.state().reported.as_deref().unwrap_or(&unreported);
         let measured = self.measured().unwrap_or(&unmeasured);
         let is_canary = match state {
@@ -276,18 +279,23 @@ impl<O: Outbox> Installer<'_, O> {
             }
             _ => return,
         };
-        let (now, role) = (self.now, Some((state != VoteState::Staged, self.state().attempt)));
+        let now = self.now;
+        let role = Some((state != VoteState::Staged, self.state().attempt));
         let reported = self.reported_mut();
         if reported.role != role {
             // A program that has just started is slower than it will be.
             reported.from = if state == VoteState::Staged { now } else { now + period };
-            (reported.role, reported.values, reported.urgent_at) = (role, Vec::new(), None);
+            reported.role = role;
+            reported.values = Vec::new();
+            reported.urgent_at = None;
         }
-        let (from, urgent_at) = (reported.from, reported.urgent_at);
+        let from = reported.from;
+        let urgent_at = reported.urgent_at;
         let attempt = self.state().attempt;
         let is_current = |vote: &&Vote| vote.attempt == attempt && vote.effective_state() == state;
         let Some(held) = self.my_vote().filter(is_current) else { return };
-        let (held_state, beat) = (held.state, held.beat.saturating_add(2));
+        let held_state = held.state;
+        let beat = held.beat.saturating_add(2);
         let has_news = self.measured().is_some_and(|measured| measured.newest_at > Some(from));
         if is_sampled && now >= from + period && (has_news || now >= from + period.times(2)) {
             self.close_period(from);
@@ -306,17 +314,20 @@ impl<O: Outbox> Installer<'_, O> {
             let estimate = self.measured()?.series(&rule.metric)?.since(&rule.metric, from).ok()?;
             Some((estimate.value, u32::try_from(estimate.count).unwrap_or(u32::MAX)))
         };
-        let (now, values) =
-            (self.now, self.rules().iter().map(|rule| value(rule).unwrap_or_default()).collect());
+        let now = self.now;
+        let values = self.rules().iter().map(|rule| value(rule).unwrap_or_default()).collect();
         let reported = self.reported_mut();
-        (reported.values, reported.from, reported.period) = (values, now, reported.period.wrapping_add(1));
+        reported.values = values;
+        reported.from = now;
+        reported.period = reported.period.wrapping_add(1);
     }
 
     /// Whether jurors should not wait for the next period.
     fn is_urgent(&self, held: &Vote, is_sampled: bool) -> bool {
         let state = held.effective_state();
         let (Some(said), Some(current)) = (&held.readings, self.readings(state)) else { return false };
-        let (was, is) = (said.standing(self.rules()), current.standing(self.rules()));
+        let was = said.standing(self.rules());
+        let is = current.standing(self.rules());
         match state {
             VoteState::Staged => said.served.is_none() && current.served.is_some(),
             _ if is_sampled => is > was && is >= Standing::MayFail,

@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn a_chain_lists_its_blobs_and_sizes() {
-        let (second, third) = (release(2, &[(1, 30)]), release(3, &[(2, 50)]));
+        let second = release(2, &[(1, 30)]);
+        let third = release(3, &[(2, 50)]);
         let step = |from: u8, to: u8, bytes| DeltaStep {
             tree: tree(to),
             tree_bytes: 1000,

@@ -68,7 +68,8 @@ impl Install {
 impl<O: Outbox> Installer<'_, O> {
     /// `None` if there is no further trial for now.
     pub(super) fn pause_after_failure(&self) -> Option<Span> {
-        let (rollout, Install { attempt, failure, .. }) = (self.rollout(), self.state());
+        let rollout = self.rollout();
+        let Install { attempt, failure, .. } = self.state();
         if rollout.may_have_changed_data() {
             return None;
         }
@@ -141,7 +142,8 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn consider_another_trial(&mut self) {
         // Repeated until the vote is durable.
         self.ensure_vote(VoteState::Failed(self.state().failure));
-        let (now, is_done) = (self.now, self.rollout().is_done());
+        let now = self.now;
+        let is_done = self.rollout().is_done();
         if is_done && self.state().deadline.is_none() {
             self.state_mut().deadline = self.pause_after_failure().map(|pause| now + pause);
         }

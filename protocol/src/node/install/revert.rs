@@ -43,9 +43,11 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// Healthy nodes revert in rank order, so that a stop causes no outage. In a bundle the last part goes first.
     pub(super) fn revert_in_turn(&mut self) {
-        let (now, rollout) = (self.now, self.rollout());
+        let now = self.now;
+        let rollout = self.rollout();
         let spread = Span::seconds(u64::from(rollout.manifest.plan.revert_spread_s));
-        let (rank, count) = (rollout.my_rank.unwrap_or(0), rollout.roster.count().max(1));
+        let rank = rollout.my_rank.unwrap_or(0);
+        let count = rollout.roster.count().max(1);
         let delay = Span(spread.0 / u64::from(count) * u64::from(rank));
         let later_parts = self.node.later_parts_time(rollout);
         let stopped_at = *self.state_mut().stopped_at.get_or_insert(now);
@@ -59,8 +61,8 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn revert(&mut self, failed_here: bool, note: &str) {
-        let (target, has_own) =
-            (self.revert_target(), self.node.replaces_own_software(&self.rollout().manifest));
+        let target = self.revert_target();
+        let has_own = self.node.replaces_own_software(&self.rollout().manifest);
         let state = self.state_mut();
         let had_passed = matches!(state.stage, Stage::Healthy | Stage::Confirmed);
         if target.is_none() && !has_own && (had_passed || !failed_here) {
@@ -68,7 +70,8 @@ impl<O: Outbox> Installer<'_, O> {
             // Keeping this release running is better than stopping the service.
             return self.enter(Stage::Stuck, None, "nothing older is left to go back to");
         }
-        (state.failed_here, state.revert_to) = (failed_here, target);
+        state.failed_here = failed_here;
+        state.revert_to = target;
         self.request_revert(note);
     }
 
@@ -139,7 +142,8 @@ impl<O: Outbox> Installer<'_, O> {
 
     /// Makes the revert's target the active slot.
     fn record_revert(&mut self) {
-        let (id, target) = (self.rollout().id, self.state().revert_to.clone());
+        let id = self.rollout().id;
+        let target = self.state().revert_to.clone();
         self.save_slots(|slots| {
             slots.clear_trial();
             if slots.active != target {
@@ -165,7 +169,9 @@ impl<O: Outbox> Installer<'_, O> {
         self.record_revert();
         let retry_at = self.now + START_RETRY;
         if let Some(component) = self.component_mut() {
-            (component.running_tree, component.report, component.restart_at) = (None, None, Some(retry_at));
+            component.running_tree = None;
+            component.report = None;
+            component.restart_at = Some(retry_at);
         }
         if self.state().failed_here {
             self.doubt(OLD_FAILS_TOO);

@@ -200,7 +200,8 @@ impl<O: Outbox> Installer<'_, O> {
     /// Tries the next recipe after a backoff. A node that refuses the release, is out of space, or has kept failing for the
     /// plan's `stage_s`, votes to skip, so that others are opened instead.
     fn retry_staging_later(&mut self, error: &DriverError) {
-        let (now, message) = (self.now, error.words());
+        let now = self.now;
+        let message = error.words();
         let is_refused = matches!(error, DriverError::Refused(_));
         if !is_refused || self.state().last_error.as_deref() != Some(message) {
             self.out.report(Event::Trouble { rollout: self.rollout().id, what: message.to_owned() });

@@ -118,7 +118,9 @@ impl<O: Outbox> Installer<'_, O> {
             slots.trial_boots = 0;
         });
         let state = self.state_mut();
-        (state.numbers, state.note, state.healthy_since) = (report.numbers, report.note, None);
+        state.numbers = report.numbers;
+        state.note = report.note;
+        state.healthy_since = None;
         self.enter(Stage::Healthy, None, "passed its trial");
         // It may be what they lacked.
         let name = self.rollout().manifest.component.clone();
@@ -127,7 +129,8 @@ impl<O: Outbox> Installer<'_, O> {
 
     pub(super) fn watch_healthy(&mut self) {
         let rollout = self.rollout();
-        let (done, stopped) = (rollout.is_done(), rollout.is_stopped());
+        let done = rollout.is_done();
+        let stopped = rollout.is_stopped();
         if !self.is_active() {
             // A later release replaced it here, so there is nothing to revert or confirm.
             mark!(TakenOver if !done && !stopped);
@@ -168,7 +171,8 @@ impl<O: Outbox> Installer<'_, O> {
         if self.rollout().has_drawn_jury() {
             return;
         }
-        let (now, bake) = (self.now, self.rollout().manifest.plan.bake_time());
+        let now = self.now;
+        let bake = self.rollout().manifest.plan.bake_time();
         let baked_at = *self.state_mut().healthy_since.get_or_insert(now) + bake;
         if now >= baked_at {
             self.ensure_vote_with(VoteState::Healthy, Vote::baked_beat(self.rollout().panel.is_some()));
@@ -180,7 +184,8 @@ impl<O: Outbox> Installer<'_, O> {
     fn confirm(&mut self) {
         let name = &self.node.rollouts.at(self.position).manifest.component;
         if let (Some(component), Some(active)) = (self.component(), self.active_slot()) {
-            let (tree, keep) = (active.tree, self.trees_to_keep(&component.installed));
+            let tree = active.tree;
+            let keep = self.trees_to_keep(&component.installed);
             self.out.confirm(name, tree, &keep);
         }
         self.save_slots(|slots| slots.anchor = slots.active.clone());

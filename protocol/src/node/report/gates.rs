@@ -35,7 +35,8 @@ impl Node {
     }
 
     pub(super) fn gates(&self, rollout: &Rollout, now: Time) -> Gates {
-        let (manifest, plan) = (&rollout.manifest, &rollout.manifest.plan);
+        let manifest = &rollout.manifest;
+        let plan = &rollout.manifest.plan;
         let time = self.clocks.corrected(now);
         let has_windows = !plan.schedule.windows.is_empty() || !plan.schedule.blackout.is_empty();
         let ignores_windows = has_windows && self.ignores_windows(manifest);
@@ -99,7 +100,8 @@ impl Node {
     }
 
     fn ring_status(&self, rollout: &Rollout, index: usize, ring: &Ring) -> RingStatus {
-        let (ranks, open) = (rollout.roster.ring_ranks(index), rollout.derived.open);
+        let ranks = rollout.roster.ring_ranks(index);
+        let open = rollout.derived.open;
         let state = match () {
             () if open > ranks.end => RingState::Passed,
             () if open <= ranks.start => RingState::Waiting,

@@ -21,7 +21,8 @@ impl View {
     pub fn missed(&self, context: &ViewContext<'_>, first: u32, count: u32) -> (Vec<u32>, u32) {
         let open = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
         let first = if first < open { first } else { 0 };
-        let (on_trial, quiet) = (context.member_period(), context.quiet_period());
+        let on_trial = context.member_period();
+        let quiet = context.quiet_period();
         let mut missed = Vec::new();
         let mut next = first;
         for step in 0..count.min(open) {

@@ -22,7 +22,11 @@ impl FullRecount {
         clock: Span,
         open: u32,
     ) -> (u32, u32, u32, u32, Option<Span>) {
-        let (mut good, mut bad, mut doubt, mut lost, mut next) = (0, 0, 0, 0, None::<Span>);
+        let mut good = 0;
+        let mut bad = 0;
+        let mut doubt = 0;
+        let mut lost = 0;
+        let mut next = None::<Span>;
         for (rank, node) in context.roster.open_members(open).iter().enumerate() {
             if self.seen.len() <= rank {
                 self.seen.resize(rank + 1, None);
@@ -33,14 +37,16 @@ impl FullRecount {
                 let lately = |at| context.now < at + period.times(FRESH_PERIODS);
                 *node == context.me || heard.is_some_and(lately)
             };
-            let (fresh, here) = (within(context.member_period()), within(context.quiet_period()));
+            let fresh = within(context.member_period());
+            let here = within(context.quiet_period());
             let seen = self.seen[rank].get_or_insert((what, clock, false));
             if phase(seen.0) != phase(what) {
                 *seen = (what, clock, false);
             }
             let after = |seconds: u32| Span(seen.1.0 + Span::seconds(u64::from(seconds)).0);
             let silent_limit = Span(after(context.plan.trial_s).0 + SILENCE.0);
-            let (stage_limit, bake_limit) = (after(context.plan.stage_s), after(context.plan.bake_s));
+            let stage_limit = after(context.plan.stage_s);
+            let bake_limit = after(context.plan.bake_s);
             let overdue_limit = stage_limit.max(after(context.plan.hold_s));
             let mut passed = |limit: Span| {
                 if limit > clock {
@@ -50,7 +56,8 @@ impl FullRecount {
             };
             match what.map(|(_, state)| state) {
                 None | Some(VoteState::Staged) => {
-                    let (late, overdue) = (passed(stage_limit), passed(overdue_limit));
+                    let late = passed(stage_limit);
+                    let overdue = passed(overdue_limit);
                     let absent = passed(Span(seen.1.0 + OVERDUE_MAX.0)) || !here;
                     lost += u32::from(if !absent && what.is_some() { overdue } else { late });
                 }
@@ -107,14 +114,17 @@ fn the_incremental_tally_equals_a_full_recount() {
     let mut found = Tally::default();
     for seed in 0..30 {
         let mut rng = TestRng(seed << 32);
-        let (mut view, mut plain) = (View::default(), FullRecount::default());
-        let (mut now, mut open) = (Time(50_000), 0);
+        let mut view = View::default();
+        let mut plain = FullRecount::default();
+        let mut now = Time(50_000);
+        let mut open = 0;
         for turn in 0..700 {
             now = now + Span(rng.below(1_500));
             let rank = u32::try_from(rng.below(40)).expect("BUG: below 40");
             match rng.below(12) {
                 0..3 if rank % 3 > 0 => {
-                    let (attempt, state) = (1, states[usize::try_from(rng.below(6)).expect("BUG: below 6")]);
+                    let attempt = 1;
+                    let state = states[usize::try_from(rng.below(6)).expect("BUG: below 6")];
                     let baked = state == VoteState::Healthy && rng.below(4) == 0;
                     view.record_vote(rank, attempt, state, baked);
                     put(&mut plain.votes, rank, (attempt, state));

@@ -214,7 +214,8 @@ mod tests {
         fn new() -> Self {
             let content: Vec<u8> = (0..2 * PIECE_BYTES).map(|at| u8::try_from(at % 251).unwrap()).collect();
             let hashes = Arc::new(PieceHashes::of(&content).unwrap());
-            let (blob, bytes) = (hashes.blob(), hashes.bytes());
+            let blob = hashes.blob();
+            let bytes = hashes.bytes();
             let download = Download::new(id(0), blob, bytes, PieceSet::none(2), Some(hashes), 1);
             let mut fixture = Self { content, download, out: Vec::new() };
             for peer in [1, 2] {

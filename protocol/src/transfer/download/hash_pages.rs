@@ -100,7 +100,9 @@ mod tests {
     #[test]
     fn retries_hashes_with_other_peers_and_accepts_the_first_answer() {
         let hashes = PieceHashes::of(&[7; 200_000]).unwrap();
-        let (blob, bytes, pieces) = (hashes.blob(), hashes.bytes(), hashes.pieces());
+        let blob = hashes.blob();
+        let bytes = hashes.bytes();
+        let pieces = hashes.pieces();
         let mut download = Download::new(id(0), blob, bytes, PieceSet::none(pieces), None, 1);
         let mut out = Vec::new();
         for peer in (1..=3).map(id) {

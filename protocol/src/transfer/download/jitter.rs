@@ -61,7 +61,9 @@ fn scenario(seed: u64, faulty_one_in: usize) -> (Swarm, Span) {
         drawn = mix(drawn ^ seed);
         usize::try_from(drawn % among as u64).unwrap()
     };
-    let (receivers, site, pieces) = (2 + draw(15), draw(6), 1 + draw(16));
+    let receivers = 2 + draw(15);
+    let site = draw(6);
+    let pieces = 1 + draw(16);
     let rate = [None, Some(1_000_000), Some(250_000), Some(64_000)][draw(4)];
     let jitter = Jitter {
         seed,

@@ -215,7 +215,8 @@ impl Download {
         }
         self.extend_deadlines_after_stall(now);
         let affected = self.affected_peers(&event);
-        let (group_sender, received_before) = (self.fast_path_group_sender(now, &event), self.received.len());
+        let group_sender = self.fast_path_group_sender(now, &event);
+        let received_before = self.received.len();
         match event {
             DownloadEvent::PeerFound { peer, hinted } => {
                 let ask_at = if hinted { now } else { self.contact_time(now) };
@@ -264,7 +265,8 @@ impl Download {
         let mut is_watching = !self.requested_from.is_empty()
             || !self.hash_fetches.is_empty()
             || !self.locality.is_alone() && !self.claimed.is_full();
-        let (mut tick, mut next) = (now + TICK, None);
+        let mut tick = now + TICK;
+        let mut next = None;
         for (id, peer) in &self.peers {
             let rests_until = peer.backoff_until();
             is_watching |= rests_until > now || !peer.referrals.is_empty();

@@ -139,7 +139,8 @@ impl Swarm {
 
     fn add(&mut self, number: usize, behaviour: Behaviour, seed: u64, rate: Option<u64>) {
         let pieces = self.hashes.pieces();
-        let (blob, bytes) = (self.hashes.blob(), self.hashes.bytes());
+        let blob = self.hashes.blob();
+        let bytes = self.hashes.bytes();
         let origin = number == 0;
         let none = PieceSet::none(pieces);
         let download =
@@ -332,7 +333,8 @@ impl Swarm {
     }
 
     fn on_ask(&mut self, from: NodeId, at: NodeId, ask: Ask) {
-        let (now, hashes) = (self.now, self.hashes.clone());
+        let now = self.now;
+        let hashes = self.hashes.clone();
         let member = self.member(at);
         match (member.behaviour, &ask) {
             (Behaviour::Withholds(first), Ask::Subscribe { blob }) => {

@@ -373,12 +373,15 @@ mod tests {
 
     #[test]
     fn referral_waits_for_a_new_peer_but_not_for_a_failed_silent_one() {
-        let (now, holder, other) = (Time(5000), Peer::new(true, 64, Time(0)), PublicKey([1; 32]));
+        let now = Time(5000);
+        let holder = Peer::new(true, 64, Time(0));
+        let other = PublicKey([1; 32]);
         let mut referral = Referral::default();
         referral.refer(now, vec![other]);
         let stands = |failures| {
             let mut peer = Peer::new(false, 64, Time(0));
-            (peer.state, peer.failures) = (PeerState::Asked, failures);
+            peer.state = PeerState::Asked;
+            peer.failures = failures;
             referral.is_pending(now, &holder, &BTreeMap::from([(other, peer)]), Some(Span::seconds(2)))
         };
         assert!(stands(0) && !stands(1));

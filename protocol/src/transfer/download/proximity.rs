@@ -76,7 +76,8 @@ mod tests {
     fn held_by_two(pieces: u32, milliseconds: [u64; 2]) -> (Download, DownloadEvent) {
         let content = vec![3; pieces as usize * PIECE_BYTES as usize];
         let hashes = Arc::new(PieceHashes::of(&content).unwrap());
-        let (blob, bytes) = (hashes.blob(), hashes.bytes());
+        let blob = hashes.blob();
+        let bytes = hashes.bytes();
         let none = PieceSet::none(pieces);
         let mut download = Download::new(PublicKey([0; 32]), blob, bytes, none, None, 1);
         let mut out = Vec::new();

@@ -74,7 +74,8 @@ impl Download {
         if self.hashes.is_none() {
             return;
         }
-        let (window_is_open, in_endgame) = (self.window_is_open(now), self.in_endgame());
+        let window_is_open = self.window_is_open(now);
+        let in_endgame = self.in_endgame();
         let can_be_asked = |(id, peer): &(&NodeId, &Peer)| {
             peer.has_capacity(now)
                 && (window_is_open || !self.is_outside(id))

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_skipped_coordinator_is_restored_when_it_responds() {
-        let (me, blob) = (PublicKey([1; 32]), Digest([5; 32]));
+        let me = PublicKey([1; 32]);
+        let blob = Digest([5; 32]);
         let site: Vec<NodeId> = (1..=3).map(|number| PublicKey([number; 32])).collect();
         let mut download = Download::new(me, blob, 9, PieceSet::none(1), None, 1).with_site(Time(0), &site);
         download.leases.suspend_coordinator(&site[1]);
@@ -185,12 +186,14 @@ mod tests {
     /// A download and another member in a site of nine. Neither is a coordinator.
     fn members() -> (Download, NodeId) {
         let hashes = Arc::new(PieceHashes::of(&vec![7; 16 * PIECE_BYTES as usize]).unwrap());
-        let (blob, bytes) = (hashes.blob(), hashes.bytes());
+        let blob = hashes.blob();
+        let bytes = hashes.bytes();
         let site: Vec<NodeId> = (1..=9).map(|number| PublicKey([number; 32])).collect();
         let leases = Leases::new(site[0], site[1..].iter().copied(), blob);
         let mut others =
             site.iter().filter(|node| leases.coordinators().all(|coordinator| coordinator != **node));
-        let (me, other) = (*others.next().unwrap(), *others.next().unwrap());
+        let me = *others.next().unwrap();
+        let other = *others.next().unwrap();
         let download = Download::new(me, blob, bytes, PieceSet::none(16), Some(hashes), 1);
         (download.with_site(Time(0), &site), other)
     }

@@ -30,7 +30,8 @@ struct DownloadResult {
 
 /// Lower bound on the completion time, in milliseconds.
 fn bound(receivers: usize, bytes: usize) -> u64 {
-    let (receivers, bytes) = (receivers as u64, bytes as u64);
+    let receivers = receivers as u64;
+    let bytes = bytes as u64;
     (bytes * 1000 / UPLINK_RATE).max(receivers * bytes * 1000 / (UPLINK_RATE * (receivers + 1)))
 }
 
@@ -61,7 +62,8 @@ fn run(receivers: usize, bytes: usize, fault: PeerFault, seed: u64) -> DownloadR
 #[test]
 fn a_peer_at_a_hundredth_of_the_rate_delays_the_others_by_less_than_a_tenth() {
     let runs = |ill| (1..=4).map(|seed| run(8, 8 << 20, ill, seed)).collect::<Vec<_>>();
-    let (well, slow) = (runs(PeerFault::None), runs(PeerFault::Slow));
+    let well = runs(PeerFault::None);
+    let slow = runs(PeerFault::Slow);
     let sum = |runs: &[DownloadResult], of: fn(&DownloadResult) -> u64| runs.iter().map(of).sum::<u64>();
     let time = |runs| sum(runs, |run| run.time);
     assert!(time(&slow) < time(&well) * 11 / 10, "{slow:?} beside {well:?}");
@@ -71,7 +73,8 @@ fn a_peer_at_a_hundredth_of_the_rate_delays_the_others_by_less_than_a_tenth() {
 
 #[test]
 fn peers_that_vanish_cost_the_others_a_quarter_of_a_second_and_next_to_no_duplicates() {
-    let (well, ill) = (run(10, 8 << 20, PeerFault::None, 1), run(10, 8 << 20, PeerFault::Dead(2), 1));
+    let well = run(10, 8 << 20, PeerFault::None, 1);
+    let ill = run(10, 8 << 20, PeerFault::Dead(2), 1);
     let cost = ill.time.saturating_sub(well.time) * bound(10, 8 << 20) / 1000;
     assert!(cost <= 250, "{cost} ms: {ill:?} beside {well:?}");
     assert!(ill.duplicates <= 20, "{ill:?}");
@@ -84,7 +87,8 @@ const FEW: u32 = 20;
 fn downloading_from(peers: &[NodeId], pieces: u32) -> (Download, Vec<Action>) {
     let content = vec![3; (pieces * PIECE_BYTES) as usize];
     let hashes = Arc::new(PieceHashes::of(&content).unwrap());
-    let (blob, bytes) = (hashes.blob(), hashes.bytes());
+    let blob = hashes.blob();
+    let bytes = hashes.bytes();
     let none = PieceSet::none(hashes.pieces());
     let mut download = Download::new(id(0), blob, bytes, none, Some(hashes), 1);
     let mut out = Vec::new();
@@ -161,7 +165,8 @@ fn never_cancels_requests_to_the_only_holder() {
 /// Time until requests to a stuck peer are cancelled, while another peer sends one of 300 pieces every 10 ms.
 fn time_until_cancel(is_responsive: bool) -> Span {
     let (mut download, mut out) = downloading_from(&[id(1), id(2)], 300);
-    let (blob, data) = (download.blob(), vec![3; PIECE_BYTES as usize]);
+    let blob = download.blob();
+    let data = vec![3; PIECE_BYTES as usize];
     let mut coming = VecDeque::new();
     for now in (0..3000).step_by(10).map(Time) {
         for action in out.drain(..) {

@@ -111,13 +111,15 @@ fn site_members_do_not_wait_for_outside_peers_they_may_not_ask() {
 fn waits_on_referral_even_when_connection_limit_is_reached() {
     let content = vec![3; 2 * PIECE_BYTES as usize];
     let hashes = Arc::new(PieceHashes::of(&content).unwrap());
-    let (blob, bytes) = (hashes.blob(), hashes.bytes());
+    let blob = hashes.blob();
+    let bytes = hashes.bytes();
     let mut download = Download::new(id(0), blob, bytes, PieceSet::none(2), Some(hashes), 1);
     let mut out = Vec::new();
     let have =
         |pieces: &PieceSet| Answer::Have(crate::transfer::wire::Have::new(blob, bytes, pieces, Vec::new()));
     for number in 1..=REFERRED_MAX + 1 {
-        let (peer, hinted) = (id(number), number == 1);
+        let peer = id(number);
+        let hinted = number == 1;
         let pieces = if hinted { PieceSet::all(2) } else { PieceSet::none(2) };
         download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted }, &mut out);
         download.handle(Time(0), DownloadEvent::Answered { peer, answer: have(&pieces) }, &mut out);
@@ -138,7 +140,8 @@ fn small_blobs_delay_contacting_new_peers_except_on_referral() {
     for (pieces, at_once) in [(4_u32, false), (5, true)] {
         let content = vec![3; pieces as usize * PIECE_BYTES as usize];
         let hashes = Arc::new(PieceHashes::of(&content).unwrap());
-        let (blob, bytes) = (hashes.blob(), hashes.bytes());
+        let blob = hashes.blob();
+        let bytes = hashes.bytes();
         let mut download = Download::new(id(0), blob, bytes, PieceSet::none(pieces), Some(hashes), 1);
         let mut out = Vec::new();
         download.handle(Time(0), DownloadEvent::PeerFound { peer: id(1), hinted: true }, &mut out);
@@ -168,7 +171,8 @@ fn small_blobs_delay_contacting_new_peers_except_on_referral() {
 fn respects_the_limit_on_requests_in_flight() {
     let content = vec![3; 20 * PIECE_BYTES as usize];
     let hashes = Arc::new(PieceHashes::of(&content).unwrap());
-    let (blob, bytes) = (hashes.blob(), hashes.bytes());
+    let blob = hashes.blob();
+    let bytes = hashes.bytes();
     let none = PieceSet::none(hashes.pieces());
     let mut download = Download::new(id(0), blob, bytes, none, Some(hashes), 1).with_requests_max(3);
     let mut out = Vec::new();
@@ -203,7 +207,8 @@ fn corrupt_peers_are_reported_and_the_swarm_completes() {
 #[test]
 fn a_referral_to_a_banned_peer_counts_as_tried_at_once() {
     let hashes = Arc::new(PieceHashes::of(&vec![3; 2 * PIECE_BYTES as usize]).unwrap());
-    let (blob, bytes) = (hashes.blob(), hashes.bytes());
+    let blob = hashes.blob();
+    let bytes = hashes.bytes();
     let mut download = Download::new(id(0), blob, bytes, PieceSet::none(2), Some(hashes), 1);
     let mut out = Vec::new();
     for (peer, pieces) in [(id(1), PieceSet::all(2)), (id(2), PieceSet::none(2))] {

@@ -258,7 +258,8 @@ impl Leases {
             return;
         }
         let who = assignment.next.remove(0);
-        (assignment.holder, assignment.granted_at) = (Some(who), now);
+        assignment.holder = Some(who);
+        assignment.granted_at = now;
         if self.me == Some(who) {
             self.accept_grant(piece, who);
         } else if let Some(blob) = self.blob {

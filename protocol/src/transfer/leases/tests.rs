@@ -90,7 +90,8 @@ fn leases_follow_the_arrival_rate_until_all_pieces_arrive() {
     let mut site = site(12);
     (0..300).for_each(|piece| request_all(&mut site, Time(0), piece));
     assert_eq!(granted(&site).len(), COORDINATORS, "one of each to begin with");
-    let (mut brought, mut now) = (std::collections::BTreeSet::new(), Time(0));
+    let mut brought = std::collections::BTreeSet::new();
+    let mut now = Time(0);
     while brought.len() < 300 {
         now = now + Span(100);
         let in_flight = granted(&site);
@@ -224,7 +225,8 @@ proptest! {
     ) {
         let mut leases = Leases::new(id(1), (2..=9).map(id), BLOB);
         for (now, (what, from, piece)) in (0_u64..).zip(messages) {
-            let (now, from) = (Time(now * 50), id(from));
+            let now = Time(now * 50);
+            let from = id(from);
             match what {
                 0 => { leases.on_request(now, from, piece); }
                 1 => leases.on_release(now, from, piece),

@@ -253,7 +253,8 @@ impl Upload {
         if self.is_full() || !self.bucket.as_mut().is_none_or(|cap| cap.is_open(now)) {
             return None;
         }
-        let (flight, mut waits) = (&self.in_flight, None::<Time>);
+        let flight = &self.in_flight;
+        let mut waits = None::<Time>;
         let turn = self.round_robin.iter().position(|peer| {
             let Some(first) = self.free_asker(peer).and_then(|asker| asker.waiting.front()) else {
                 return false;

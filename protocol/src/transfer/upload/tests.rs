@@ -142,7 +142,8 @@ fn the_cap_paces_what_is_served() {
     for piece in 0..30 {
         upload.request(Time(0), peer(1), wanted(piece, &[], HolderRole::Relay));
     }
-    let (mut now, mut served) = (Time(0), 0);
+    let mut now = Time(0);
+    let mut served = 0;
     while upload.waiting() > 0 {
         while let Some(serve) = upload.next(now) {
             upload.sent(serve, true);

@@ -345,7 +345,8 @@ impl fmt::Display for Rung {
 }
 
 fn read_waves(item: &Item) -> Result<Vec<Rung>, Mistake> {
-    let (mut nodes, mut permille) = (0, 0);
+    let mut nodes = 0;
+    let mut permille = 0;
     let waves = each("waves", &item.entries(&[',', ';']), LADDER_MAX, |entry| {
         let size = read_size(entry)?;
         let is_larger = permille < 1000

@@ -126,7 +126,9 @@ fn split_weekdays(text: &str) -> Result<(u8, &str), String> {
 }
 
 fn read_days_and_hours(mut text: &str) -> Result<Vec<Window>, String> {
-    let (mut days, mut hours, mut has_days_first) = (0, Vec::new(), false);
+    let mut days = 0;
+    let mut hours = Vec::new();
+    let mut has_days_first = false;
     loop {
         text = text.trim_start_matches(|letter: char| letter.is_whitespace() || ",&/:".contains(letter));
         if text.is_empty() {
@@ -142,7 +144,8 @@ fn read_days_and_hours(mut text: &str) -> Result<Vec<Window>, String> {
             if has_days_first && more != 0 {
                 return Err("it has days, hours, and days again: write a list of windows".to_owned());
             }
-            (days, text) = (days | more, rest);
+            days |= more;
+            text = rest;
         }
     }
     if days == 0 && hours.is_empty() {
@@ -229,7 +232,9 @@ fn split_date(text: &str) -> Option<(u32, &str)> {
     let (year, rest) = split_digits(text);
     let (month, rest) = split_digits(rest.strip_prefix(['-', '/', '.'])?);
     let (day, rest) = split_digits(rest.strip_prefix(['-', '/', '.'])?);
-    let (year, month, day): (u32, u32, u32) = (year.parse().ok()?, month.parse().ok()?, day.parse().ok()?);
+    let year: u32 = year.parse().ok()?;
+    let month: u32 = month.parse().ok()?;
+    let day: u32 = day.parse().ok()?;
     let length = *month_lengths(year).get(usize::try_from(month.checked_sub(1)?).ok()?)?;
     if !(FIRST_YEAR..=LAST_YEAR).contains(&year) || !(1..=length).contains(&day) {
         return None;

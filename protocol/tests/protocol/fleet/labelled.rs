@@ -72,7 +72,8 @@ impl Fleet {
 
     /// The most nodes that `counts` and that were between a switch and the end of its trial at once, over all rollouts.
     pub(crate) fn most_on_trial(&self, counts: impl Fn(usize) -> bool) -> usize {
-        let (mut trials, mut most) = (BTreeSet::new(), 0);
+        let mut trials = BTreeSet::new();
+        let mut most = 0;
         for (_, node, event) in self.events.iter().filter(|(_, node, _)| counts(*node)) {
             let Event::Stage { rollout, to, .. } = event else { continue };
             match to {

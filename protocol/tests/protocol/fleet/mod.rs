@@ -243,7 +243,8 @@ impl Fleet {
             (0..self.machines.len()).filter(|node| self.machines[*node].line.is_none()).collect();
         for &a in nodes.iter().filter(|a| linking.contains(a)) {
             for &b in linking.iter().filter(|b| **b != a) {
-                let (id_a, id_b) = (self.machines[a].id, self.machines[b].id);
+                let id_a = self.machines[a].id;
+                let id_b = self.machines[b].id;
                 let up = self.reaches(a, b) && self.is_linked(a, b);
                 for (node, peer) in [(a, id_b), (b, id_a)] {
                     let input = if up { Input::LinkUp(peer) } else { Input::LinkDown(peer) };

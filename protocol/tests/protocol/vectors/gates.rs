@@ -26,7 +26,8 @@ const ORDER: ReleaseOrder = ReleaseOrder { epoch: 1, sequence: 7 };
 const BUDGETS: Unavailable = Unavailable { zone: Some(Rung::Nodes(1)), fleet: Some(Rung::Permille(100)) };
 
 fn schedule() -> Schedule {
-    let (paris, denver) = ("Europe/Paris".to_owned(), "America/Denver".to_owned());
+    let paris = "Europe/Paris".to_owned();
+    let denver = "America/Denver".to_owned();
     Schedule {
         start: Some(MONDAY),
         windows: vec![
@@ -65,11 +66,14 @@ pub(super) fn statements(fixtures: &Fixtures, vote: &Vote, beacon: &Beacon) -> V
     };
     let of_operator = |statement| Fact::sign(fixtures.fleet, statement, &[&fixtures.operator]);
     let pin = |machines, component, keeps| {
-        let (reason, until) = ("an audit".to_owned(), MONDAY);
+        let reason = "an audit".to_owned();
+        let until = MONDAY;
         let pin = Pin { register: 513, policy: 1, counter: 2, machines, component, keeps, reason, until };
         of_operator(Statement::Pin(Arc::new(pin)))
     };
-    let (rollout, node, version) = (vote.rollout, vote.node, || "2.4.1".to_owned());
+    let rollout = vote.rollout;
+    let node = vote.node;
+    let version = || "2.4.1".to_owned();
     let approve = Command { rollout, policy: 1, instruction: Instruction::Approve(1), note: "go".into() };
     let keys = vec![key("emergency").public()];
     let emergency = Some(Emergency { keys, threshold: 1, outside_windows: true, trial_s: 10, bake_s: 5 });
@@ -80,7 +84,9 @@ pub(super) fn statements(fixtures: &Fixtures, vote: &Vote, beacon: &Beacon) -> V
     let check = Some(Box::new(CheckResult { passed: true, note: "exit code 0".into() }));
     let checked = Vote { state: VoteState::Healthy, check, ..vote.clone() };
     let with_clock = Beacon { needs_agent: AgentVersion::EXTENSIBLE, clock: Some(MONDAY), ..beacon.clone() };
-    let (flag, variant, reason) = ("new".to_owned(), Some("off".to_owned()), "a bug".to_owned());
+    let flag = "new".to_owned();
+    let variant = Some("off".to_owned());
+    let reason = "a bug".to_owned();
     let kill = Kill { register: 513, policy: 1, counter: 2, flag, variant, reason, is_lifted: false };
     let stop = Ballot { rollout, juror: node, say: BallotValue::Stop(StopReason::Bundle) };
     vec![

@@ -100,7 +100,8 @@ fn draw_histogram(out: &mut String, text: &str, histogram: &Histogram, top: u64,
     let mut path = String::new();
     for (from, to, count) in histogram.filled() {
         let tall = super::html::Tenths(count * (ROW - 14) * 10 / most).max(px(1));
-        let (left, right) = (log_x(from, decades), log_x(to, decades));
+        let left = log_x(from, decades);
+        let right = log_x(to, decades);
         let _ = write!(path, "M{left} {base}v-{tall}H{}v{tall}z", right.max(left + 2) - 1);
     }
     let _ = write!(
@@ -109,7 +110,8 @@ fn draw_histogram(out: &mut String, text: &str, histogram: &Histogram, top: u64,
         LEFT - 8,
         base - 4
     );
-    let (half, most_of) = (histogram.quantile_micros(500), histogram.quantile_micros(990));
+    let half = histogram.quantile_micros(500);
+    let most_of = histogram.quantile_micros(990);
     for (micros, class) in [(half, "p50"), (most_of, "p99")] {
         let x = log_x(micros, decades);
         let _ = write!(out, "<path class=\"{class}\" d=\"M{x} {}V{}\"/>", top + 4, base + 3);

@@ -98,7 +98,8 @@ fn end(out: &mut String, history: &RolloutHistory, time: &TimeAxis, bottom: u64)
 fn bands(out: &mut String, trace: &Trace, time: &TimeAxis, bottom: u64) {
     let lasting = trace.faults.spans().iter().filter(|span| span.lane == PARTITION && !span.is_mark());
     for span in lasting.filter(|span| time.shows(span.began)) {
-        let (from, to) = (time.x(span.began), time.x(span.ended.unwrap_or(trace.ended)));
+        let from = time.x(span.began);
+        let to = time.x(span.ended.unwrap_or(trace.ended));
         let _ = write!(
             out,
             "<rect class=\"band\" x=\"{from}\" y=\"{TOP}\" width=\"{}\" height=\"{}\"><title>{}</title></rect>",
@@ -130,7 +131,8 @@ pub(super) fn release_class(trace: &Trace, release: usize) -> &'static str {
 
 /// Draws how many machines run each version.
 pub(super) fn adoption(out: &mut String, trace: &Trace, time: &TimeAxis) {
-    let (bottom, height) = (TOP + 190, TOP + 190 + 26);
+    let bottom = TOP + 190;
+    let height = TOP + 190 + 26;
     let counts = CountAxis::new(TOP, bottom, u64::from(trace.nodes));
     open(out, height, "How many machines run which version, over time", time);
     bands(out, trace, time, bottom);
@@ -184,7 +186,8 @@ fn clip(version: &str) -> String {
 
 /// Draws how many machines ran the release against how many ranks were open.
 pub(super) fn exposure(out: &mut String, trace: &Trace, history: &RolloutHistory, time: &TimeAxis) {
-    let (bottom, height) = (TOP + 170, TOP + 170 + 26);
+    let bottom = TOP + 170;
+    let height = TOP + 170 + 26;
     let reached = history.open.highest().max(history.exposed.highest());
     let next = history.targets.iter().copied().map(u64::from).find(|target| *target >= reached);
     let highest = next.unwrap_or(reached).max(reached).max(2);
@@ -226,7 +229,9 @@ pub(super) fn exposure(out: &mut String, trace: &Trace, history: &RolloutHistory
 
 /// Draws bytes per second, stacked by stream.
 pub(super) fn bytes_over_time(out: &mut String, trace: &Trace, time: &TimeAxis) {
-    let (top, bottom, height) = (32, 172, 198);
+    let top = 32;
+    let bottom = 172;
+    let height = 198;
     let buckets = trace.traffic.streams.buckets();
     let width = trace.clock.width_micros();
     // One point per 4 pixels is enough detail; each point's sum stays exact.

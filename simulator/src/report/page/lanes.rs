@@ -136,7 +136,8 @@ impl Lanes<'_> {
             return;
         }
         self.title(text);
-        let (base, height) = (self.y + 24, 20);
+        let base = self.y + 24;
+        let height = 20;
         let _ = write!(self.body, "<g class=\"{class}\"><title>{}</title>", Escaped(about));
         let mut path = String::new();
         for (index, cell) in cells.iter().enumerate().filter(|(_, cell)| **cell > 0) {
@@ -302,7 +303,8 @@ fn holds(lanes: &mut Lanes<'_>, trace: &Trace, history: &RolloutHistory) {
     for (point, end) in points.iter().zip(ends) {
         let hold = usize::try_from(point.last).ok().and_then(|index| HOLDS.get(index)).copied();
         let hold = hold.unwrap_or(Hold::None);
-        let (text, class) = (describe_hold(hold), hold_class(hold));
+        let text = describe_hold(hold);
+        let class = hold_class(hold);
         let begin = clock.begins(point.bucket);
         if begin > over || hold == Hold::Ended {
             continue;
@@ -419,7 +421,8 @@ fn fault_density(lanes: &mut Lanes<'_>, trace: &Trace, kind: &str, spans: &[&Fau
     for span in spans.iter().filter(|span| lanes.time.shows(span.began)) {
         let index =
             |at: Moment| usize::try_from(lanes.time.x(at).minus(px(LEFT)).0 / (CELL * 10)).unwrap_or(0);
-        let (from, to) = (index(span.began), index(span.ended.unwrap_or(trace.ended)));
+        let from = index(span.began);
+        let to = index(span.ended.unwrap_or(trace.ended));
         at_once.iter_mut().take(to + 1).skip(from).for_each(|cell| *cell += 1);
     }
     let most = at_once.iter().copied().max().unwrap_or(0);

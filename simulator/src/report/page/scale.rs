@@ -93,7 +93,8 @@ impl TimeAxis {
     }
 
     fn label(&self, at: Moment) -> String {
-        let (seconds, milliseconds) = (at.0 / 1_000_000, at.0 / 1000 % 1000);
+        let seconds = at.0 / 1_000_000;
+        let milliseconds = at.0 / 1000 % 1000;
         if at.0 == 0 {
             "0".to_owned()
         } else if self.step() < 1_000_000 {

@@ -28,7 +28,9 @@ fn recorded(scenario: Scenario, seed: u64) -> (Outcome, Trace) {
 
 /// Asserts that tags are balanced, and returns the text between them.
 fn well_formed(page: &str) -> String {
-    let (mut open, mut text, mut rest) = (Vec::new(), String::new(), page);
+    let mut open = Vec::new();
+    let mut text = String::new();
+    let mut rest = page;
     while let Some(begin) = rest.find('<') {
         text.push_str(&rest[..begin]);
         let end = begin + rest[begin..].find('>').expect("an element ends");

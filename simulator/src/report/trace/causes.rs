@@ -142,7 +142,8 @@ impl Causes {
     /// Records the current input as the origin of a newly sent fact.
     pub(super) fn add_origin(&mut self, name: u64, kind: FrameKind, weight: u8, text: String) {
         let Some(current) = &self.current else { return };
-        let (node, at) = (current.node, current.at);
+        let node = current.node;
+        let at = current.at;
         if self.origins.len() >= ORIGINS_MAX
             && let Some(oldest) = self.order.pop_front()
         {

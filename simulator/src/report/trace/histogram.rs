@@ -27,7 +27,8 @@ fn bucket(micros: u64) -> usize {
 
 /// The shortest duration of a bucket.
 fn floor(bucket: usize) -> u64 {
-    let (power, step) = (bucket / STEPS as usize, bucket % STEPS as usize);
+    let power = bucket / STEPS as usize;
+    let step = bucket % STEPS as usize;
     // Durations below 4 microseconds go in the first bucket in use.
     if bucket <= 2 * STEPS as usize {
         return 0;

@@ -170,7 +170,8 @@ pub fn describe_hold(hold: Hold) -> &'static str {
 
 impl RolloutHistory {
     pub(super) fn new(release: &Release, index_of: impl Fn(NodeId) -> Option<u32>) -> Self {
-        let (roster, nodes) = (&release.roster, release.roster.members.len());
+        let roster = &release.roster;
+        let nodes = release.roster.members.len();
         Self {
             version: release.spec.version.to_string(),
             members: roster.count(),

@@ -32,7 +32,9 @@ const FIRST: [&str; 9] =
 pub(super) fn to_toml(scenario: &Scenario) -> String {
     let mut table = Table::try_from(scenario).expect("BUG: a scenario is made of tables, texts and numbers");
     let mut usual = scenario.clone();
-    (usual.links, usual.load, usual.plan) = (LinkSpec::default(), Default::default(), plan());
+    usual.links = LinkSpec::default();
+    usual.load = Default::default();
+    usual.plan = plan();
     usual.emergency = None;
     let mut usual = Table::try_from(usual).expect("BUG: a scenario is made of tables, texts and numbers");
     usual.extend(Value::try_from(Calendar::default()).ok().map(|calendar| ("calendar".to_owned(), calendar)));

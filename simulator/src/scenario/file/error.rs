@@ -33,7 +33,8 @@ impl SpanError {
 
     /// Converts a serde or TOML error. Messages about unknown names are parsed, because they list the valid ones.
     pub(super) fn from_toml(error: &toml::de::Error) -> Self {
-        let (message, span) = (error.message(), error.span());
+        let message = error.message();
+        let span = error.span();
         let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
         if message.starts_with("unknown field") || message.starts_with("unknown variant") {
             let (word, known) = quoted.split_first().map_or(("", &[][..]), |(word, known)| (*word, known));
@@ -118,7 +119,8 @@ impl std::fmt::Display for FileError {
         }
         if let Some(line) = self.line {
             let margin = line.to_string();
-            let (blank, indent) = (" ".repeat(margin.len()), " ".repeat(self.column.saturating_sub(1)));
+            let blank = " ".repeat(margin.len());
+            let indent = " ".repeat(self.column.saturating_sub(1));
             let marks = "^".repeat(self.word.chars().count().max(1));
             writeln!(f, "  {blank} |\n  {margin} | {}\n  {blank} | {indent}{marks}", self.source_line)?;
         }

@@ -126,7 +126,9 @@ fn expand_step<'i>(table: DeTable<'i>, span: &Range<usize>) -> Result<Vec<Value<
     let moments = variant_names::<When>();
     let acts: Vec<&str> = variant_names::<Act>().iter().copied().filter(|act| *act != FAULT).collect();
     let acts = &[&acts, variant_names::<Fault>()].concat();
-    let (mut when, mut act, mut repeat) = (DeTable::new(), DeTable::new(), DeTable::new());
+    let mut when = DeTable::new();
+    let mut act = DeTable::new();
+    let mut repeat = DeTable::new();
     for (key, value) in table {
         let word = key.get_ref().to_string();
         let part = if moments.contains(&word.as_str()) {
@@ -205,7 +207,8 @@ fn repetitions(when: &DeTable<'_>, repeat: &DeTable<'_>) -> Result<Option<Vec<u6
     else {
         return Err(wrong(word.span(), word.get_ref(), "a repeated step needs `at`, `every` and `times`"));
     };
-    let (at, every) = (milliseconds(at)?, milliseconds(every)?);
+    let at = milliseconds(at)?;
+    let every = milliseconds(every)?;
     let count = match times.get_ref() {
         DeValue::Integer(number) => number.as_str().parse::<u64>().ok(),
         _ => None,

@@ -48,7 +48,8 @@ pub(super) fn lane(fault: &Fault) -> &'static str {
 }
 
 pub(super) fn start_line(fault: &Fault, who: &[u32]) -> String {
-    let (they, lasts) = (machines(who), format_duration(fault.lasts()));
+    let they = machines(who);
+    let lasts = format_duration(fault.lasts());
     let named = |whom: &Whom| if who.len() > NAMED_MAX { format!("{they} ({whom})") } else { they.clone() };
     match fault {
         Fault::Cut { from, to, one_way: true, .. } => {

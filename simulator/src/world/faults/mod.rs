@@ -133,7 +133,8 @@ impl World {
                 self.links_changed();
             }
             Fault::Clog { to, lasts, .. } => {
-                let (one, until) = (self.machine_set(who), self.now.after_milliseconds(*lasts));
+                let one = self.machine_set(who);
+                let until = self.now.after_milliseconds(*lasts);
                 let all = || self.machine_set(&[]).complement();
                 let other =
                     if to.is_empty() { all() } else { self.machine_set(&self.resolve_selection(step, to)) };

@@ -121,7 +121,8 @@ impl World {
         if self.liar_state.signed.len() >= SIGNED_MAX {
             self.liar_state.signed.clear();
         }
-        let (fleet, key) = (self.fleet.id, &self.fleet.keys[node as usize]);
+        let fleet = self.fleet.id;
+        let key = &self.fleet.keys[node as usize];
         let signed = self.liar_state.signed.entry((node, statement.body(fleet)));
         let sign = || {
             let fact = Arc::new(Fact::sign_as(fleet, statement, key.public(), |message| {

@@ -50,8 +50,10 @@ fn vote(rollout: RolloutId, node: NodeId, state: VoteState, beat: u32, note: &st
 impl World {
     pub(super) fn send_lie(&mut self, node: u32, lie: Lie, rollout: RolloutId) {
         let Some(release) = self.releases.iter().find(|release| release.rollout == rollout) else { return };
-        let (me, beat) = (self.fleet.nodes[node as usize], self.beat());
-        let (members, done) = (release.roster.count(), release.roster.done());
+        let me = self.fleet.nodes[node as usize];
+        let beat = self.beat();
+        let members = release.roster.count();
+        let done = release.roster.done();
         let ballot = |value| Statement::Ballot(Ballot { rollout, juror: me, say: value });
         let statements = match lie {
             Lie::CriesStop => vec![ballot(BallotValue::Stop(StopReason::Evidence))],
@@ -85,7 +87,8 @@ impl World {
 
     /// Sends conflicting votes of equal rank to even and odd machines.
     fn equivocate(&mut self, node: u32, rollout: RolloutId) {
-        let (me, beat) = (self.fleet.nodes[node as usize], self.beat() / 10);
+        let me = self.fleet.nodes[node as usize];
+        let beat = self.beat() / 10;
         let failed = VoteState::Failed(Failure::Unknown);
         let two = [
             [vote(rollout, me, VoteState::Healthy, beat, "well"), vote(rollout, me, failed, beat, "ill")],
@@ -100,7 +103,8 @@ impl World {
     /// Forges the other jurors' ballots and operator commands with the liar's own key.
     fn forge(&mut self, node: u32, rollout: RolloutId) {
         let Some(release) = self.releases.iter().find(|release| release.rollout == rollout) else { return };
-        let (open, jury) = (release.roster.done(), release.roster.jury.clone());
+        let open = release.roster.done();
+        let jury = release.roster.jury.clone();
         let me = self.fleet.nodes[node as usize];
         let term = (0..2).find(|term| release.roster.leader(*term) != Some(me)).unwrap_or(0);
         for juror in jury.into_iter().filter(|juror| *juror != me) {
@@ -134,7 +138,8 @@ impl World {
         let Some(RolloutProgress { open, term, .. }) = self.machines[node as usize].progress(rollout) else {
             return;
         };
-        let (roster, members) = (&release.roster, release.roster.count());
+        let roster = &release.roster;
+        let members = release.roster.count();
         let next = roster.targets.iter().copied().find(|target| *target > open);
         let early = next.unwrap_or(members);
         let leads = roster.leader(term).unwrap_or(me) == me;

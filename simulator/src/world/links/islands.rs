@@ -37,7 +37,8 @@ impl Links {
                 if groups[one].island != groups[other].island
                     && self.passes_either_way(groups[one].first, groups[other].first)
                 {
-                    let (to, from) = (groups[one].island, groups[other].island);
+                    let to = groups[one].island;
+                    let from = groups[other].island;
                     groups.iter_mut().filter(|g| g.island == from).for_each(|g| g.island = to);
                 }
             }
@@ -87,7 +88,8 @@ mod tests {
                     (0..count).filter(|n| on[*n as usize] && *n != one && links.passes_either_way(one, *n))
                 {
                     let least = island[one as usize].min(island[other as usize]);
-                    (island[one as usize], island[other as usize]) = (least, least);
+                    island[one as usize] = least;
+                    island[other as usize] = least;
                 }
             }
             if before == island {
@@ -118,7 +120,8 @@ mod tests {
                 links.cut(fault, some, to);
             }
             let on: Vec<bool> = (0..14).map(|_| rng.chance(850)).collect();
-            let (found, plain) = (links.islands(&on), brute_force_islands(&links, &on));
+            let found = links.islands(&on);
+            let plain = brute_force_islands(&links, &on);
             for one in 0..14 {
                 for other in 0..14 {
                     assert_eq!(

@@ -172,7 +172,8 @@ impl Links {
     }
 
     fn can_link(&self, one: u32, other: u32) -> bool {
-        let (a, b) = (self.interfaces[one as usize].reach, self.interfaces[other as usize].reach);
+        let a = self.interfaces[one as usize].reach;
+        let b = self.interfaces[other as usize].reach;
         a.can_link(b, self.zone(one) == self.zone(other))
     }
 
@@ -223,9 +224,11 @@ impl Links {
 
     /// One-way latency without jitter.
     pub fn fixed_latency_micros(&self, from: u32, to: u32) -> u64 {
-        let (low, high) = (from.min(to), from.max(to));
+        let low = from.min(to);
+        let high = from.max(to);
         let draw = mix(self.latency_seed ^ mix(u64::from(low) << 32 | u64::from(high)));
-        let (least, most) = (self.spec.latency_min_micros, self.spec.latency_max_micros);
+        let least = self.spec.latency_min_micros;
+        let most = self.spec.latency_max_micros;
         let row = self.spec.distances.get(usize::from(self.zone(from)));
         let far = row.and_then(|row| row.get(usize::from(self.zone(to)))).map_or(0, |far| far.0);
         far + least + scale(draw, most.saturating_sub(least) + 1)

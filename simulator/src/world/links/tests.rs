@@ -108,13 +108,15 @@ fn bursts_lose_frames_in_a_row() {
 #[test]
 fn faults_do_not_shift_the_draws_of_other_frames() {
     let spec = LinkSpec { loss_permille: 200, bursts: None, ..LinkSpec::default() };
-    let (mut calm, mut rough) = (links(spec.clone()), links(spec));
+    let mut calm = links(spec.clone());
+    let mut rough = links(spec);
     rough.impair(1, set_of(&[7]), Impairment { loss: 1000, damage: 500, ..Impairment::default() });
     rough.cut(2, set_of(&[0]), set_of(&[6]));
     for n in 0..300 {
         let to = [1, 7, 6][n % 3];
         let now = Moment::seconds(n as u64 * 10);
-        let (one, other) = (calm.transmit(now, 0, to, 100), rough.transmit(now, 0, to, 100));
+        let one = calm.transmit(now, 0, to, 100);
+        let other = rough.transmit(now, 0, to, 100);
         if to == 1 {
             assert_eq!(one, other);
         }

@@ -133,7 +133,8 @@ impl MessageCache {
             count: 0,
         };
         let timed = self.note_times || message.length() >= IDONTWANT_BYTES;
-        let (message, nodes) = (Payload::clone(message), self.nodes);
+        let message = Payload::clone(message);
+        let nodes = self.nodes;
         let state = FlightState { message, nodes, began: now, timed, receipts: RefCell::new(receipts) };
         let flight = GossipMessage(Rc::new(state));
         self.by_id.insert(flight.message().id(), flight.clone());

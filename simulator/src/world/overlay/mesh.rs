@@ -157,7 +157,8 @@ impl Overlay {
 
     /// Whether `node` dialled the link. Both ends try at once, so the winner is random.
     fn dialled(&self, node: u32, other: u32) -> bool {
-        let (low, high) = (node.min(other), node.max(other));
+        let low = node.min(other);
+        let high = node.max(other);
         let lower = mix(self.dial_seed ^ mix(u64::from(low) << 32 | u64::from(high))) & 1 == 0;
         lower == (node < other)
     }

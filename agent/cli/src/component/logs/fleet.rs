@@ -75,7 +75,8 @@ struct Reading<'a> {
 
 pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
     let daemon = context.daemon()?;
-    let (agent, key) = (daemon.fleet_status(context.screen)?, reader_key(&daemon, context)?);
+    let agent = daemon.fleet_status(context.screen)?;
+    let key = reader_key(&daemon, context)?;
     let machines = if args.machine.is_empty() { vec!["all".to_owned()] } else { args.machine.clone() };
     if means_all(&machines)
         && agent.node.members.iter().filter(|one| !one.enrolment.is_device()).nth(JURY_MAX).is_some()
@@ -146,10 +147,13 @@ impl Reading<'_> {
                 if self.is_past_shown {
                     source.resumes_after = source.last_unix_ms.or(Some(self.began_unix_ms));
                     let missed_s = unix_ms().saturating_sub(source.resumes_after.unwrap_or(0)) / 1000 + 2;
-                    (request.lines, request.since_s) = (super::LINES_SINCE, missed_s.try_into().ok());
+                    request.lines = super::LINES_SINCE;
+                    request.since_s = missed_s.try_into().ok();
                 }
-                let (client, key, component, news) =
-                    (self.client, self.key, &self.args.component, self.news.clone());
+                let client = self.client;
+                let key = self.key;
+                let component = &self.args.component;
+                let news = self.news.clone();
                 let (task, handle) = abortable(async move {
                     let ended = read(client, key, node, (component, &request), &news).await;
                     drop(news.send(News::Ended(node, ended)).await);
@@ -163,7 +167,8 @@ impl Reading<'_> {
 
     /// The machines that answer and may have had a replica, whose output they still keep.
     fn earlier_holders(&self, agent: &AgentStatus) -> impl Iterator<Item = Named> {
-        let (names, audience) = (self.context.wording(&agent.node).names, self.args.audience.select());
+        let names = self.context.wording(&agent.node).names;
+        let audience = self.args.audience.select();
         let groups = agent.node.placement.groups.iter().filter(|one| one.component == self.args.component);
         let members = agent.node.members.iter().map(|member| &member.enrolment).filter(move |one| {
             audience.selects(one)
@@ -207,7 +212,8 @@ impl Reading<'_> {
             }
             News::CaughtUp(node) => {
                 if let Some(source) = self.sources.get_mut(&node) {
-                    (source.has_caught_up, source.resumes_after) = (true, None);
+                    source.has_caught_up = true;
+                    source.resumes_after = None;
                     if source.error.take().is_some() {
                         print_note(&format!("note: {} answers again", source.machine));
                     }
@@ -231,7 +237,8 @@ impl Reading<'_> {
     }
 
     async fn show(&mut self, mut heard: mpsc::Receiver<News>) -> Result<ExitCode, CliError> {
-        let (follows, most) = (self.args.follow, self.args.request().lines as usize);
+        let follows = self.args.follow;
+        let most = self.args.request().lines as usize;
         if follows && !self.is_alone() {
             self.tasks.push(Box::pin(keep_looking(self.client, self.news.clone())));
         }
@@ -318,13 +325,15 @@ async fn read(
     };
     let search = Order::SearchLogs { component: component.clone(), request: request.clone() };
     let mut answers = open(client, key, node, search).await?;
-    let (mut batch, mut limit) = (next(&mut answers, PAST_WITHIN).await, PAST_WITHIN);
+    let mut batch = next(&mut answers, PAST_WITHIN).await;
+    let mut limit = PAST_WITHIN;
     // An agent before 0.3.0 cannot read that permit, and does not say where the past ends.
     let is_old = batch.as_ref().is_err_and(|error| error.to_string().contains("permit is not valid"));
     if is_old {
         let order =
             Order::Logs { component: component.clone(), lines: request.lines, follow: request.follow };
-        (answers, batch) = (open(client, key, node, order).await?, Ok(Some(Vec::new())));
+        answers = open(client, key, node, order).await?;
+        batch = Ok(Some(Vec::new()));
         super::note_old_agent(request);
     }
     let is_wanted = merging::filter(request, is_old);

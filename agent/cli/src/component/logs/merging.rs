@@ -63,8 +63,9 @@ mod tests {
         let times = |taken: Vec<(NodeId, LogLine)>| {
             taken.iter().filter_map(|(_, line)| line.unix_ms).collect::<Vec<_>>()
         };
-        let (mut merger, now, [one, other]) =
-            (Merger::default(), Instant::now(), [1, 2].map(|byte| PublicKey([byte; 32])));
+        let mut merger = Merger::default();
+        let now = Instant::now();
+        let [one, other] = [1, 2].map(|byte| PublicKey([byte; 32]));
         merger.add(one, lines(&[1, 3, 20]), now);
         assert_eq!(times(merger.take(Some(now))), [0; 0]);
         merger.add(other, lines(&[2, 10, 30]), now + HELD_FOR / 2);

@@ -145,7 +145,8 @@ async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<ExitC
     if is_old {
         note_old_agent(&request);
     }
-    let (is_wanted, mut shown) = (merging::filter(&request, is_old), 0);
+    let is_wanted = merging::filter(&request, is_old);
+    let mut shown = 0;
     while let Some(line) = reader.next().await? {
         shown += 1;
         if is_wanted(&line) && !print_line(&line, None, screen)? {
@@ -176,7 +177,8 @@ fn render(line: &LogLine, machine: Option<(&Named, usize)>, screen: Screen) -> S
     if screen.json {
         let mut json = serde_json::json!(line);
         if let Some((machine, _)) = machine {
-            (json["machine"], json["node"]) = (machine.to_string().into(), serde_json::json!(machine.node));
+            json["machine"] = machine.to_string().into();
+            json["node"] = serde_json::json!(machine.node);
         }
         return json.to_string();
     }

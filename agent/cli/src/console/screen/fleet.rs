@@ -58,7 +58,8 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
 
 /// Those that lack replicas first, with the reason in place of their machines.
 fn replica_lines(status: &AgentStatus, width: usize, palette: Palette) -> Vec<Line<'static>> {
-    let (placement, mut lines) = (&status.node.placement, Vec::new());
+    let placement = &status.node.placement;
+    let mut lines = Vec::new();
     let mut groups: Vec<_> = placement.groups.iter().collect();
     groups.sort_by_key(|group| group.is_settled());
     let wording = (!groups.is_empty()).then(|| Wording::of(&status.node));
@@ -110,7 +111,8 @@ fn service_line(service: &ServiceView, palette: Palette) -> Line<'static> {
 /// What this agent has sent, received, and holds in memory.
 fn usage_line(status: &AgentStatus, palette: Palette) -> Line<'static> {
     let counters = &status.counters;
-    let (up, down) = (bytes(counters.uploaded_bytes), bytes(counters.downloaded_bytes));
+    let up = bytes(counters.uploaded_bytes);
+    let down = bytes(counters.downloaded_bytes);
     let text = format!(" ↑ {up}  ↓ {down}  {} ", bytes(counters.resident_bytes));
     Line::from(Span::styled(text, palette.dim()))
 }

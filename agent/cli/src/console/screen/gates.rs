@@ -94,8 +94,10 @@ pub(super) fn pins_line(status: &AgentStatus, palette: Palette) -> Option<Line<'
 pub(super) fn alarm(status: &AgentStatus) -> Option<String> {
     let node = &status.node;
     let blocked = node.rollouts.iter().find_map(|rollout| {
-        let (urgency, pins) = (urgency(rollout)?, pins_of(node, rollout));
-        let (component, version) = (&rollout.component, &rollout.version);
+        let urgency = urgency(rollout)?;
+        let pins = pins_of(node, rollout);
+        let component = &rollout.component;
+        let version = &rollout.version;
         Some(format!(
             "Pins block the {urgency} {component} {version}: {}. See `swell pins`.",
             pin_text(pins.first()?, status)

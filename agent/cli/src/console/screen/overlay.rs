@@ -111,7 +111,8 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
         palette.dim(),
     )));
     let standings = NodeProgress::ALL.map(|progress| {
-        let (symbol, style) = (progress.symbol(), progress.style(palette));
+        let symbol = progress.symbol();
+        let style = progress.style(palette);
         [Span::styled(format!("{symbol} "), style), Span::raw(format!("{:<13}", progress.label()))]
     });
     for row in standings.chunks(3) {

@@ -32,7 +32,8 @@ fn window(mut lines: Vec<Line<'static>>, chosen: usize, rows: usize) -> Vec<Line
 
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let (Some(agent), overview) = (&model.status, &model.overview) else { return };
-    let (items, columns) = (&overview.items, usize::from(area.width) - 6);
+    let items = &overview.items;
+    let columns = usize::from(area.width) - 6;
     let item_rows = u16::try_from(items.len().clamp(1, ITEMS_SHOWN) + 2).unwrap_or(0);
     let heights = [Constraint::Length(item_rows), Constraint::Min(4), Constraint::Length(DETAIL_ROWS)];
     let [items_area, rows_area, detail_area] = Layout::vertical(heights).areas(area);
@@ -127,7 +128,8 @@ fn details(model: &Model, agent: &AgentStatus, columns: usize, palette: Palette)
 
 fn draw_dialogue(frame: &mut Frame<'_>, area: Rect, dialogue: &Dialogue, palette: Palette) {
     let box_width = if matches!(dialogue, Dialogue::Text { .. }) { area.width } else { area.width.min(96) };
-    let (columns, rows) = (usize::from(box_width) - 6, usize::from(area.height).saturating_sub(6));
+    let columns = usize::from(box_width) - 6;
+    let rows = usize::from(area.height).saturating_sub(6);
     let wrapped = |text: &str| {
         text.lines().flat_map(|line| wrap(&literal(line), columns, 4)).map(Line::from).collect::<Vec<_>>()
     };

@@ -194,7 +194,8 @@ fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Pal
     }
     let transfers = model.status.iter().flat_map(|status| &status.transfers);
     if let Some(transfer) = transfers.into_iter().find(|transfer| transfer.rollout == rollout.rollout) {
-        let (done, all) = (bytes(transfer.done_bytes), bytes(transfer.bytes));
+        let done = bytes(transfer.done_bytes);
+        let all = bytes(transfer.bytes);
         text.push_str(&format!(", {done} of {all} from {} peers", transfer.peers));
         if transfer.missing_blobs > 0 {
             text.push_str(", no peer has some pieces: see `swell status`");

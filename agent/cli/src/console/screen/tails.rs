@@ -25,7 +25,8 @@ const LEAD_COLUMNS: usize = 11;
 /// Draws the selected rollout's votes in order of arrival, or from the status if no vote event was received.
 pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let inside = panel(frame, area, heading("Votes", palette), palette);
-    let (columns, rows) = (usize::from(inside.width), usize::from(inside.height));
+    let columns = usize::from(inside.width);
+    let rows = usize::from(inside.height);
     let Some(rollout) = model.selected() else { return };
     let arrived = model.votes.iter().rev().filter(|line| rollout_of(&line.event) == Some(rollout.rollout));
     let mut blocks: Vec<Vec<Line<'static>>> = Vec::new();
@@ -69,7 +70,8 @@ pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palet
 /// Draws all events but votes.
 pub(super) fn draw_events(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let inside = panel(frame, area, heading("Events", palette), palette);
-    let (columns, rows) = (usize::from(inside.width), usize::from(inside.height));
+    let columns = usize::from(inside.width);
+    let rows = usize::from(inside.height);
     let blocks = model.events.iter().rev().take(rows).map(|line| match line {
         TailLine::Event(line) => event_lines(line, model, columns, palette),
         TailLine::Missed(missed) => {

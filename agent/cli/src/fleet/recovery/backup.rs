@@ -95,7 +95,9 @@ pub(super) fn make(
     path: &Path,
     screen: Screen,
 ) -> Result<BackupReport, CliError> {
-    let (bundle, status, mut report) = (daemon.bundle()?, daemon.status()?.node, BackupReport::default());
+    let bundle = daemon.bundle()?;
+    let status = daemon.status()?.node;
+    let mut report = BackupReport::default();
     let run = Run {
         daemon,
         status,
@@ -128,7 +130,8 @@ pub(super) fn make(
 impl Run<'_> {
     /// Builds on the backup of before, so that an agent that has lost its data cannot empty it.
     fn begin(&self, mut bundle: FleetBundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
-        let (mut machines, mut releases) = (Admitted::read(directory)?, Vec::new());
+        let mut machines = Admitted::read(directory)?;
+        let mut releases = Vec::new();
         let mut exported = directory.all_exported()?;
         let mut history = self.daemon.request(async |client| client.rollouts().await)?;
         if let Some(before) = self.folder.contents()? {
@@ -326,7 +329,8 @@ impl Run<'_> {
             .map(|found| found.copy.head)
             .filter(|head| is_member(&head.owner))
             .collect();
-        (report.copies, report.state_bytes) = (heads.len() as u64, heads.iter().map(|head| head.bytes).sum());
+        report.copies = heads.len() as u64;
+        report.state_bytes = heads.iter().map(|head| head.bytes).sum();
         let saved: BTreeSet<_> = heads.iter().map(|head| (head.owner, &head.component)).collect();
         let answering: Vec<NodeId> =
             members.iter().copied().filter(|node| silent.binary_search(node).is_err()).collect();

@@ -88,14 +88,17 @@ struct Drill<'a> {
 
 pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
-    let (real, keys) = (&context.directory, context.keys(RoleName::Enrol)?);
+    let real = &context.directory;
+    let keys = context.keys(RoleName::Enrol)?;
     let scratch = Scratch::new(&args.scratch).map_err(|error| Problem::writing(&args.scratch, &error))?;
     let path = args.backup.clone().unwrap_or_else(|| scratch.path.join("backup"));
     if args.backup.is_none() {
         backup::make(&context.daemon()?, real, &path, screen)?;
     }
-    let ((folder, contents), now_ms) = (BackupFolder::for_reading(&path)?, unix_seconds() * 1_000);
-    let (bundle, directory) = (folder.bundle(&contents)?, FleetDirectory::at(&scratch.path.join("fleet")));
+    let (folder, contents) = BackupFolder::for_reading(&path)?;
+    let now_ms = unix_seconds() * 1_000;
+    let bundle = folder.bundle(&contents)?;
+    let directory = FleetDirectory::at(&scratch.path.join("fleet"));
     restore_directory(&directory, &bundle, &contents.machines)?;
     if real.bundle_path().exists() {
         // The keys may have been rotated since.
@@ -130,7 +133,8 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
         .iter()
         .map(|head| (head.unix_ms, format!("the state of {} on {}", head.component, owner_of(head))));
     let (since, oldest) = states.fold((contents.unix_ms, "the backup".to_owned()), Ord::min);
-    let (restore_ms, lost_ms) = (drill.steps.iter().map(|step| step.ms).sum(), now_ms.saturating_sub(since));
+    let restore_ms = drill.steps.iter().map(|step| step.ms).sum();
+    let lost_ms = now_ms.saturating_sub(since);
     let passed = gaps.is_empty()
         && Duration::from_millis(restore_ms) <= RESTORE_MAX
         && Duration::from_millis(lost_ms) <= LOSS_MAX;
@@ -143,8 +147,9 @@ impl Drill<'_> {
     fn verify(&mut self, heads: &[Head]) -> Result<(), Problem> {
         let secrets =
             heads.iter().map(|head| self.means.recovery.secret(head)).collect::<Result<Vec<_>, _>>()?;
-        let (_spinner, folder, mut outcome) =
-            (spinner("reading the backup", self.means.screen), self.folder, Ok(()));
+        let _spinner = spinner("reading the backup", self.means.screen);
+        let folder = self.folder;
+        let mut outcome = Ok(());
         for (head, secret) in heads.iter().zip(&secrets) {
             let verified = folder.copies.verify(head, &Cipher::new(secret));
             outcome = outcome.and(verified.map_err(|error| {

@@ -166,8 +166,8 @@ impl Plan {
             let state: Vec<_> = lost.state.iter().map(|found| &found.copy.head).collect();
             json!({ "old": lost.named, "new": new.named, "state": state })
         };
-        let (replaced, admitted): (Vec<_>, Vec<_>) =
-            (self.replaced.iter().map(pair).collect(), self.admitted.iter().map(|new| &new.named).collect());
+        let replaced: Vec<_> = self.replaced.iter().map(pair).collect();
+        let admitted: Vec<_> = self.admitted.iter().map(|new| &new.named).collect();
         json!({ "replaced": replaced, "admitted": admitted, "retired": names(&self.retired), "kept": names(&self.kept) })
     }
 
@@ -239,7 +239,8 @@ impl Plan {
             description: Description { name: new.named.name.clone(), ..lost.enrolment.description.clone() },
             ..lost.enrolment.clone()
         });
-        let (kept, leaving) = (self.kept.iter().map(unseated), leaving().map(|lost| lost.named.node));
+        let kept = self.kept.iter().map(unseated);
+        let leaving = leaving().map(|lost| lost.named.node);
         editor.change(
             &heirs.chain(admitted()).chain(kept).collect::<Vec<_>>(),
             &leaving.collect(),
@@ -254,7 +255,8 @@ fn send_state(
     found: &FoundCopy,
     means: &Means<'_>,
 ) -> Result<(), CliError> {
-    let (component, node) = (&found.copy.head.component, machine.node);
+    let component = &found.copy.head.component;
+    let node = machine.node;
     let what = format!("cannot bring the state of {component} to {machine}");
     let failed = |error: io::Error| {
         let first = if error.kind() == io::ErrorKind::NotFound {
@@ -296,7 +298,9 @@ fn challenge_of(editor: &Editor, node: NodeId) -> io::Result<Digest> {
 }
 
 fn upload(editor: &Editor, node: NodeId, copy: &StateCopy, store: &CopyStore) -> io::Result<()> {
-    let (names, store, head) = (store.names(&copy.head)?, store.clone(), copy.head.clone());
+    let names = store.names(&copy.head)?;
+    let store = store.clone();
+    let head = copy.head.clone();
     let read: ReadObject = Arc::new(move |name| store.get(&head, name));
     editor.daemon.run(async |client| push(client, node, copy, &names, &read, async |_| {}).await)
 }

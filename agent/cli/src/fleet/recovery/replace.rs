@@ -49,7 +49,8 @@ pub struct ReplaceArgs {
 
 pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
-    let (mut editor, keys) = (Editor::of(context)?, context.keys(RoleName::Enrol)?);
+    let mut editor = Editor::of(context)?;
+    let keys = context.keys(RoleName::Enrol)?;
     let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?.map(|(folder, _)| folder);
     let plan = {
         let _spinner = spinner("asking the members", screen);

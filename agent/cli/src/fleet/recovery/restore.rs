@@ -63,8 +63,8 @@ fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
 
 pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
-    let (directory, backup) =
-        (&context.directory, args.backup.as_deref().map(BackupFolder::for_reading).transpose()?);
+    let directory = &context.directory;
+    let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?;
     let was_lost = !directory.bundle_path().exists();
     match &backup {
         Some((folder, contents)) => {
@@ -80,7 +80,8 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     if was_lost || !context.has_agent()? {
         return Ok(first_step_done(directory)?);
     }
-    let (mut editor, folder) = (Editor::of(context)?, backup.as_ref().map(|(folder, _)| folder));
+    let mut editor = Editor::of(context)?;
+    let folder = backup.as_ref().map(|(folder, _)| folder);
     let plan = make_plan(&editor, folder, &args.pair, screen)?;
     let stateful: Vec<_> =
         plan.kept.iter().filter(|lost| !lost.state.is_empty()).map(|lost| lost.named.clone()).collect();
@@ -188,7 +189,9 @@ pub(super) fn make_plan(
     screen: Screen,
 ) -> Result<Plan, CliError> {
     let _spinner = spinner("asking the members", screen);
-    let (mut lost, mut new, mut plan) = (find_lost(editor, backup), Newcomer::all(editor)?, Plan::default());
+    let mut lost = find_lost(editor, backup);
+    let mut new = Newcomer::all(editor)?;
+    let mut plan = Plan::default();
     if !editor.is_member(&editor.status.node.node)
         && new.iter().all(|one| one.named.node != editor.status.node.node)
     {
@@ -274,7 +277,8 @@ pub(super) fn upload_releases(
     releases.sort_by_key(|release| release.census);
     let mut notes: Vec<String> = contents.gaps.iter().map(|gap| format!("the backup lacks {gap}")).collect();
     for release in releases {
-        let (name, facts) = (format!("{} {}", release.component, release.version), folder.facts(release)?);
+        let name = format!("{} {}", release.component, release.version);
+        let facts = folder.facts(release)?;
         upload_files(daemon, folder, &folder.files_of(release)?, &name, screen)?;
         for (index, fact) in facts.iter().enumerate() {
             match daemon.submit_fact(fact) {
@@ -297,10 +301,12 @@ fn upload_files(
     label: &str,
     screen: Screen,
 ) -> Result<(), CliError> {
-    let (missing, progress) =
-        (daemon.request(async |client| client.missing(digests).await)?, ProgressDisplay::new(screen));
+    let missing = daemon.request(async |client| client.missing(digests).await)?;
+    let progress = ProgressDisplay::new(screen);
     let total = missing.iter().filter_map(|digest| folder.size(digest)).sum();
-    let (mut batch, mut batch_bytes, mut sent) = (Vec::new(), 0, 0);
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    let mut sent = 0;
     for digest in missing {
         let bytes = folder.read(&digest)?;
         sent += bytes.len() as u64;

@@ -53,7 +53,8 @@ impl Scratch {
     ) -> io::Result<PathBuf> {
         let data = self.path.join(self.agents.len().to_string());
         record.write(&data).map_err(io::Error::other)?;
-        let (ip, port) = (self.address.ip(), if self.agents.is_empty() { self.address.port() } else { 0 });
+        let ip = self.address.ip();
+        let port = if self.agents.is_empty() { self.address.port() } else { 0 };
         let mut config = format!(
             "data = '.'\nfleet = 'none'\nlisten = ['/ip4/{ip}/tcp/{port}']\ntrials_at_once = 256\nstore_bytes_max = {}\n",
             1_u64 << 50

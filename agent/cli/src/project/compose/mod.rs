@@ -130,7 +130,8 @@ fn usual_files(folder: &Path) -> Vec<PathBuf> {
 impl Compose {
     pub(crate) fn open(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, CliError> {
         let whole = |path: &Path| path.canonicalize().map_err(|error| Problem::reading(path, &error));
-        let (folder, file) = (whole(folder)?, file.map(whole).transpose()?);
+        let folder = whole(folder)?;
+        let file = file.map(whole).transpose()?;
         let files = file.clone().map_or_else(|| usual_files(&folder), |file| vec![file]);
         let tool = Tool::find(&folder, file.as_deref(), name)?;
         let (model, warnings) = tool.resolve()?;
@@ -173,7 +174,8 @@ impl Compose {
 
     /// Compose has refused cycles.
     fn in_order(&self) -> Vec<String> {
-        let (mut left, mut order): (Vec<_>, Vec<String>) = (self.all().collect(), Vec::new());
+        let mut left: Vec<_> = self.all().collect();
+        let mut order: Vec<String> = Vec::new();
         while !left.is_empty() {
             let is_free = |(_, own): &(&String, &Value)| {
                 left.iter().all(|(other, _)| own["depends_on"].get(other).is_none())
@@ -186,8 +188,8 @@ impl Compose {
 
     /// `None` for one that is not to run.
     fn service(&self, name: String, findings: &Findings) -> Option<Service> {
-        let (own, about) =
-            (&self.model["services"][&name], Keys::new(&Value::Null, &["services", &name], findings));
+        let own = &self.model["services"][&name];
+        let about = Keys::new(&Value::Null, &["services", &name], findings);
         if own["deploy"]["replicas"] == 0 || own["scale"] == 0 {
             about.note("", "it has no replicas, so it is not released");
             return None;
@@ -355,7 +357,8 @@ impl Compose {
         mut wanted: Wanted,
         images: &Images<'_>,
     ) -> Result<Fetched, CliError> {
-        let (own, name) = (&self.model["services"][&service.name], self.image_name(service));
+        let own = &self.model["services"][&service.name];
+        let name = self.image_name(service);
         if let Some(platform) = own["platform"].as_str() {
             let runs_it = |known: &String| {
                 platforms::parse(platform)

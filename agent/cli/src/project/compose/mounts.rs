@@ -49,13 +49,14 @@ impl Compose {
     pub(crate) fn copy_mounted(&self, service: &Translated, tree: &Path) -> Result<(), Problem> {
         for path in &service.mounted {
             let (name, root) = root_of(&self.folder, path);
-            let (inner, copy) = (path.strip_prefix(root).unwrap_or(path), tree.join(name));
+            let inner = path.strip_prefix(root).unwrap_or(path);
+            let copy = tree.join(name);
             std::fs::create_dir_all(&copy).map_err(|error| Problem::writing(&copy, &error))?;
             files::copy(root, &Build { files: Some(vec![inner.to_owned()]), ..Build::default() }, &copy)?;
             // Docker follows a link that is mounted itself.
             if path.is_symlink() {
-                let (real, link) =
-                    (path.canonicalize().map_err(|error| Problem::reading(path, &error))?, copy.join(inner));
+                let real = path.canonicalize().map_err(|error| Problem::reading(path, &error))?;
+                let link = copy.join(inner);
                 let made = std::fs::remove_file(&link).and_then(|()| {
                     if real.is_dir() { Ok(()) } else { std::fs::copy(&real, &link).map(drop) }
                 });
@@ -80,12 +81,11 @@ impl Translation<'_> {
     pub(super) fn take_volumes(&mut self, keys: &mut Keys<'_>) {
         let mut folders = Vec::new();
         for mut mount in keys.tables("volumes", "target") {
-            let (kind, source, target) = (
-                mount.text("type").unwrap_or_default(),
-                mount.text("source"),
-                mount.text("target").unwrap_or_default(),
-            );
-            let (is_read_only, mut bind) = (mount.flag("read_only") == Some(true), mount.table("bind"));
+            let kind = mount.text("type").unwrap_or_default();
+            let source = mount.text("source");
+            let target = mount.text("target").unwrap_or_default();
+            let is_read_only = mount.flag("read_only") == Some(true);
+            let mut bind = mount.table("bind");
             mount.skip(&["consistency"]);
             bind.skip(&["create_host_path"]);
             if bind.text("propagation").is_some_and(|kind| kind != "rprivate") {
@@ -162,10 +162,9 @@ impl Translation<'_> {
     }
 
     fn state(&mut self, mount: &Keys<'_>, name: &str) -> Source {
-        let (own, is_global) = (
-            self.name,
-            self.project.services.iter().any(|one| one.name == self.name && one.placement.is_global),
-        );
+        let own = self.name;
+        let is_global =
+            self.project.services.iter().any(|one| one.name == self.name && one.placement.is_global);
         let machines = (self.fleet.machines)(own);
         if machines > 1 && !is_global {
             let todo = "choose one by `deploy.placement.constraints` or by an option like --label; or write `deploy.mode: global` if that is meant";

@@ -12,7 +12,8 @@ use crate::project::image::defaults::{PORTS_MAX, port_order, section};
 impl Translation<'_> {
     /// Returns the names of its networks.
     pub(super) fn take_networks(&mut self, keys: &mut Keys<'_>) -> Vec<String> {
-        let (mut networks, mut names) = (Vec::new(), BTreeSet::from([self.name.to_owned()]));
+        let mut networks = Vec::new();
+        let mut names = BTreeSet::from([self.name.to_owned()]);
         match keys.text("network_mode").as_deref() {
             None | Some("bridge" | "default") => {}
             Some(mode @ ("host" | "none")) => self.options.push(format!("--network={mode}")),
@@ -61,15 +62,14 @@ impl Translation<'_> {
         if self.options.iter().any(|option| option.starts_with("--network=")) {
             keys.note_unused(&["ports"], "it has no network of its own");
         }
-        let (all, mut proxied) = (keys.tables("ports", "target"), Vec::new());
+        let all = keys.tables("ports", "target");
+        let mut proxied = Vec::new();
         let has_any = !all.is_empty();
         for mut port in all {
             port.skip(&["mode", "name", "app_protocol"]);
             let Some(inside) = port.number::<u16>("target") else { continue };
-            let (outside, protocol) = (
-                port.text("published").unwrap_or_default(),
-                port.text("protocol").unwrap_or("tcp".to_owned()),
-            );
+            let outside = port.text("published").unwrap_or_default();
+            let protocol = port.text("protocol").unwrap_or("tcp".to_owned());
             let address =
                 port.text("host_ip").and_then(|text| text.trim_matches(['[', ']']).parse::<IpAddr>().ok());
             let number = outside.parse::<u16>().ok().filter(|number| *number > 0);
@@ -115,8 +115,8 @@ impl Translation<'_> {
         for (name, mut need) in keys.named_tables("depends_on") {
             // A need always waits until the other is ready, by its healthcheck if it has one.
             need.skip(&["condition"]);
-            let (is_required, follows) =
-                (need.flag("required") != Some(false), need.flag("restart") == Some(true));
+            let is_required = need.flag("required") != Some(false);
+            let follows = need.flag("restart") == Some(true);
             let Some(other) = self.project.services.iter().find(|other| other.name == name) else { continue };
             let is_here = (self.fleet.runs_beside)(&name, self.name);
             if !is_here {

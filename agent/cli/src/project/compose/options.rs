@@ -99,7 +99,8 @@ impl Translation<'_> {
     /// Compose has two spellings for most of them, and sees to it that they agree.
     pub(super) fn take_resources(&mut self, keys: &mut Keys<'_>, deploy: &mut Keys<'_>) {
         let mut resources = deploy.table("resources");
-        let (mut limits, mut wanted) = (resources.table("limits"), resources.table("reservations"));
+        let mut limits = resources.table("limits");
+        let mut wanted = resources.table("reservations");
         let cores = |all: [Option<f64>; 2]| {
             all.into_iter()
                 .flatten()

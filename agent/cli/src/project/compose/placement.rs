@@ -39,7 +39,8 @@ impl Placement {
         if mode.as_ref().is_some_and(|mode| mode.ends_with("-job")) {
             deploy.refuse("mode", "write `restart: on-failure` for a service that completes");
         }
-        let (mut placement, mut labels) = (deploy.table("placement"), BTreeMap::new());
+        let mut placement = deploy.table("placement");
+        let mut labels = BTreeMap::new();
         placement.note_unused(&["preferences"], "it runs on every machine that has the labels");
         for mut constraint in placement.tables("constraints", "text") {
             let text = constraint.text("text").unwrap_or_default();

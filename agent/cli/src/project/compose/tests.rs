@@ -10,7 +10,8 @@ use super::*;
 
 /// `DIR` in the text is the project's folder. `resolved` stands for what Compose makes of variables.
 fn project(folder: &Path, text: &str, resolved: &[(&str, &str)]) -> Compose {
-    let (file, text) = (folder.join("compose.yaml"), text.replace("DIR", &folder.to_string_lossy()));
+    let file = folder.join("compose.yaml");
+    let text = text.replace("DIR", &folder.to_string_lossy());
     fs::write(&file, &text).unwrap();
     let text = resolved.iter().fold(text, |text, (from, to)| text.replace(from, to));
     let mut model: Value = serde_saphyr::from_str(&text).unwrap();
@@ -152,7 +153,8 @@ fn one_that_another_depends_on_overlaps_although_it_names_no_port() {
 fn a_renamed_service_keeps_its_component_and_so_its_data() {
     let folder = tempfile::tempdir().unwrap();
     let text = "services: { store: { volumes: [{ type: volume, source: data, target: /data }, { type: volume, target: /tmp/data }] }, web: {} }";
-    let (mut project, old) = (project(folder.path(), text, &[]), ComponentName::new("shop-db").unwrap());
+    let mut project = project(folder.path(), text, &[]);
+    let old = ComponentName::new("shop-db").unwrap();
     project.keep_components(&[("db".to_owned(), old.clone())].into(), &[("data".to_owned(), old)].into());
     let names: Vec<_> = project.services.iter().map(|one| one.values.as_str()).collect();
     assert_eq!(names, ["shop-db-values", "shop-web-values"]);
@@ -196,7 +198,8 @@ fn ports_limits_and_options_keep_their_meaning() {
 
 #[test]
 fn mounted_files_travel_without_those_that_are_sealed_and_data_stays() {
-    let (top, tree) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let top = tempfile::tempdir().unwrap();
+    let tree = tempfile::tempdir().unwrap();
     let folder = top.path().join("shop");
     for name in [
         "shop/app/main.py",
@@ -248,8 +251,8 @@ fn a_placement_narrows_an_audience_and_can_be_taken_off_again() {
     let text = "services: { a: { deploy: { placement: { constraints: [node.labels.class==db, 'node.labels.disk == ssd'] } } } }";
     let project = project(folder.path(), text, &[]);
     let whole = Select { rings: vec!["prod".into()], ..Default::default() };
-    let (service, mark) =
-        (&project.services[0], Mark::of(&project.mark_of(&project.services[0]).line()).unwrap());
+    let service = &project.services[0];
+    let mark = Mark::of(&project.mark_of(&project.services[0]).line()).unwrap();
     let own = service.placement.narrow(whole.clone()).unwrap();
     assert_eq!((&own.classes[0][..], &own.labels["disk"][0][..]), ("db", "ssd"));
     assert_eq!(placement::without(own.clone(), &mark.placed_by), whole);

@@ -40,7 +40,8 @@ pub(super) fn translate(
     fleet: &Fleet<'_>,
     findings: &Findings,
 ) -> Translated {
-    let (name, component) = (service.name.as_str(), &service.component);
+    let name = service.name.as_str();
+    let component = &service.component;
     let mut own = Translation {
         project,
         fleet,
@@ -101,8 +102,8 @@ impl<'a> Translation<'a> {
 
     /// Returns whether it runs something else than its image says.
     fn take_process(&mut self, keys: &mut Keys<'_>, deploy: &mut Keys<'_>) -> bool {
-        let (command, entrypoint) =
-            (keys.list("command").filter(|words| !words.is_empty()), keys.list("entrypoint"));
+        let command = keys.list("command").filter(|words| !words.is_empty());
+        let entrypoint = keys.list("entrypoint");
         if let Some(words) = &command {
             self.text["run"] = Value::from_iter(self.sealing.words("command", words)).into();
         }
@@ -147,7 +148,8 @@ impl<'a> Translation<'a> {
     ) -> bool {
         let mut policy = deploy.table("restart_policy");
         policy.note_unused(&["delay", "window"], "the pause grows with each restart");
-        let (restart, is_given) = (keys.text("restart").unwrap_or_default(), !policy.is_empty());
+        let restart = keys.text("restart").unwrap_or_default();
+        let is_given = !policy.is_empty();
         let (restart, tries) =
             restart.split_once(':').map_or((&*restart, None), |(when, tries)| (when, tries.parse().ok()));
         let restart =
@@ -210,8 +212,8 @@ impl<'a> Translation<'a> {
 
     /// The image's, with what the service changes; and whether it has a test of its own.
     fn take_healthcheck(&self, keys: &mut Keys<'_>) -> (HealthCheck, bool) {
-        let (mut own, mut check) =
-            (keys.table("healthcheck"), self.image.healthcheck.clone().unwrap_or_default());
+        let mut own = keys.table("healthcheck");
+        let mut check = self.image.healthcheck.clone().unwrap_or_default();
         for (key, field) in [
             ("interval", &mut check.interval),
             ("timeout", &mut check.timeout),

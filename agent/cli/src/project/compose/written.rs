@@ -116,7 +116,8 @@ impl Written {
                 line,
             });
         }
-        let (text, is_under) = (value.replace("$$", "$"), |key: &str| path.iter().any(|one| one == key));
+        let text = value.replace("$$", "$");
+        let is_under = |key: &str| path.iter().any(|one| one == key);
         if !value.replace("$$", "").contains('$') {
             self.pairs.extend([format!("{}={text}", path.last().map_or("", String::as_str)), text.clone()]);
         }

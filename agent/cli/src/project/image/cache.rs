@@ -95,7 +95,8 @@ impl Cache {
 
     /// Decompresses it. `image` is for messages.
     pub(super) fn add_layer(&self, digits: &str, layer: impl BufRead, image: &str) -> Result<(), Problem> {
-        let (file, path) = (self.scratch_file()?, self.0.join(digits));
+        let file = self.scratch_file()?;
+        let path = self.0.join(digits);
         let mut out = BufWriter::new(file.as_file());
         let damaged = |how: String| {
             Problem::bad_input(

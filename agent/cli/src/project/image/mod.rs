@@ -114,7 +114,8 @@ impl<'a> Images<'a> {
             let todo = "write it like registry.example/shop/web:1.4, in small letters; or name a Dockerfile, or an archive in the project";
             CliError::new(Code::BadInput, UNBUILT, format!("{name:?} is no image's name: {why}"), todo)
         })?;
-        let (plain, tag) = (name.split('@').next().unwrap_or(name), reference.tag().map(str::to_owned));
+        let plain = name.split('@').next().unwrap_or(name);
+        let tag = reference.tag().map(str::to_owned);
         let local = Engine::all().find_map(|engine| Some((engine.inspect(name)?, engine)));
         let of_engine = |warnings| {
             let missing = || {
@@ -161,7 +162,8 @@ impl<'a> Images<'a> {
         wanted: &Wanted,
         build: impl Fn(&str) -> Result<(), CliError>,
     ) -> Result<Fetched, CliError> {
-        let (mut builds, own) = (Vec::new(), BTreeSet::from([platforms::own()]));
+        let mut builds = Vec::new();
+        let own = BTreeSet::from([platforms::own()]);
         for platform in if wanted.known.is_empty() { &own } else { &wanted.known } {
             build(platform)?;
             let found = Engine::all()
@@ -209,10 +211,8 @@ impl<'a> Images<'a> {
                 "correct `image`",
             ));
         }
-        let (engine, tag) = (
-            Engine::for_building(),
-            format!("localhost/swell/{}", name.replace(['.', '_'], "-").trim_matches('-')),
-        );
+        let engine = Engine::for_building();
+        let tag = format!("localhost/swell/{}", name.replace(['.', '_'], "-").trim_matches('-'));
         self.built((Some(engine), &tag), wanted, |platform| {
             let mut command = Tools::command(engine.program(), project);
             command
@@ -255,8 +255,8 @@ impl<'a> Images<'a> {
             return Ok(chosen);
         }
         let (folder, _in_use) = self.scratch_folder()?;
-        let (mut command, written) =
-            (Tools::command(engine.program(), Path::new(".")), folder.path().join("image.tar"));
+        let mut command = Tools::command(engine.program(), Path::new("."));
+        let written = folder.path().join("image.tar");
         self.tools.run(
             "reading the image",
             command.args(["save", "--output"]).arg(&written).arg(name),

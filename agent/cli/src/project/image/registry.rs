@@ -108,8 +108,8 @@ pub(super) fn pull(
         let of_all = builds.iter().flat_map(|(_, config, layers)| config.layers.iter().zip(layers));
         let mut missing: BTreeMap<&String, &Descriptor> = of_all.collect();
         missing.retain(|digits, _| !cache.has(digits));
-        let (done, total) =
-            (Cell::new(0), missing.values().fold(0, |sum: u64, layer| sum.saturating_add(layer.size)));
+        let done = Cell::new(0);
+        let total = missing.values().fold(0, |sum: u64, layer| sum.saturating_add(layer.size));
         let count = |bytes: u64| {
             done.set(done.get() + bytes);
             progress.set_bytes(&format!("pulling {name}"), done.get().min(total), Some(total));
@@ -210,7 +210,8 @@ type Resolved = (String, ImageConfig, Vec<Descriptor>);
 
 impl Pull<'_> {
     fn failure(&self, trouble: Trouble) -> Failure {
-        let (name, registry) = (self.name, self.reference.registry());
+        let name = self.name;
+        let registry = self.reference.registry();
         let log_in = format!("run `docker login {registry}`");
         let is_absent = matches!(trouble, Trouble::Absent | Trouble::Denied);
         let (code, why, todo) = match trouble {
@@ -340,7 +341,8 @@ impl Pull<'_> {
         if !self.cache.has(digits) {
             self.add_layer(digits, &listed, &|_| {}).await?;
         }
-        let (config, layers) = (self.cache.config(digits), manifest.layers.unwrap_or_default());
+        let config = self.cache.config(digits);
+        let layers = manifest.layers.unwrap_or_default();
         let config = config.filter(|config| config.layers.len() == layers.len());
         Ok((config.ok_or_else(|| self.unusable(&"it is no container image"))?, layers))
     }
@@ -348,8 +350,11 @@ impl Pull<'_> {
     /// `digits` name it once it is decompressed.
     async fn add_layer(&self, digits: &str, layer: &Descriptor, count: &dyn Fn(u64)) -> Result<(), Failure> {
         let expected = image::digits_of(&layer.digest).map_err(|why| self.unusable(&why))?.to_owned();
-        let (mut file, advanced, mut most) = (self.cache.scratch_file()?, Cell::new(false), 0);
-        let (path, mut written) = (file.path().to_owned(), Ok(()));
+        let mut file = self.cache.scratch_file()?;
+        let advanced = Cell::new(false);
+        let mut most = 0;
+        let path = file.path().to_owned();
+        let mut written = Ok(());
         let once = async || {
             let outcome = self.download(layer, file.as_file_mut(), count, &mut written).await;
             let length = file.as_file().metadata().map_or(0, |found| found.len());
@@ -359,7 +364,9 @@ impl Pull<'_> {
         };
         self.retry(&advanced, once).await?;
         written.map_err(|error| Problem::writing(&path, &error))?;
-        let (cache, digits, name) = (self.cache.clone(), digits.to_owned(), self.name.to_owned());
+        let cache = self.cache.clone();
+        let digits = digits.to_owned();
+        let name = self.name.to_owned();
         let added = tokio::task::spawn_blocking(move || {
             let read = |error| Problem::reading(&path, &error);
             if image::copy_and_hash(&mut file.reopen().map_err(read)?, &mut io::sink()).map_err(read)?
@@ -394,7 +401,8 @@ impl Pull<'_> {
         let mut stream = match answer {
             BlobResponse::Partial(stream) => stream,
             BlobResponse::Full(stream) => {
-                (length, *written) = (0, file.set_len(0).and_then(|()| file.rewind()));
+                length = 0;
+                *written = file.set_len(0).and_then(|()| file.rewind());
                 stream
             }
         };
@@ -403,7 +411,8 @@ impl Pull<'_> {
                 |why: String| Trouble::Unreachable(format!("it breaks off in the layer {digest:.19}: {why}"));
             let bytes = stream.next().await.ok_or_else(|| broken("it is too short".to_owned()))?;
             let bytes = bytes.map_err(|error| broken(causes(&error)))?;
-            (*written, length) = (file.write_all(&bytes), length + bytes.len() as u64);
+            *written = file.write_all(&bytes);
+            length += bytes.len() as u64;
             count(bytes.len() as u64);
         }
         Ok(())

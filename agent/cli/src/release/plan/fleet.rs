@@ -38,8 +38,8 @@ impl KnownFleet {
 
     /// What `release build` checks of a plan. Returns warnings.
     pub(super) fn check(&self, file: &PlanFile, now: u64, expires: u64) -> Result<Vec<String>, Problem> {
-        let (what, machines) =
-            (format!("cannot use the plan {}", file.path.display()), self.fleet.machines());
+        let what = format!("cannot use the plan {}", file.path.display());
+        let machines = self.fleet.machines();
         let warnings = file.check(&self.fleet, now, expires)?;
         rules::check_controls(&file.plan, &self.fleet, &what)?;
         if let Some(policy) = self.bundle.as_ref().map(FleetBundle::newest_policy) {

@@ -39,7 +39,9 @@ pub(super) fn run(
         plan.unavailable.zone = None;
     }
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let (members, start, expires) = (known.members(), valid.start, valid.end);
+    let members = known.members();
+    let start = valid.start;
+    let expires = valid.end;
     let seeds = runs.unwrap_or(RUNS.min(threads as u64));
     let rehearsal = Rehearsal { plan, members, start, expires, bytes: RELEASE_BYTES, seeds, threads };
     let began = Instant::now();
@@ -62,7 +64,8 @@ fn play(rehearsal: &Rehearsal, screen: Screen) -> Result<Durations, Unplayable> 
         let playing =
             scope.spawn(move || durations(rehearsal, &mut || finished.send(()).unwrap_or_default()));
         // One run of a large fleet takes minutes, so the bar is also drawn between them.
-        let (progress, mut done) = (ProgressDisplay::new(screen), 0);
+        let progress = ProgressDisplay::new(screen);
+        let mut done = 0;
         loop {
             match reports.recv_timeout(Duration::from_millis(250)) {
                 Err(RecvTimeoutError::Disconnected) => break,

@@ -49,7 +49,8 @@ pub(super) struct PlanReport {
 }
 
 fn over_all_rings(rings: &[RingWaves], of: fn(&RingWaves) -> &Vec<u32>) -> Vec<u32> {
-    let (mut all, mut before) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut before = 0;
     for ring in rings {
         all.extend(of(ring).iter().map(|open| before + open));
         before += ring.machines;

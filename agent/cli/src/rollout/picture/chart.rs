@@ -40,7 +40,8 @@ fn bound(test: Test, controls: Option<Value>) -> Option<Value> {
     match test {
         Test::Above(limit) | Test::Below(limit) => Some(limit),
         Test::Compare { lower_is_worse, tolerance } => {
-            let (one, more) = (i128::from(ONE), i128::from(ONE) + i128::from(tolerance.max(0)));
+            let one = i128::from(ONE);
+            let more = i128::from(ONE) + i128::from(tolerance.max(0));
             let (times, by) = if lower_is_worse { (one, more) } else { (more, one) };
             Value::try_from(i128::from(controls?) * times / by).ok()
         }
@@ -64,7 +65,8 @@ pub(super) fn draw(
     names: &Admitted,
 ) {
     let reach = medians(one).map(Value::saturating_abs).max().unwrap_or(0).saturating_mul(FAR);
-    let (test, unit) = (one.rule.test, one.rule.metric.unit());
+    let test = one.rule.test;
+    let unit = one.rule.metric.unit();
     // Without a median to go by, or with medians of zero, the limit gives the scale.
     let reach = if reach > 0 { reach } else { one.rule.limit().map_or(Value::MAX, Value::saturating_abs) };
     let bounds = one.trail.iter().map(|point| point.controls).chain([one.controls.value]);
@@ -101,7 +103,8 @@ impl Chart<'_> {
 
     fn grid(&mut self) {
         for mark in self.axis.marks() {
-            let (y, label) = (self.y(mark), self.label(mark));
+            let y = self.y(mark);
+            let label = self.label(mark);
             self.canvas.line("line", &[(LEFT, y), (TRAIL_RIGHT, y)]);
             self.canvas.line("line", &[(RIGHT - 2.0 * COLUMN, y), (RIGHT, y)]);
             self.canvas.text_at((LEFT - 8.0, y + 4.0), "small faint end", &label);
@@ -111,14 +114,16 @@ impl Chart<'_> {
             return self.canvas.text_at(middle, "small faint middle", "no earlier values are known here");
         }
         for (at_ms, label) in time_marks(self.from_ms, self.to_ms) {
-            let (x, y) = (self.x(at_ms), f64::from(HEIGHT));
+            let x = self.x(at_ms);
+            let y = f64::from(HEIGHT);
             self.canvas.line("line", &[(x, y), (x, y + 5.0)]);
             self.canvas.text_at((x, y + 17.0), "small faint middle", &label);
         }
     }
 
     fn waves(&mut self) {
-        let (mut open, mut free_from) = (0, f64::MIN);
+        let mut open = 0;
+        let mut free_from = f64::MIN;
         for point in &self.one.trail {
             if point.open <= std::mem::replace(&mut open, point.open) {
                 continue;
@@ -133,7 +138,8 @@ impl Chart<'_> {
     }
 
     fn limit(&mut self) {
-        let (test, axis) = (self.one.rule.test, self.axis);
+        let test = self.one.rule.test;
+        let axis = self.axis;
         let shown = move |controls| bound(test, controls).filter(|bound| axis.contains(*bound));
         match (self.one.rule.limit(), shown(self.one.controls.value)) {
             (Some(_), Some(limit)) => {
@@ -197,7 +203,8 @@ impl Chart<'_> {
                 self.canvas.dot(class, (x, self.y(*value)), radius, &title);
             }
         }
-        let (machines, y) = (group.machines.len(), f64::from(HEIGHT));
+        let machines = group.machines.len();
+        let y = f64::from(HEIGHT);
         let label = format!("{machines} {}", if machines == 1 { class } else { many });
         self.canvas.text_at((middle, y + 17.0), "small faint middle", &label);
         let far = group.machines.iter().filter(|(_, value)| !self.axis.contains(*value)).count();

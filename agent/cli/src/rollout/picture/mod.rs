@@ -85,7 +85,8 @@ fn heading(canvas: &mut Canvas, name: &str, rollout: &RolloutStatus, summary: &S
         (Some(ending), None) => describe_ending(ending).to_owned(),
         (None, _) => describe_hold(rollout.hold).to_owned(),
     };
-    let (open, members) = (rollout.open.min(rollout.members), count(rollout.members, "machine"));
+    let open = rollout.open.min(rollout.members);
+    let members = count(rollout.members, "machine");
     paragraph(canvas, "", PROSE, &format!("{open} of {members} open · {state}"));
     if let Some(budget) = summary.budget {
         paragraph(canvas, if budget.is_used_up() { "alarm" } else { "" }, PROSE, &budget.to_string());

@@ -46,7 +46,10 @@ fn rules_without_data_are_listed() {
     let mut summary = sample::summary(1, 2);
     for one in &mut summary.rules {
         let nobody = Group { value: None, machines: Vec::new() };
-        (one.canaries, one.controls, one.trail, one.comparison) = (nobody.clone(), nobody, Vec::new(), None);
+        one.canaries = nobody.clone();
+        one.controls = nobody;
+        one.trail = Vec::new();
+        one.comparison = None;
     }
     summary.is_counted_here = false;
     let picture = drawn("empty", &summary);

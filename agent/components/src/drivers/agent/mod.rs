@@ -122,8 +122,8 @@ impl Observer for Agent {
     async fn judge(&mut self, _: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
         if report.health == Health::Healthy && self.launched.as_ref().is_some_and(|own| !own.was_connected())
         {
-            (report.health, report.note) =
-                (Health::Unknown, "the agent has not reached the fleet yet".to_owned());
+            report.health = Health::Unknown;
+            report.note = "the agent has not reached the fleet yet".to_owned();
         }
         Judgement::Stands
     }

@@ -59,7 +59,8 @@ fn stop_order(statuses: &Statuses) -> Vec<Vec<ComponentName>> {
             .get(one)
             .is_some_and(|status| status.borrow().needs.iter().any(|need| need.component == *other))
     };
-    let (mut left, mut groups) = (services(statuses, |status| status.version.is_some()), Vec::new());
+    let mut left = services(statuses, |status| status.version.is_some());
+    let mut groups = Vec::new();
     while !left.is_empty() {
         let (needed, mut next): (Vec<_>, Vec<_>) =
             left.iter().cloned().partition(|name| left.iter().any(|one| needs(one, name)));
@@ -77,7 +78,8 @@ pub(super) async fn drain(site: &mut Site<'_>, version: &Version) -> Result<(), 
     let services = site.records().boot.as_ref().map(|boot| boot.services.clone()).unwrap_or_default();
     site.records_mut().drained = Some(Drained { tree: version.tree, services });
     site.save_or_warn().await;
-    let (loader, statuses) = (Loader::of(site, version), site.installed().statuses());
+    let loader = Loader::of(site, version);
+    let statuses = site.installed().statuses();
     loader.run_hook(BootHook::Drain).await?;
     for group in stop_order(statuses) {
         let stopped = join_all(group.iter().map(|name| ask(statuses, name, true)));
@@ -101,8 +103,8 @@ pub(super) struct Undraining {
 impl Undraining {
     /// Runs the `undrain` hook once the services are back, under whichever version, and until it succeeds.
     pub(super) async fn run_if_due(&mut self, site: &mut Site<'_>) {
-        let (installed, may_try) =
-            (site.installed(), self.failed_at.is_none_or(|at| at.elapsed() >= UNDRAIN_PAUSE));
+        let installed = site.installed();
+        let may_try = self.failed_at.is_none_or(|at| at.elapsed() >= UNDRAIN_PAUSE);
         let is_due =
             |drained: &&Drained| may_try && first_down(installed.statuses(), &drained.services).is_none();
         let Some(tree) = site.records().drained.as_ref().filter(is_due).map(|drained| drained.tree) else {

@@ -66,7 +66,8 @@ impl Entry {
         let name = name.strip_suffix(".conf").unwrap_or(name);
         let (name, counter) = name.split_at(name.find('+').unwrap_or(name.len()));
         let mut parts = name.strip_prefix("swell-")?.rsplitn(3, '-');
-        let (image, number) = (parts.next()?.to_owned(), parts.next()?.parse().ok()?);
+        let image = parts.next()?.to_owned();
+        let number = parts.next()?.parse().ok()?;
         Some(Self { number, image, component: parts.next()?.to_owned(), counter: counter.to_owned() })
     }
 
@@ -193,7 +194,8 @@ impl Partition {
         let left_over: u64 = self.folders_except(&confirmed).flat_map(files).map(size).sum();
         let free = free_bytes(&self.path).map_err(failed)?.saturating_add(left_over);
         if wanted > free {
-            let (wanted, free) = (wanted.div_ceil(1 << 20), free >> 20);
+            let wanted = wanted.div_ceil(1 << 20);
+            let free = free >> 20;
             return Err(format!(
                 "it needs {wanted} MiB on the boot partition {shown}, and {free} MiB are free: remove old kernels"
             ));
@@ -216,8 +218,8 @@ impl Partition {
         self.remove(|entry| !entry.counter.is_empty())?;
         let entry =
             Entry { number, component: self.component.clone(), image: image.id(), counter: "+1".to_owned() };
-        let (name, title) =
-            (entry.name(), format!("{} {}", self.component, image.version.replace(char::is_control, " ")));
+        let name = entry.name();
+        let title = format!("{} {}", self.component, image.version.replace(char::is_control, " "));
         // Entries with a sort key come first, and among equal ones the highest version.
         let mut text = format!("title {title}\nsort-key 0-swell\nversion {number}\n");
         if let Some(folder) = image.modules() {

@@ -78,7 +78,8 @@ impl Boot {
             |tree: &Digest| Some(*tree) != to && self.handles(&site.installed().definition_of(*tree));
         let Some(tree) = leaving.filter(is_left) else { return Ok(()) };
         let version = site.installed().load(tree).await?;
-        let (name, is_booted) = (&version.name, Loader::of(site, &version).is_booted().await?);
+        let name = &version.name;
+        let is_booted = Loader::of(site, &version).is_booted().await?;
         let mut why = why.map(str::to_owned);
         if let Some(BootRecord { step: BootStep::Leaving { why: earlier }, boot_id, .. }) = begun {
             if is_booted && has_rebooted_since(site, &boot_id) {
@@ -99,7 +100,8 @@ impl Boot {
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
             site.set_warning(Some(format!("version {name} was taken back{why}")));
         }
-        (site.records_mut().boot, self.not_booted) = (None, None);
+        site.records_mut().boot = None;
+        self.not_booted = None;
         Ok(())
     }
 
@@ -168,7 +170,8 @@ impl Driver for Boot {
         version: &Version,
         release: Permitted<'_>,
     ) -> Result<Flow, WorkError> {
-        let (begun, name) = (begun(site, version).cloned(), &version.name);
+        let begun = begun(site, version).cloned();
+        let name = &version.name;
         if let Some(BootStep::Leaving { why }) = begun.as_ref().map(|boot| &boot.step) {
             return Err(WorkError::Failed(
                 why.clone().unwrap_or_else(|| format!("version {name} was taken back")),
@@ -234,8 +237,8 @@ impl Observer for Boot {
         };
         let name = &version.name;
         if self.not_booted == Some(version.tree) {
-            (report.health, report.note) =
-                (Health::Unhealthy, format!("the machine has booted something else than {name}"));
+            report.health = Health::Unhealthy;
+            report.note = format!("the machine has booted something else than {name}");
         }
         if report.health != Health::Healthy {
             return Judgement::Stands;
@@ -243,10 +246,12 @@ impl Observer for Boot {
         report.note = format!("the machine runs {name}");
         let Some(boot) = begun(site, version) else { return Judgement::Stands };
         if let Some(note) = self.awaited(site, boot) {
-            (report.health, report.note) = (Health::Unknown, note);
+            report.health = Health::Unknown;
+            report.note = note;
         } else if let Err(error) = Loader::of(site, version).confirm().await {
             self.confirm_at = None;
-            (report.health, report.note) = (Health::Unhealthy, error.to_driver_error().words().to_owned());
+            report.health = Health::Unhealthy;
+            report.note = error.to_driver_error().words().to_owned();
             site.warn(format!("version {name} cannot be confirmed: {error}")).await;
         } else {
             site.records_mut().boot = None;

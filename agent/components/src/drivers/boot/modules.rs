@@ -20,7 +20,8 @@ fn name_of(folder: &Path) -> String {
 
 /// Relative to `folder`. Links, such as `build`, point to where the kernel was made.
 fn files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let (mut files, mut waiting) = (Vec::new(), vec![PathBuf::new()]);
+    let mut files = Vec::new();
+    let mut waiting = vec![PathBuf::new()];
     while let Some(inside) = waiting.pop() {
         for entry in folder.join(&inside).read_dir()? {
             let (entry, kind) =
@@ -36,8 +37,10 @@ fn files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(super) fn check(host: &Host, folder: &Path) -> Result<(), String> {
-    let (all, unreadable) = (host.path(MODULES), |error| format!("its modules cannot be checked: {error}"));
-    let (target, files) = (all.join(name_of(folder)), files_in(folder).map_err(unreadable)?);
+    let all = host.path(MODULES);
+    let unreadable = |error| format!("its modules cannot be checked: {error}");
+    let target = all.join(name_of(folder));
+    let files = files_in(folder).map_err(unreadable)?;
     if target.exists() {
         let differs = |file: &&PathBuf| {
             name_of(file).contains(".ko")
@@ -70,7 +73,8 @@ pub(super) fn check(host: &Host, folder: &Path) -> Result<(), String> {
 
 /// Returns the folder's name.
 pub(super) fn install(host: &Host, folder: &Path) -> io::Result<String> {
-    let (all, name) = (host.path(MODULES), name_of(folder));
+    let all = host.path(MODULES);
+    let name = name_of(folder);
     if all.join(&name).exists() {
         return Ok(name);
     }
@@ -87,7 +91,8 @@ pub(super) fn install(host: &Host, folder: &Path) -> io::Result<String> {
 
 /// Those of the running kernel stay too.
 pub(super) fn remove_except(host: &Host, used: &[&str]) -> io::Result<()> {
-    let (all, running) = (host.path(MODULES), host.text("proc/sys/kernel/osrelease"));
+    let all = host.path(MODULES);
+    let running = host.text("proc/sys/kernel/osrelease");
     let unfinished = all.join(UNFINISHED);
     if unfinished.exists() {
         fs::remove_dir_all(&unfinished)?;

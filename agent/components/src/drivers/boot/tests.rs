@@ -46,9 +46,12 @@ impl Machine {
         for file in ["vmlinuz", "initrd", &format!("{version}/modules.dep"), &format!("{version}/net/a.ko")] {
             self.write(&format!("slots/{version}/{file}"), version);
         }
-        let (kernel, initrd, options) = ("vmlinuz".into(), vec!["initrd".into()], format!("v={version}"));
+        let kernel = "vmlinuz".into();
+        let initrd = vec!["initrd".into()];
+        let options = format!("v={version}");
         let entry = BootEntry { kernel, initrd, options, modules: Some(version.into()) };
-        let (tree, slot) = (Digest::of(version.as_bytes()), self.0.path().join("slots").join(version));
+        let tree = Digest::of(version.as_bytes());
+        let slot = self.0.path().join("slots").join(version);
         Image { tree, version: version.to_owned(), slot, entry }
     }
 
@@ -74,7 +77,8 @@ impl Machine {
 fn versions_are_tried_confirmed_pruned_and_taken_back() {
     let machine = Machine::new();
     machine.write("lib/modules/own/modules.dep", "");
-    let (partition, images) = (machine.partition(), ["1", "2", "3"].map(|version| machine.image(version)));
+    let partition = machine.partition();
+    let images = ["1", "2", "3"].map(|version| machine.image(version));
     for image in &images {
         partition.check(image).unwrap();
         partition.install(image).unwrap();

@@ -171,8 +171,8 @@ impl Observer for Container {
         if report.health != Health::Healthy {
             let is_confirmed =
                 site.installed().record().version(version.tree).is_some_and(|one| one.confirmed);
-            (report.health, report.note) =
-                (if is_confirmed { Health::Unhealthy } else { Health::Unknown }, note(&why));
+            report.health = if is_confirmed { Health::Unhealthy } else { Health::Unknown };
+            report.note = note(&why);
         }
         Judgement::Stands
     }

@@ -47,7 +47,8 @@ impl Driver for Files {
 
     async fn stop(&mut self, site: &mut Site<'_>) -> Result<(), WorkError> {
         let installed = site.installed();
-        let (links, name) = (Links::shared(installed.data()), &installed.config().name);
+        let links = Links::shared(installed.data());
+        let name = &installed.config().name;
         for link in [links.files(name), links.secrets(name)] {
             // It may never have been made.
             let _ = std::fs::remove_file(link);

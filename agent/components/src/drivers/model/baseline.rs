@@ -56,7 +56,8 @@ impl Baseline {
         rule: Option<DriftRule>,
         answers: &Distribution,
     ) -> Option<Request> {
-        let (tree, now) = (version.tree, Instant::now());
+        let tree = version.tree;
+        let now = Instant::now();
         if self.watch_of(tree).is_none() {
             let rule = rule.unwrap_or_default();
             self.0 =
@@ -72,7 +73,8 @@ impl Baseline {
             site.note(ServiceStep::Traffic, format!("drift is {} again", in_words(value))).await;
         } else if watch.fires() && !fired {
             let seconds = Value::try_from(rule.lasts.as_micros()).unwrap_or(Value::MAX);
-            let (limit, time) = (in_words(rule.above), words::amount(seconds, Unit::Seconds));
+            let limit = in_words(rule.above);
+            let time = words::amount(seconds, Unit::Seconds);
             let what = format!("{DRIFTED} by {}, above {limit} for {time}", in_words(value));
             if let Some(instead) = site.installed().substitute_for(tree).filter(|_| rule.goes_back) {
                 let replacement = Replacement { failed: tree, instead, has_drifted: true };

@@ -62,7 +62,8 @@ impl DriftWatch {
         let age = now.duration_since(self.opened_at);
         if self.baseline.is_none() {
             if self.open.count() >= OWN_BASELINE_ANSWERS {
-                (self.baseline, self.opened_at) = (Some(std::mem::take(&mut self.open)), now);
+                self.baseline = Some(std::mem::take(&mut self.open));
+                self.opened_at = now;
             }
         } else if self.open.count() >= SLICE_ANSWERS && age >= self.rule.lasts / 8 {
             self.opened_at = now;

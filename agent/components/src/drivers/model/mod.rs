@@ -107,8 +107,9 @@ fn can_take_steps(supervisor: &Supervisor) -> bool {
 
 /// Gives the old version's proxies their route. Returns what the new ones have counted, and what the old ones served.
 async fn collect(supervisor: &Supervisor, mut route: Route) -> (Report, Served) {
-    let ([current, previous], mut all, mut of_old) =
-        (supervisor.pids(), Report::default(), Served::default());
+    let [current, previous] = supervisor.pids();
+    let mut all = Report::default();
+    let mut of_old = Served::default();
     for report in ask_all(current, &Route::default()).await {
         all.served.merge(&report.served);
         all.answers.merge(&report.answers);
@@ -189,7 +190,8 @@ impl Observer for ModelServer {
 
     /// Collects what the proxies have counted, and acts on it.
     async fn look(&mut self, site: &mut Site<'_>, is_healthy: bool) -> Vec<Request> {
-        let (mut requests, supervisor) = (Vec::new(), site.supervisor());
+        let mut requests = Vec::new();
+        let supervisor = site.supervisor();
         let time = self.asked_at.map_or(ROUND, |at| at.elapsed());
         let Some((version, model)) = behind_proxy(site).filter(|_| time >= ROUND) else { return requests };
         self.asked_at = Some(Instant::now());
@@ -199,7 +201,8 @@ impl Observer for ModelServer {
         let (round, of_old) = collect(supervisor, route).await;
         self.unjudged.add(&round);
         if let Some(steps) = self.steps.as_mut().filter(|_| has_old_proxy(supervisor)) {
-            let (name, may_go_on) = (&version.name, is_healthy && can_take_steps(supervisor));
+            let name = &version.name;
+            let may_go_on = is_healthy && can_take_steps(supervisor);
             match steps.follow([&round.served, &of_old], may_go_on.then_some(round.copies), Instant::now()) {
                 None => {}
                 Some(Progress::Failed(why)) => site.warn(format!("version {name}: {why}")).await,

@@ -153,7 +153,8 @@ fn describe(copies: Copies) -> String {
 
 /// A plan's rules take minutes, and the next step would give the version more clients meanwhile.
 fn judge_errors([new, old]: &[Served; 2]) -> Option<String> {
-    let (of_new, of_old) = (share_of(new.errors, new.requests), share_of(old.errors, old.requests));
+    let of_new = share_of(new.errors, new.requests);
+    let of_old = share_of(old.errors, old.requests);
     (new.errors >= FAILED_AT_ONCE && of_new > 2 * of_old + ONE / 100).then(|| {
         format!(
             "{} of its answers are errors or NaN, and {} of the old version's",
@@ -202,13 +203,16 @@ mod tests {
     const EACH: Duration = Duration::from_secs(10);
 
     fn shadow_then_ab() -> Steps {
-        let (shadow, ab) = (Shadow { share: ONE / 10, agreement: None }, Ab { share: ONE / 5, by: None });
+        let shadow = Shadow { share: ONE / 10, agreement: None };
+        let ab = Ab { share: ONE / 5, by: None };
         Steps { left: [Step::Shadow(shadow), Step::Ab(ab)].into(), each: EACH, ..Steps::default() }
     }
 
     #[test]
     fn each_step_takes_its_time_and_the_clients_of_ab_stay() {
-        let (mut steps, none, start) = (shadow_then_ab(), Served::default(), Instant::now());
+        let mut steps = shadow_then_ab();
+        let none = Served::default();
+        let start = Instant::now();
         let mut after = |times: u32, may_go_on: bool| {
             let progress =
                 steps.follow([&none, &none], may_go_on.then(Copies::default), start + EACH * times);
@@ -223,8 +227,10 @@ mod tests {
     #[test]
     fn errors_that_clients_see_end_the_trial_at_once() {
         let mut steps = shadow_then_ab();
-        let (mut bad, good) = (Served::default(), Served::default());
-        (bad.requests, bad.errors) = (10, 5);
+        let mut bad = Served::default();
+        let good = Served::default();
+        bad.requests = 10;
+        bad.errors = 5;
         assert!(steps.follow([&bad, &good], None, Instant::now()).is_none(), "no client sees the shadow");
         steps.left.pop_front();
         assert!(matches!(steps.follow([&bad, &good], None, Instant::now()), Some(Progress::Failed(_))));

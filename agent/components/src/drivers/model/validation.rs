@@ -27,13 +27,16 @@ pub(super) async fn validate(
     let cases = match &validation.by {
         ValidationBy::Command(_) => Vec::new(),
         ValidationBy::File(file) => {
-            let (path, answers) = (version.base.slot.join(file), answers.clone());
+            let path = version.base.slot.join(file);
+            let answers = answers.clone();
             let unreadable =
                 |all: Vec<String>| WorkError::Failed(format!("{}: {}", file.display(), all.join("; ")));
             blocking(move || read_cases(&path, &answers)).await?.map_err(unreadable)?
         }
     };
-    let (installed, supervisor, stop) = (site.installed(), site.supervisor(), CancellationToken::new());
+    let installed = site.installed();
+    let supervisor = site.supervisor();
+    let stop = CancellationToken::new();
     installed.outbox().show_activity(format!("version {} is being validated", version.name));
     let _ends_commands = stop.clone().drop_guard();
     let scoring = Scoring { installed, supervisor, version, validation, answers, cases, stop };
@@ -54,7 +57,8 @@ impl Scoring<'_> {
     /// Returns the scores in words.
     async fn compare_versions(&self) -> Result<String, String> {
         let own_ports = self.supervisor.own_ports();
-        let (Score { value, fault }, name) = (self.score_at(&own_ports).await, &self.version.name);
+        let Score { value, fault } = self.score_at(&own_ports).await;
+        let name = &self.version.name;
         if let Some(fault) = fault {
             return Err(format!("validation failed: {fault}"));
         }

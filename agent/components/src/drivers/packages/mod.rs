@@ -95,8 +95,8 @@ impl Observer for Packages {
     async fn judge(&mut self, site: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
         if let Some(what) = self.replaced(site) {
             let is_on_trial = self.demand.borrow().is_being_judged();
-            (report.health, report.note) =
-                (if is_on_trial { Health::Unknown } else { Health::Unhealthy }, note(what));
+            report.health = if is_on_trial { Health::Unknown } else { Health::Unhealthy };
+            report.note = note(what);
         }
         Judgement::Stands
     }
@@ -113,7 +113,8 @@ impl Observer for Packages {
         let replaced = package::find_replaced(&files_of(version)).await;
         let replaced = replaced.unwrap_or_else(|why| Some(format!("its packages cannot be compared: {why}")));
         let is_news = self.replaced(site) != replaced.as_ref();
-        (self.compared, self.replaced) = (now, replaced.clone());
+        self.compared = now;
+        self.replaced = replaced.clone();
         if !is_news {
             return Vec::new();
         }

@@ -175,7 +175,8 @@ impl Driver for Proxy {
 
     /// The proxy starts the program, and gives it ports of its own.
     async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
-        let (definition, variables) = (&version.definition, version.service_variables());
+        let definition = &version.definition;
+        let variables = version.service_variables();
         let is_container = definition.container().is_some();
         let plain = definition
             .environment

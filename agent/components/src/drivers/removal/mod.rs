@@ -27,8 +27,8 @@ impl Driver for Removal {
             && installed.current() == Some(tree)
             && installed.record().version(tree).is_some_and(|version| !version.confirmed);
         if is_due {
-            let (folders, snapshots) =
-                (Folders::of(installed.data(), installed.name()), installed.snapshots());
+            let folders = Folders::of(installed.data(), installed.name());
+            let snapshots = installed.snapshots();
             let purge = move || {
                 for folder in
                     [folders.state, folders.cache, folders.logs].iter().filter(|folder| folder.exists())

@@ -81,7 +81,8 @@ impl ReaderWatch {
             return if are_the_same { Judgement::Stands } else { Judgement::Outdated };
         };
         if let Some(Reader { name, .. }) = readers.iter().find(|reader| is_changing(&reader.status)) {
-            (report.health, report.note) = (Health::Unknown, format!("{name}, which reads it, is changing"));
+            report.health = Health::Unknown;
+            report.note = format!("{name}, which reads it, is changing");
             self.has_reader_changed = true;
             return Judgement::Stands;
         }
@@ -89,7 +90,8 @@ impl ReaderWatch {
             return Judgement::Outdated;
         }
         if let Some(why) = readers.iter().find_map(|reader| trouble_of(reader, watched[&reader.name])) {
-            (report.health, report.note) = (Health::Unhealthy, note(&why));
+            report.health = Health::Unhealthy;
+            report.note = note(&why);
         }
         if report.health == Health::Unhealthy && self.went_back_within(installed, RECOVERY_TIME) {
             report.health = Health::Unknown;
@@ -166,7 +168,8 @@ impl ReaderWatch {
         subject.reader = Some((name, restarts.unwrap_or_else(|| status.service().restarts)));
         subject.definition.scaling = None;
         // The commands come from the plan of the settings, so they get none of the reader's rights or secrets.
-        (subject.program, subject.is_released) = (own.program.clone(), own.is_released);
+        subject.program = own.program.clone();
+        subject.is_released = own.is_released;
         let ports = subject.own_ports.iter().flat_map(|port| port_variables(&port.name, port.address));
         subject.program.environment.extend(ports);
         let generation = own.generation | (subject.generation + 1) << 32;

@@ -53,10 +53,8 @@ fn kept_by(
     before: &[&KeptSettings],
     current: Digest,
 ) -> Vec<KeptSettings> {
-    let (keeps, shares) = (
-        |reader: &Reader| keepers.contains(&reader.name),
-        |reader: &Reader| reader.status.reading.has_shared_links,
-    );
+    let keeps = |reader: &Reader| keepers.contains(&reader.name);
+    let shares = |reader: &Reader| reader.status.reading.has_shared_links;
     // One link cannot lead to two versions.
     let can_keep_shared = readers.iter().all(|reader| !shares(reader) || keeps(reader));
     let able = readers.iter().filter(|reader| keeps(reader) && (can_keep_shared || !shares(reader)));
@@ -112,7 +110,8 @@ pub(super) fn shared_offer(installed: &Installation, offer: &Arc<Offer>, kept: &
 
 /// Moves the shared links on when their readers have, and forgets what no version of a reader can use any more.
 pub(super) fn follow(site: &mut Site<'_>, offer: &Arc<Offer>) {
-    let (installed, mut all) = (site.installed(), site.records().kept.clone());
+    let installed = site.installed();
+    let mut all = site.records().kept.clone();
     let status_of = |kept: &KeptSettings| readers::named(installed, &kept.reader).map(|reader| reader.status);
     let is_changing = all.iter().filter_map(status_of).any(|reader| {
         let has_two = reader.overview.as_ref().is_some_and(|all| all.borrow().has_two_versions());

@@ -107,8 +107,8 @@ impl Driver for Settings {
         switch: SwitchRecord,
     ) -> Result<(), WorkError> {
         let installed = site.installed();
-        let (offer, kept) =
-            (render(installed, version).await?, keeping::render_kept(installed, version.tree).await);
+        let offer = render(installed, version).await?;
+        let kept = keeping::render_kept(installed, version.tree).await;
         keeping::await_keepers(installed, &kept).await;
         Links::shared(installed.data())
             .point_at(&keeping::shared_offer(installed, &offer, &kept))

@@ -40,8 +40,9 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
     let folder = blocking(move || Folder::read(&slot)).await?;
     let folder = folder.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
     let (values, abouts) = open_secrets(installed.keyring(), &folder, &machine).await?;
-    let (data, disk, version) =
-        (installed.data().to_owned(), installed.folder().join(RENDERED), version.clone());
+    let data = installed.data().to_owned();
+    let disk = installed.folder().join(RENDERED);
+    let version = version.clone();
     let component = installed.config().name.clone();
     blocking(move || {
         let failed = |why: String| WorkError::Failed(mask::mask(&why).into_owned());
@@ -90,7 +91,8 @@ async fn open_secrets(
     folder: &Folder,
     machine: &Machine,
 ) -> Result<(Values, BTreeMap<String, About>), WorkError> {
-    let (mut values, mut abouts) = (Values::new(), BTreeMap::new());
+    let mut values = Values::new();
+    let mut abouts = BTreeMap::new();
     for (path, files) in folder.layers(machine) {
         let (Some(name), Some(file)) = (secrets::name_of(path), files.last()) else { continue };
         let damaged =

@@ -102,7 +102,8 @@ async fn diff(
             let version = versions::find(&history.versions, wanted).map_err(|why| missing(why, &todo))?;
             slots.tree(&version.tree).map(|tree| (version.clone(), tree)).map_err(disk_error)
         };
-        let ((from, old), (to, new)) = (open(&which.from)?, open(&which.to)?);
+        let (from, old) = open(&which.from)?;
+        let (to, new) = open(&which.to)?;
         let read = |chunk: &_| slots.read_chunk(chunk);
         let diff = compare(&old, &new, &which.path, if which.stat { None } else { Some(&read) });
         if diff == Diff::default() && !which.path.is_empty() {
@@ -194,11 +195,13 @@ fn unreadable(why: String, example: &str) -> ApiError {
 }
 
 fn disk_error(why: impl Display) -> ApiError {
-    let (what, todo) = ("cannot read the component's versions", "look at the agent's log and its disk");
+    let what = "cannot read the component's versions";
+    let todo = "look at the agent's log and its disk";
     ApiError::new(StatusCode::INSUFFICIENT_STORAGE, what, why.to_string(), todo)
 }
 
 fn shutting_down() -> ApiError {
-    let (why, todo) = ("the agent is shutting down", "start it, and see `swell component list`");
+    let why = "the agent is shutting down";
+    let todo = "start it, and see `swell component list`";
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "the request may not have been completed", why, todo)
 }

@@ -41,7 +41,7 @@ pub(super) fn check_submission(shared: &RouterState, fact: &SignedFact) -> Resul
     if !shared.backend.is_device() || is_document() {
         return Ok(());
     }
-    let (why, todo) =
-        ("this is a device, which passes nothing on to the fleet", "name an always-on member with --agent");
+    let why = "this is a device, which passes nothing on to the fleet";
+    let todo = "name an always-on member with --agent";
     Err(ApiError::new(StatusCode::CONFLICT, "the agent does not take it", why, todo))
 }

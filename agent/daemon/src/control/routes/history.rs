@@ -44,7 +44,8 @@ async fn history(
     State(shared): State<RouterState>,
     query: Result<Query<Part>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let (last, storage) = (part(query)?.last, shared.backend.storage());
+    let last = part(query)?.last;
+    let storage = shared.backend.storage();
     let open = move || {
         let mut file = std::fs::File::open(storage.ok_or(io::ErrorKind::NotFound)?.data.join(audit::FILE))?;
         // A line that is being written is left out.
@@ -65,8 +66,8 @@ async fn history(
         ),
         Err(error) if error.kind() == io::ErrorKind::NotFound => (Body::empty(), 0),
         Err(error) => {
-            let (status, todo) =
-                (StatusCode::INSUFFICIENT_STORAGE, "look at the agent's disk, or ask another agent");
+            let status = StatusCode::INSUFFICIENT_STORAGE;
+            let todo = "look at the agent's disk, or ask another agent";
             return Err(ApiError::new(status, "the history cannot be read", error.to_string(), todo));
         }
     };

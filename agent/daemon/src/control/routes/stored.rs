@@ -68,7 +68,8 @@ async fn remove(
     Path((component, id)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Json<()>, ApiError> {
-    let (id, force) = (parse_id(&id)?, query.as_deref() == Some("force=true"));
+    let id = parse_id(&id)?;
+    let force = query.as_deref() == Some("force=true");
     on_disk(&*shared.backend, &component, move |storage, component| {
         let snapshots = Snapshots::new(&storage.data, component.as_str());
         let version = snapshots.get(id)?.version;
@@ -113,7 +114,8 @@ fn parse_id(text: &str) -> Result<u64, ApiError> {
 }
 
 fn disk_error(why: &dyn std::fmt::Display) -> ApiError {
-    let (what, todo) = ("the agent cannot use its files", "check its log and its disk");
+    let what = "the agent cannot use its files";
+    let todo = "check its log and its disk";
     ApiError::new(StatusCode::INSUFFICIENT_STORAGE, what, why.to_string(), todo)
 }
 

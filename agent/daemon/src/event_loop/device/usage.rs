@@ -68,7 +68,8 @@ impl Usage {
 
     fn save(&mut self) -> tokio::task::JoinHandle<()> {
         self.saved = self.now.bytes;
-        let (path, month) = (self.path.clone(), self.now.clone());
+        let path = self.path.clone();
+        let month = self.now.clone();
         tokio::task::spawn_blocking(move || {
             if let Err(problem) = write_json(&path, &month, 0o600) {
                 tracing::warn!("The month's traffic was not saved: {}.", problem.why);

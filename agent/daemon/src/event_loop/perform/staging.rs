@@ -95,12 +95,15 @@ impl Agent {
 
     /// Builds the tree, and reports back.
     pub(super) fn stage(&self, work: Work) {
-        let (stager, admitted) = (self.stager(self.node.lane_of(work.rollout)), self.admit(&work));
+        let stager = self.stager(self.node.lane_of(work.rollout));
+        let admitted = self.admit(&work);
         let bandwidth = self.fetcher.bandwidth.speed(self.caps, &self.schedule);
-        let (feedback, choices) = (self.feedback.clone(), self.choices.clone());
+        let feedback = self.feedback.clone();
+        let choices = self.choices.clone();
         let manifest =
             self.node.manifests_of(&work.component).find(|(id, _)| *id == work.rollout && !self.is_drill);
-        let (manifest, data) = (manifest.map(|(_, manifest)| manifest.clone()), self.config.data.clone());
+        let manifest = manifest.map(|(_, manifest)| manifest.clone());
+        let data = self.config.data.clone();
         tokio::spawn(async move {
             let slots = Arc::clone(&stager.slots);
             let mut outcome = match work.recipe {
@@ -175,7 +178,8 @@ impl Stager {
             )
             .await;
         for build in &builds {
-            let (here, tree) = (self.clone(), build.tree);
+            let here = self.clone();
+            let tree = build.tree;
             let missing = tokio::task::spawn_blocking(move || {
                 let tree = Tree::decode(&here.store.read(&tree).ok()??).ok()?;
                 let chunks = chunks_of(&tree).filter(|(chunk, _)| here.slots.locate_chunk(chunk).is_none());
@@ -243,7 +247,8 @@ impl Stager {
         };
         let estimate = Estimate::new(work, speed);
         choices.record(work, FetchMethod::Delta, estimate.to_string());
-        let (began, chunks) = (Instant::now(), Work { recipe: Recipe::Chunks, ..work.clone() });
+        let began = Instant::now();
+        let chunks = Work { recipe: Recipe::Chunks, ..work.clone() };
         let fetching = async {
             while !estimate.beats_delta(began.elapsed(), state.written.load(Ordering::Relaxed)) {
                 sleep(POLL_INTERVAL).await;
@@ -300,7 +305,8 @@ impl Stager {
         let mut wanted =
             WantedBlobs::new(blobs.into_iter().filter(|(blob, _)| !self.store.is_complete(blob)));
         let mut asked = PendingRequests { transfer: &self.transfer, blobs: Vec::new() };
-        let (mut last_progress, mut last_progress_at) = ((wanted.bytes(), 0), Instant::now());
+        let mut last_progress = (wanted.bytes(), 0);
+        let mut last_progress_at = Instant::now();
         while !wanted.is_empty() {
             let wants = wanted.refill();
             asked.blobs.extend(wants.iter().map(|want| want.blob));
@@ -315,7 +321,8 @@ impl Stager {
                 self.transfer.progress().into_iter().filter(|progress| wanted.is_requested(&progress.blob));
             let now = (wanted.bytes(), own.map(|progress| progress.done_bytes).sum::<u64>());
             if now != last_progress || self.transfer.holds_back(self.lane) {
-                (last_progress, last_progress_at) = (now, Instant::now());
+                last_progress = now;
+                last_progress_at = Instant::now();
             } else if last_progress_at.elapsed() >= STALL_TIMEOUT {
                 return Err(DriverError::Unreachable(format!(
                     "{} bytes of its files as they were released are neither here nor with a peer: publish it again",
@@ -331,7 +338,8 @@ impl Stager {
         work: &Work,
         act: impl FnOnce(&Self, &Work) -> Result<T, DriverError> + Send + 'static,
     ) -> Result<T, DriverError> {
-        let (here, work) = (self.clone(), work.clone());
+        let here = self.clone();
+        let work = work.clone();
         let done = tokio::task::spawn_blocking(move || act(&here, &work)).await;
         done.unwrap_or_else(|panic| {
             Err(DriverError::Local(format!("BUG: work on a slot ended early: {panic}")))

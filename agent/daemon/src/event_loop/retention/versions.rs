@@ -94,7 +94,8 @@ fn by_rule(
             Place::OnDisk => judged.get(&one.tree).copied().unwrap_or(Reason::Unconfirmed),
             Place::Gone => return None,
         };
-        let (component, version) = (slots.name().clone(), one.version);
+        let component = slots.name().clone();
+        let version = one.version;
         Some(CleanedVersion { component, version, tree: one.tree, bytes: one.bytes, removed: false, reason })
     });
     on_disk.collect()

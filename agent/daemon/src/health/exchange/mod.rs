@@ -52,7 +52,8 @@ enum Others {
 
 impl Others {
     fn of(members: &impl Members) -> Self {
-        let (census, own) = (members.census(), members.own_node());
+        let census = members.census();
+        let own = members.own_node();
         let Some(census) = census.filter(|census| census.always_on().any(|member| member.node == own)) else {
             return Self::All(Vec::new());
         };
@@ -123,7 +124,8 @@ impl Exchange {
             }
         };
         asked.insert(members.own_node());
-        let (asked, began_unix_ms) = (Vec::from_iter(asked), unix_ms());
+        let asked = Vec::from_iter(asked);
+        let began_unix_ms = unix_ms();
         asked.iter().for_each(|node| self.ask(members, *node));
         let asked_at = Instant::now();
         tokio::join!(self.wait(&asked, &[], PATIENCE), self.wait(&asked, &linked, SHORT_PATIENCE));
@@ -142,7 +144,8 @@ impl Exchange {
         if !self.board.send_if_modified(|board| board.begin_asking(node)) {
             return;
         }
-        let (board, members) = (self.board.clone(), members.clone());
+        let board = self.board.clone();
+        let members = members.clone();
         tokio::spawn(async move {
             let before = unix_ms();
             let call = async {
@@ -177,7 +180,8 @@ impl Exchange {
         };
         let ask = |node| members.call::<Troubles>(node, Call::Troubles);
         let mut calls: FuturesUnordered<_> = collectors.into_iter().map(ask).collect();
-        let (mut answers, mut deadline) = (Vec::new(), Instant::now() + PATIENCE);
+        let mut answers = Vec::new();
+        let mut deadline = Instant::now() + PATIENCE;
         while let Ok(Some(answer)) = timeout_at(deadline, calls.next()).await {
             if let Ok(troubles) = answer {
                 answers.push(troubles);
@@ -200,7 +204,8 @@ impl Exchange {
     async fn keep_telling(&self, members: &impl Members) {
         let mut own = self.own.subscribe();
         own.mark_changed();
-        let (mut has_told, mut telling) = (false, None);
+        let mut has_told = false;
+        let mut telling = None;
         loop {
             drop(timeout(Others::of(members).repeat_every(), own.changed()).await);
             if own.borrow().is_empty() && !has_told {
@@ -226,7 +231,8 @@ impl Exchange {
     async fn keep_tidy(&self, members: &impl Members) {
         loop {
             sleep(REPEAT_EVERY / 4).await;
-            let (census, silence) = (members.census(), Others::of(members).repeat_every() * 3 / 2);
+            let census = members.census();
+            let silence = Others::of(members).repeat_every() * 3 / 2;
             let mut overdue = Vec::new();
             self.board.send_if_modified(|board| {
                 overdue = board.tidy(

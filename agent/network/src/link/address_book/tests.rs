@@ -19,7 +19,9 @@ fn quic(port: u16) -> Multiaddr {
 
 #[test]
 fn larger_key_defers_only_during_the_head_start() {
-    let (small, large, now) = (node(2), node(7), Instant::now());
+    let small = node(2);
+    let large = node(7);
+    let now = Instant::now();
     for (own, other, waits) in [(large, small, true), (small, large, false)] {
         let mut book = AddressBook::new(own);
         assert!(!book.defers_to(&other, now), "nothing is known of it");
@@ -92,7 +94,8 @@ fn a_new_address_is_tried_at_once_and_a_repeated_one_changes_nothing() {
 
 #[test]
 fn frequent_address_changes_are_ignored() {
-    let (mut book, now) = (AddressBook::new(node(1)), Instant::now());
+    let mut book = AddressBook::new(node(1));
+    let now = Instant::now();
     for port in 1..100 {
         book.learn(node(2), std::iter::once(quic(port)), AddressSource::Beacon, now);
     }

@@ -104,7 +104,8 @@ impl SwarmTask {
         if *times < REJECTIONS_MIN || (is_member && (self.connections.count() > 0 || is_new_census)) {
             return;
         }
-        let (own, fleet) = (self.own, &self.fleet);
+        let own = self.own;
+        let fleet = &self.fleet;
         let what = format!("node {} ends every link with this one at once", node.short());
         let todo = if is_member {
             format!(

@@ -55,7 +55,8 @@ impl Relaying {
         }
         self.relays.insert(node, Reservation::Due(now));
         for wanted in self.wanted.values_mut() {
-            (wanted.tries, wanted.due) = (0, wanted.due.min(now + DIRECT_FIRST));
+            wanted.tries = 0;
+            wanted.due = wanted.due.min(now + DIRECT_FIRST);
         }
     }
 

@@ -55,7 +55,8 @@ async fn twelve_nodes_with_three_bootstrap_peers_form_a_full_mesh_and_stop_query
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_address_only_a_neighbour_knows_can_be_called() {
-    let (members, mut peers) = (nodes(1..=4), Vec::new());
+    let members = nodes(1..=4);
+    let mut peers = Vec::new();
     for number in 1..=3 {
         // As in a large fleet: with enough links, a node asks for no more addresses.
         let peer = start_with(LinkSettings { connections_target: 1, ..settings(number) }).await;
@@ -75,7 +76,8 @@ async fn a_member_whose_address_only_a_neighbour_knows_can_be_called() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_link_beyond_the_target_is_closed_when_idle_but_not_while_a_stream_is_open() {
-    let (members, mut peers) = (nodes(1..=5), Vec::new());
+    let members = nodes(1..=5);
+    let mut peers = Vec::new();
     for number in 1..=5 {
         let peer = start_with(LinkSettings { connections_target: 1, ..settings(number) }).await;
         peer.link.admit(members.clone());

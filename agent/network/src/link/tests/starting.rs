@@ -107,8 +107,10 @@ async fn ipv4_and_ipv6_share_a_port_and_a_missing_address_does_not_block_startup
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_node_at_an_address_does_not_keep_the_right_one_from_being_found() {
     let members = nodes([1, 2, 3, 4]);
-    let (one, two) = (start(1, &members).await, start(2, &members).await);
-    let (three, four) = (start(3, &members).await, start(4, &members).await);
+    let one = start(1, &members).await;
+    let two = start(2, &members).await;
+    let three = start(3, &members).await;
+    let four = start(4, &members).await;
     // As with the bridges of two hosts: the first addresses lead elsewhere.
     let mut addresses =
         [three.link.own_addresses(), four.link.own_addresses(), two.link.own_addresses()].concat();
@@ -124,8 +126,8 @@ async fn unenrolled_node_raises_a_notice_on_both_sides() {
     newcomer.bootstrap = vec![bootstrap_address(&one.link.own_addresses()[0], 1)];
     let newcomer = start_with(newcomer).await;
     newcomer.link.admit(nodes([1, 2]));
-    let (stranger, turned_away) =
-        (notice(&one, NoticeKind::Stranger).await, notice(&newcomer, NoticeKind::TurnedAway).await);
+    let stranger = notice(&one, NoticeKind::Stranger).await;
+    let turned_away = notice(&newcomer, NoticeKind::TurnedAway).await;
     for raised in [stranger, turned_away] {
         assert!(raised.todo.contains(&format!("swell fleet enrol {}", node(3))), "{raised:?}");
     }

@@ -153,7 +153,8 @@ impl Fetches {
         lane: Lane,
         context: &mut EngineContext<S>,
     ) {
-        let (mut new, mut is_raised) = (Vec::new(), false);
+        let mut new = Vec::new();
+        let mut is_raised = false;
         for want in wants {
             if self.fetches.contains_key(&want.blob) {
                 is_raised |= self.raise_lane(want.blob, lane);
@@ -233,7 +234,8 @@ impl Fetches {
         answer: Answer,
         context: &mut EngineContext<S>,
     ) -> bool {
-        let (blob, payload) = (answer.blob(), answer.payload_bytes());
+        let blob = answer.blob();
+        let payload = answer.payload_bytes();
         if payload > 0 {
             let near = self.site.binary_search(&peer).is_ok();
             context.stats.count_download(payload, near);
@@ -320,7 +322,8 @@ impl Fetches {
             Ok(prepared) => *prepared,
             Err(why) => return self.fail(blob, why, context),
         };
-        let (held, hashes) = (prepared.held, prepared.hashes);
+        let held = prepared.held;
+        let hashes = prepared.hashes;
         let download = Download::new(self.me, blob, fetch.bytes, held.clone(), hashes, seed)
             .with_requests_max(self.requests_max)
             .with_site(context.clock.now(), &self.site);
@@ -463,7 +466,8 @@ impl Fetches {
             return;
         }
         running.finishing = true;
-        let (partial, number) = (running.partial.clone(), *number);
+        let partial = running.partial.clone();
+        let number = *number;
         context.disk.run(move || DiskOutcome::Finished { blob, fetch: number, outcome: partial.finish() });
     }
 

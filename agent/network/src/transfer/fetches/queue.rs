@@ -167,11 +167,14 @@ impl Fetches {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
             fetch.state = FetchState::Preparing;
             self.active.insert(blob, fetch.bytes, lane);
-            let (number, bytes, store) = (fetch.number, fetch.bytes, context.sources.store.clone());
+            let number = fetch.number;
+            let bytes = fetch.bytes;
+            let store = context.sources.store.clone();
             context.stats.set_progress(DownloadProgress { blob, bytes, done_bytes: 0, peers: 0 });
             let prepared = move |opened: Result<PartialBlob, StoreError>| {
                 let outcome = opened.map(|partial| {
-                    let (held, hashes) = (partial.held(), partial.piece_hashes());
+                    let held = partial.held();
+                    let hashes = partial.piece_hashes();
                     Box::new(Prepared { partial, held, hashes })
                 });
                 DiskOutcome::Prepared { blob, fetch: number, outcome }

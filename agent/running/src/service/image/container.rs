@@ -59,7 +59,8 @@ pub(crate) async fn run_container(words: &[OsString]) -> io::Result<u8> {
         return Err(io::Error::other("a container cannot inherit sockets: let the program open its ports"));
     }
     let [engine, scope, image] = texts(words)?;
-    let (engine, program) = (Engine { program: engine, scope }, inherited_program()?);
+    let engine = Engine { program: engine, scope };
+    let program = inherited_program()?;
     let mut terminate = signal(SignalKind::terminate())?;
     // If the keeper is killed, live long enough to stop the container.
     set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
@@ -160,8 +161,10 @@ impl Container {
     /// `image` is an id, or for a container of its own a path. Returns the lock that keeps its networks from being
     /// removed before it runs.
     async fn create(&self, image: &str) -> io::Result<Option<std::fs::File>> {
-        let (engine, mut command, mut id, mut lock) =
-            (&self.engine, self.engine.command(), image.to_owned(), None);
+        let engine = &self.engine;
+        let mut command = self.engine.command();
+        let mut id = image.to_owned();
+        let mut lock = None;
         command.arg("create").arg(format!("--name={}", self.name));
         if let Some(setup) = self.setup() {
             let files = self.program.slot.join(image);
@@ -301,8 +304,8 @@ impl Container {
         if let Some(pid) = self.pid.get().filter(|_| had_links && self.program.nonblocking) {
             self.started(*pid).until_unused().await;
         }
-        let (seconds, limit) =
-            (options::seconds(&self.program).to_string(), self.program.grace.saturating_add(tool::QUICK));
+        let seconds = options::seconds(&self.program).to_string();
+        let limit = self.program.grace.saturating_add(tool::QUICK);
         self.signalled_at.get_or_init(Instant::now);
         // Repeated, because it does nothing to a container that is only about to start.
         loop {

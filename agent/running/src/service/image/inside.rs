@@ -13,7 +13,8 @@ use crate::service::sandbox::secrets::{is_alive, started_ticks};
 /// `words` are engine, scope and image. Returns the command's exit code.
 pub(crate) async fn run_inside(words: &[OsString]) -> io::Result<u8> {
     let [program, scope, _] = texts(words)?;
-    let (engine, program) = (Engine { program, scope }, inherited_program()?);
+    let engine = Engine { program, scope };
+    let program = inherited_program()?;
     let owners = engine.owners(&[&format!("--filter=label={}", options::version_label(&program))]).await;
     // An older one may be leaving, as after a change of settings.
     let newest = owners

@@ -127,12 +127,13 @@ async fn layers_known(engine: &Engine, listed: &[Listed], image: &Image) -> usiz
 async fn send(engine: &Engine, image: &Image, tag: &str, known: usize) -> Result<(), String> {
     let (reader, writer) = io::pipe().map_err(|error| error.to_string())?;
     let bytes: u64 = image.layers.iter().skip(known).map(|layer| layer.bytes).sum();
-    let (image, tag) = (image.clone(), tag.to_owned());
+    let image = image.clone();
+    let tag = tag.to_owned();
     let writing = tokio::task::spawn_blocking(move || {
         image.write_archive(&tag, known, io::BufWriter::with_capacity(1 << 20, writer))
     });
-    let (mut command, limit) =
-        (engine.command(), SLOW + std::time::Duration::from_secs(bytes / BYTES_PER_SECOND_MIN));
+    let mut command = engine.command();
+    let limit = SLOW + std::time::Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
     let loaded = tool::output_for(command.args(["load", "--quiet"]), reader.into(), limit).await;
     // It holds the pipe open, so the writer would wait for ever.
     drop(command);

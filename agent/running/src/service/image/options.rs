@@ -39,7 +39,8 @@ pub(super) fn add_all(
     private: &PrivateFolder,
     notify: &Path,
 ) -> io::Result<()> {
-    let (mut environment, setup) = (program.environment.clone(), program.container.as_deref());
+    let mut environment = program.environment.clone();
+    let setup = program.container.as_deref();
     let mut mounts = folders(program);
     // The runner's copies are readable only by root, and under systemd invisible to the engine.
     let copies =

@@ -86,7 +86,9 @@ pub(super) struct Started<'a> {
 impl Started<'_> {
     /// Returns when it may get clients. It is the agent that gives up.
     pub(super) async fn until_ready(&self, setup: &Setup, serving: &Serving) {
-        let (began, mut pause, mut said) = (Instant::now(), LOOK_EVERY, (String::new(), false));
+        let began = Instant::now();
+        let mut pause = LOOK_EVERY;
+        let mut said = (String::new(), false);
         loop {
             let not_listening = serving.proxied.first().and_then(|port| self.why_not_listening(*port));
             let why = match (not_listening, &serving.check) {

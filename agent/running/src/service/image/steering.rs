@@ -82,7 +82,9 @@ impl Steering {
 
     /// From now on it gets connections for its names. Several that are ready take turns, roughly.
     pub(super) async fn lead_here(&mut self, setup: &Setup, container: &Inspected) {
-        let (mut sometimes, mut otherwise, mut back) = (String::new(), String::new(), String::new());
+        let mut sometimes = String::new();
+        let mut otherwise = String::new();
+        let mut back = String::new();
         let networks =
             container.addresses().into_iter().filter(|_| !setup.own.names.is_empty() && can_steer());
         for (network, own, prefix) in networks.filter(|(_, own, _)| matches!(own, IpAddr::V4(_))) {

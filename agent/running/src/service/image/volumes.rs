@@ -38,7 +38,8 @@ impl Mount {
 
     /// Docker labels only with `--volume`, which takes no colon. `--mount` is a line of CSV, and makes no missing folder.
     pub(super) fn option(&self, engine: &Engine) -> String {
-        let (source, target) = (self.source.to_string_lossy(), &self.target);
+        let source = self.source.to_string_lossy();
+        let target = &self.target;
         if self.relabels && self.source.exists() && !source.contains(':') && !target.contains(':') {
             return format!("--volume={source}:{target}:{},z", if self.is_writable { "rw" } else { "ro" });
         }
@@ -134,7 +135,8 @@ pub(super) async fn make_missing(
         image,
     ];
     engine.ask(&create).await.map_err(io::Error::other)?;
-    let (own, name) = (engine.clone(), container.to_owned());
+    let own = engine.clone();
+    let name = container.to_owned();
     let made = tokio::task::spawn_blocking(move || {
         let owner = ids_of(&own, &name, &user);
         missing.iter().try_for_each(|(folder, target)| {
@@ -191,7 +193,8 @@ fn ids_of(engine: &Engine, container: &str, user: &str) -> Option<(u32, Option<u
 
 /// It appears whole, or not at all. Unlike Docker's, one that would be root's goes to the container's user.
 fn make(engine: &Engine, from: &str, folder: &Path, owner: Option<(u32, Option<u32>)>) -> io::Result<()> {
-    let (volumes, is_root) = (folder.parent().unwrap_or(folder), rustix::process::geteuid().is_root());
+    let volumes = folder.parent().unwrap_or(folder);
+    let is_root = rustix::process::geteuid().is_root();
     volumes.parent().filter(|state| !state.exists()).map_or(Ok(()), create_private)?;
     fs::create_dir_all(volumes)?;
     let (scratch, _in_use) = unfinished::folder(volumes)?;

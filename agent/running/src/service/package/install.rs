@@ -24,7 +24,8 @@ const INSTALL: [&str; 2] = ["--install", "--auto-deconfigure"];
 /// `words` are from [`super::install_command`].
 pub(crate) async fn install(words: &[PathBuf]) -> io::Result<()> {
     let mut lists = words.split(|word| word.as_os_str() == LEAVING);
-    let (files, leaving) = (lists.next().unwrap_or_default(), lists.next().unwrap_or_default());
+    let files = lists.next().unwrap_or_default();
+    let leaving = lists.next().unwrap_or_default();
     // Without them, nothing may be removed.
     let leaving = control::read_files(leaving).await.unwrap_or_default();
     let arriving = control::read_files(files).await.map_err(io::Error::other)?;

@@ -48,9 +48,11 @@ pub async fn check(files: &[PathBuf], leaving: &[PathBuf]) -> Result<(), String>
 
 /// Says so if the machine no longer has one of these packages as it was released, as after `apt upgrade`.
 pub async fn find_replaced(files: &[PathBuf]) -> Result<Option<String>, String> {
-    let (released, known) = (control::read_files(files).await?, control::read_database().await?);
+    let released = control::read_files(files).await?;
+    let known = control::read_database().await?;
     Ok(released.iter().find_map(|package| {
-        let (name, version) = (&package.name, &package.version);
+        let name = &package.name;
+        let version = &package.version;
         let present =
             known.iter().find(|other| other.is_unpacked() && other.is_among(std::slice::from_ref(package)));
         match present {

@@ -127,7 +127,8 @@ async fn common_file(archive: &Path, installed: &Package) -> Result<Option<PathB
     let failed = |error: io::Error| format!("{} cannot be read: {error}", archive.display());
     let (reader, writer) = io::pipe().map_err(failed)?;
     let search = tokio::task::spawn_blocking(move || {
-        let (mut contents, mut common) = (tar::Archive::new(reader), None);
+        let mut contents = tar::Archive::new(reader);
+        let mut common = None;
         for entry in contents.entries()? {
             let entry = entry?;
             let path = Path::new("/").join(entry.path()?);

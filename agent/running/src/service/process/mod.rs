@@ -54,7 +54,8 @@ impl ProcessRunner {
             std::fs::create_dir_all(&directory)?;
             // Paths given to a process must not depend on its working directory.
             let directory = directory.canonicalize()?;
-            let (records, outputs) = (Records::open(&directory)?, OutputDirectory::open(&directory)?);
+            let records = Records::open(&directory)?;
+            let outputs = OutputDirectory::open(&directory)?;
             let orphans = records.living()?;
             let living: Vec<u32> = orphans.iter().map(ProcessHandle::pid).collect();
             remove_leftovers(&directory, &living)?;

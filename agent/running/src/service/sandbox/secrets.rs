@@ -63,7 +63,8 @@ impl PrivateFolder {
         let folder = self.path().join("secrets");
         fs::create_dir(&folder)?;
         for (name, path) in secrets {
-            let (mut source, copy) = (open(name, path)?.take(SECRET_MAX), folder.join(name));
+            let mut source = open(name, path)?.take(SECRET_MAX);
+            let copy = folder.join(name);
             File::create_new(&copy)
                 .and_then(|mut file| io::copy(&mut source, &mut file))
                 .and_then(|_| hand_over(&copy, file_mode))

@@ -200,7 +200,8 @@ impl Supervisor {
     async fn scale(&mut self, count: u16) -> Result<(), ServiceError> {
         let runner = self.current().map(|service| self.runner(service.runner));
         let (Some(current), Some(runner)) = (&mut self.current, runner) else { return Ok(()) };
-        let (before, count) = (current.instances.len(), usize::from(count));
+        let before = current.instances.len();
+        let count = usize::from(count);
         let mut outcome = Ok(());
         while current.instances.len() < count && outcome.is_ok() {
             let started = runner.start(current.service.program.clone(), sockets_of(&current.ports)).await;
@@ -256,7 +257,8 @@ impl Supervisor {
         while self.retiring.try_join_next().is_some() {}
         let Some(current) = &self.current else { return };
         let Some(previous) = self.previous.take() else {
-            let (processes, grace) = (Arc::clone(&self.processes), current.service.program.grace);
+            let processes = Arc::clone(&self.processes);
+            let grace = current.service.program.grace;
             self.retiring.spawn(async move {
                 processes.stop_orphans(grace).await;
             });

@@ -105,7 +105,8 @@ impl Supervisor {
     pub fn set_share(&mut self, percent: u8, by: TrafficBy) -> Result<(), ServiceError> {
         if self.share.is_some() {
             self.steer(percent, by).map_err(|error| cannot_split(&error))?;
-            (self.share, self.steered_at) = (Some(percent), Instant::now());
+            self.share = Some(percent);
+            self.steered_at = Instant::now();
             self.publish();
         }
         Ok(())
@@ -149,7 +150,8 @@ impl Supervisor {
         let may_reuse = sockets == Sockets::Shared || self.current.is_none();
         let must_reuse =
             |open: &OpenPort| may_reuse || sockets == Sockets::SeparateIfPossible && !can_be_joined(open);
-        let (mut opened, mut joined) = (Vec::new(), false);
+        let mut opened = Vec::new();
+        let mut joined = false;
         for port in service.inherited_ports() {
             let existing = self.ports.iter().find(|open| open.has_address_of(port)).cloned();
             opened.push(match existing {
@@ -173,7 +175,9 @@ impl Supervisor {
         self.wait_for_retired().await;
         let mut spec = socket_spec(port, &service.ports);
         if let Some(first) = first {
-            (spec.address, spec.v6_only, spec.joins) = (first.address(), first.socket.spec.v6_only, true);
+            spec.address = first.address();
+            spec.v6_only = first.socket.spec.v6_only;
+            spec.joins = true;
             traffic::allow_joining(&first.socket.listener, &spec).map_err(|error| cannot_split(&error))?;
         }
         let socket = Arc::new(self.runner(service.runner).open_socket(spec).await?);

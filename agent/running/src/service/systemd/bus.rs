@@ -66,7 +66,8 @@ async fn follow(events: &mpsc::Sender<SystemEvent>, is_first: &mut bool) -> io::
         call(&bus, to_bus("AddMatch").build(&(rule.as_str(),))).await?;
     }
     let send = async |event| events.send(event).await.map_err(io::Error::other);
-    let (mut inhibitor, mut was_connected) = (delay_sleep(), true);
+    let mut inhibitor = delay_sleep();
+    let mut was_connected = true;
     loop {
         let is_metered = property(&bus, "Metered").await.map(|value| METERED.contains(&value));
         let is_connected = property(&bus, "State").await.is_none_or(|state| state >= CONNECTED);

@@ -57,7 +57,8 @@ fn arrange<'a>(
     mut listeners: Vec<TcpListener>,
     order: &[OsString],
 ) -> io::Result<&'a mut Command> {
-    let (mut names, mut mappings) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut mappings = Vec::new();
     for (child_fd, wanted) in (FIRST_SOCKET..).zip(order) {
         let missing = || io::Error::other(format!("the socket {} was not inherited", wanted.display()));
         let (name, address) = wanted.to_str().and_then(|text| text.rsplit_once('=')).ok_or_else(missing)?;

@@ -102,7 +102,8 @@ impl Task {
 
     async fn observe(&mut self, state: UnitState) -> Result<(), CallError> {
         let runs = &mut self.followed.runs;
-        let (phase, changed) = (runs.phase, runs.last.changed_unix_us);
+        let phase = runs.phase;
+        let changed = runs.last.changed_unix_us;
         self.is_at_rest = state.is_at_rest() && (state.is_confirmed || self.is_at_rest);
         if state.is_at_rest() && !self.is_at_rest && !self.followed.watch.awaits_answer() {
             self.followed.watch.ask()?;
@@ -176,7 +177,8 @@ impl Task {
         let pid = Some(runs.last.pid).filter(|pid| *pid != 0 && runs.phase != Phase::Requested);
         self.status.send_if_modified(|status| {
             let differs = (status.state, status.pid) != (state, pid);
-            (status.state, status.pid) = (state, pid);
+            status.state = state;
+            status.pid = pid;
             differs
         });
     }
@@ -199,7 +201,8 @@ impl Task {
         if self.is_at_rest {
             self.followed.since_unix_us = journal::now_unix_us();
             existing::restart(self.units.manager(), &self.followed.unit).await?;
-            (self.followed.runs.phase, self.is_at_rest) = (Phase::Requested, false);
+            self.followed.runs.phase = Phase::Requested;
+            self.is_at_rest = false;
             self.followed.watch.ask()?;
         }
         Ok(())

@@ -62,7 +62,8 @@ impl Runs {
         if phase == Phase::Exited && self.phase != Phase::Exited {
             exit = Some(Exit::Seen);
         }
-        (self.phase, self.last) = (phase, state);
+        self.phase = phase;
+        self.last = state;
         exit
     }
 

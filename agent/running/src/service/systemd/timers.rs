@@ -58,7 +58,8 @@ impl Timer {
 
     /// `at` is in Unix seconds. A moment that has passed never comes.
     pub async fn set(&self, at: u64, socket: &Path) -> Result<(), ServiceError> {
-        let (timer, service) = (self.name(), self.units.names.only_unit("service"));
+        let timer = self.name();
+        let service = self.units.names.only_unit("service");
         let at =
             i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok()).unwrap_or(Timestamp::MAX);
         let description = format!("maintenance job {}", self.job);
@@ -101,7 +102,8 @@ impl Timer {
 
     /// The timer's file goes last, since the job is found by it.
     pub(super) async fn try_remove(&self) -> Result<(), ServiceError> {
-        let (timer, service) = (self.name(), self.units.names.only_unit("service"));
+        let timer = self.name();
+        let service = self.units.names.only_unit("service");
         for unit in [&timer, &service] {
             if unit_file(unit).exists() {
                 self.units.stop(unit).await?;

@@ -140,7 +140,8 @@ impl UnitWatch {
                 continue;
             };
             let Some(message) = link.messages.recv().await.flatten() else {
-                (self.link, self.has_gap) = (None, true);
+                self.link = None;
+                self.has_gap = true;
                 continue;
             };
             let answers = message.header().reply_serial();

@@ -123,7 +123,8 @@ fn active_slot_is_restored_on_reactivation_but_not_on_restart() {
 fn revert_keeps_changes_in_the_slot() {
     let dir = tempdir().unwrap();
     let component = open(&dir);
-    let (one, two) = (Version::numbered(1), Version::numbered(2));
+    let one = Version::numbered(1);
+    let two = Version::numbered(2);
     let slot = one.stage_by_chunks(&component).unwrap().path;
     two.stage_by_chunks(&component).unwrap();
     component.activate(&one.digest).unwrap();
@@ -158,7 +159,8 @@ fn chunks_of_changed_files_are_not_offered_but_intact_ones_stay_readable() {
 fn salvaged_files_outlive_their_slot_until_space_is_needed() {
     let dir = tempdir().unwrap();
     let component = open(&dir);
-    let (one, two) = (Version::numbered(1), Version::numbered(2));
+    let one = Version::numbered(1);
+    let two = Version::numbered(2);
     let slot = one.stage_by_chunks(&component).unwrap().path;
     modify_slot(&slot);
     two.stage_by_chunks(&component).unwrap();

@@ -168,7 +168,8 @@ fn everything_is_synced_before_it_becomes_visible() {
     let (staged, trace) = with_failure(None, || three.stage_by_chunks(&component).unwrap());
     let slots = scenario.dir.path().join("components/web/slots");
     let short = &three.digest.to_string()[..16];
-    let (staging, index) = (slots.join(format!("staging-{short}")), slots.join(format!("{short}.tree")));
+    let staging = slots.join(format!("staging-{short}"));
+    let index = slots.join(format!("{short}.tree"));
     let at = |wanted: &(DiskStep, PathBuf)| {
         trace.iter().position(|step| step == wanted).unwrap_or_else(|| panic!("{wanted:?} is missing"))
     };

@@ -61,7 +61,8 @@ fn unsupported_entries_are_rejected_with_their_path() {
 
 #[test]
 fn nothing_is_read_or_written_through_a_link() {
-    let (dir, outside) = (tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let outside = tempdir().unwrap();
     fs::write(outside.path().join("secret"), "secret").unwrap();
     symlink(outside.path(), dir.path().join("out")).unwrap();
     symlink(outside.path().join("secret"), dir.path().join("link")).unwrap();

@@ -27,7 +27,8 @@ fn is_base_damaged(error: &StageError) -> bool {
 fn staging_by_chunks_or_delta_reproduces_the_release() {
     let dir = tempdir().unwrap();
     let component = open(&dir);
-    let (one, two) = (Version::numbered(1), Version::numbered(2));
+    let one = Version::numbered(1);
+    let two = Version::numbered(2);
 
     let staged = one.stage_by_chunks(&component).unwrap();
     assert!(!staged.already_staged);
@@ -49,7 +50,8 @@ fn delta_chain_leaves_no_intermediate_versions() {
     let component = open(&dir);
     let [one, two, three] = [1, 2, 3].map(Version::numbered);
     one.stage_by_chunks(&component).unwrap();
-    let (first, second) = (two.delta_from(&one), three.delta_from(&two));
+    let first = two.delta_from(&one);
+    let second = three.delta_from(&two);
 
     let stage = |steps: &[(&Version, &[u8])]| three.stage_by_deltas(&component, &one.digest, steps);
     let error = stage(&[(&three, &second), (&two, &first)]).unwrap_err();
@@ -67,7 +69,8 @@ fn delta_chain_leaves_no_intermediate_versions() {
 fn local_chunks_are_not_requested() {
     let dir = tempdir().unwrap();
     let component = open(&dir);
-    let (one, two) = (Version::numbered(1), Version::numbered(2));
+    let one = Version::numbered(1);
+    let two = Version::numbered(2);
     assert_eq!(component.missing_chunks(&one.tree).len(), one.chunks.len());
     one.stage_by_chunks(&component).unwrap();
     assert_eq!(component.missing_chunks(&one.tree), []);
@@ -127,7 +130,9 @@ fn a_slot_that_was_changed_is_found_and_replaced_while_it_is_active() {
 fn bad_input_gives_a_classified_error_and_no_slot() {
     let dir = tempdir().unwrap();
     let component = open(&dir);
-    let (one, two, three) = (Version::numbered(1), Version::numbered(2), Version::numbered(3));
+    let one = Version::numbered(1);
+    let two = Version::numbered(2);
+    let three = Version::numbered(3);
     let corrupt = |digest: &Digest| {
         let mut bytes = one.chunks[digest].clone();
         bytes[0] ^= 1;
@@ -289,7 +294,8 @@ fn only_unlinked_and_unlisted_slots_are_removed() {
 fn components_do_not_mix_and_hostile_names_are_refused() {
     let dir = tempdir().unwrap();
     let slots = Slots::open(&dir.path().join("components")).unwrap();
-    let (web, model) = (slots.component("web").unwrap(), slots.component("model").unwrap());
+    let web = slots.component("web").unwrap();
+    let model = slots.component("model").unwrap();
     let one = Version::numbered(1);
     one.stage_by_chunks(&web).unwrap();
     web.activate(&one.digest).unwrap();

@@ -239,7 +239,8 @@ fn name_of(digest: &Digest, bytes: u64) -> String {
 fn parse_name(path: &Path) -> Option<(Digest, u64)> {
     let name = path.file_name()?.to_str()?;
     let (hex, bytes) = name.split_once('-')?;
-    let (digest, bytes) = (hex.parse().ok()?, bytes.parse().ok()?);
+    let digest = hex.parse().ok()?;
+    let bytes = bytes.parse().ok()?;
     (bytes <= BLOB_BYTES_MAX && name_of(&digest, bytes) == name).then_some((digest, bytes))
 }
 

@@ -66,7 +66,8 @@ impl BlobStore {
     /// Opens or creates the store. Removes temporary and truncated files, and ignores unknown ones.
     pub fn open(directory: &Path, limits: StoreLimits) -> Result<Self, StoreError> {
         let folder = Folder::open(directory)?;
-        let (complete, partial) = (folder.scan_complete()?, folder.scan_partial()?);
+        let complete = folder.scan_complete()?;
+        let partial = folder.scan_partial()?;
         folder.sweep_piece_hashes(&complete.iter().chain(&partial).copied().collect())?;
         let index = Index::new(limits.total_bytes, complete, partial);
         Ok(Self { inner: Arc::new(Inner { folder, index: Mutex::new(index) }) })

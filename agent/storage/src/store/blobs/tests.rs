@@ -190,7 +190,8 @@ fn corrupt_piece_hashes_are_recomputed() {
 fn an_unfinished_blob_resumes_with_the_pieces_that_verify() {
     let folder = TempDir::new().unwrap();
     let blob = content(6 * PIECE + 9, 1);
-    let (digest, bytes) = (Digest::of(&blob), blob.len() as u64);
+    let digest = Digest::of(&blob);
+    let bytes = blob.len() as u64;
     let piece = |number: usize| blob[number * PIECE..blob.len().min((number + 1) * PIECE)].to_vec();
     let first = store(&folder);
     let partial = first.partial(digest, bytes).unwrap();
@@ -264,7 +265,8 @@ fn retain_keeps_what_is_wanted_and_what_is_being_written() {
     let store = store(&folder);
     let kept = store.insert(&content(10, 1)).unwrap();
     let dropped = store.insert(&content(3 * PIECE, 2)).unwrap();
-    let (writing, left) = (content(2 * PIECE, 3), content(2 * PIECE, 4));
+    let writing = content(2 * PIECE, 3);
+    let left = content(2 * PIECE, 4);
     let open = store.partial(Digest::of(&writing), writing.len() as u64).unwrap();
     drop(store.partial(Digest::of(&left), left.len() as u64).unwrap());
     store.retain(&BTreeSet::from([kept])).unwrap();

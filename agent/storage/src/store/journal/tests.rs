@@ -156,7 +156,8 @@ proptest! {
                 for (key, value) in records {
                     let key = String::from_utf8(key).unwrap();
                     let (round, n) = key.split_once('/').unwrap();
-                    let (round, n): (usize, usize) = (round.parse().unwrap(), n.parse().unwrap());
+                    let round: usize = round.parse().unwrap();
+                    let n: usize = n.parse().unwrap();
                     prop_assert_eq!(value, "value ".repeat(n * round).into_bytes());
                 }
             }
@@ -281,12 +282,14 @@ async fn writes_queued_together_become_durable_in_fewer_commits_than_batches() {
         writer.write(id, vec![put(&format!("key {}", id % 100), &id.to_string())]);
     }
     writer.forget(b"key 7".to_vec());
-    let (mut reached, mut commits) = (0, 0);
+    let mut reached = 0;
+    let mut commits = 0;
     while reached < 1_000 {
         match outcomes.next().await {
             Some(WriteOutcome::Persisted(id)) => {
                 assert!(id > reached, "{id} after {reached}");
-                (reached, commits) = (id, commits + 1);
+                reached = id;
+                commits += 1;
             }
             other => panic!("{other:?}"),
         }
@@ -329,7 +332,8 @@ async fn full_queue_fails_only_the_later_writes() {
     let batch = || vec![put("key", "value"); QUEUE_RECORDS_MAX / 2 + 1];
     let ids = 1..=40;
     ids.clone().for_each(|id| writer.write(id, batch()));
-    let (mut persisted, mut failed) = (0, None);
+    let mut persisted = 0;
+    let mut failed = None;
     while failed.is_none_or(|first| persisted + 1 < first) {
         match outcomes.next().await {
             Some(WriteOutcome::Persisted(to)) => persisted = to,

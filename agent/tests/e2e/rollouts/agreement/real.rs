@@ -63,8 +63,10 @@ pub(super) fn measure(nodes: usize, rollouts: usize, mut progress: impl FnMut(&s
     wait_done(&fleet, first.rollout());
     let mut before = first;
     let mut windows = Vec::new();
-    let (mut cpu_ms, mut lasted_ms) = (0, 0);
-    let (mut tree_bytes, mut delta_bytes) = (0, 0);
+    let mut cpu_ms = 0;
+    let mut lasted_ms = 0;
+    let mut tree_bytes = 0;
+    let mut delta_bytes = 0;
     sleep(COOLDOWN);
     for number in 1..=rollouts {
         let sequence = number as u64 + 1;
@@ -183,9 +185,12 @@ impl AgentLog {
 /// A rollout's timeline, its start time, and when the last node saw it done.
 fn timeline(logs: &[AgentLog], rollout: RolloutId) -> (Timeline, u64, u64) {
     let mut begun = u64::MAX;
-    let (mut opened, mut proposed) = (BTreeMap::<u32, u64>::new(), BTreeMap::<u32, u64>::new());
-    let (mut switched, mut healthy) = (Vec::new(), Vec::new());
-    let (mut done, mut last) = (None::<u64>, 0);
+    let mut opened = BTreeMap::<u32, u64>::new();
+    let mut proposed = BTreeMap::<u32, u64>::new();
+    let mut switched = Vec::new();
+    let mut healthy = Vec::new();
+    let mut done = None::<u64>;
+    let mut last = 0;
     let earlier = |known: &mut u64, at: u64| *known = at.min(*known);
     for (at, event) in logs.iter().flat_map(|log| &log.events) {
         let at = *at;
@@ -256,10 +261,13 @@ fn trace_gossip_paths(
     for (message, copies) in &copies {
         let (author, sent_at) = authors[message];
         for (node, (at, _)) in copies.iter().filter(|(node, _)| **node != author) {
-            let (mut hops, mut current, mut visited) = (0, *node, BTreeSet::new());
+            let mut hops = 0;
+            let mut current = *node;
+            let mut visited = BTreeSet::new();
             while current != author && visited.insert(current) {
                 let Some((_, from)) = copies.get(&current) else { break };
-                (hops, current) = (hops + 1, *from);
+                hops += 1;
+                current = *from;
             }
             if current == author {
                 gossip.paths += 1;

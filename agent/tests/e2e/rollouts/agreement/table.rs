@@ -75,9 +75,11 @@ pub(super) fn table(real: &Samples, simulated: &Samples, targets: &[u32]) -> Str
     let of = |same: usize, side: &Samples| format!("{same} of {}", side.timelines.len());
     row("rollouts in the same order of events", of(same, real), of(also, simulated), String::new());
     let mut times = |what: &str, of: &dyn Fn(&Timeline) -> Vec<u64>| {
-        let (ours, theirs) = (real.times(of), simulated.times(of));
+        let ours = real.times(of);
+        let theirs = simulated.times(of);
         for (name, permille) in [("median", 500), ("p95", 950)] {
-            let (ours, theirs) = (quantile(&ours, permille), quantile(&theirs, permille));
+            let ours = quantile(&ours, permille);
+            let theirs = quantile(&theirs, permille);
             row(&format!("{what}, {name}"), seconds(ours), seconds(theirs), deviation(ours, theirs));
         }
     };
@@ -88,10 +90,12 @@ pub(super) fn table(real: &Samples, simulated: &Samples, targets: &[u32]) -> Str
         });
     }
     times("a node's healthy vote, all nodes", &|timeline| timeline.healthy.clone());
-    let (ours, theirs) = (&real.gossip, &simulated.gossip);
+    let ours = &real.gossip;
+    let theirs = &simulated.gossip;
     let per_mille = |part: u64, whole: u64| part * 1_000 / whole.max(1);
     let mut ratios = |what: &str, of: &dyn Fn(&GossipStats) -> (u64, u64)| {
-        let (ours, theirs) = (of(ours), of(theirs));
+        let ours = of(ours);
+        let theirs = of(theirs);
         let difference = deviation(per_mille(ours.0, ours.1), per_mille(theirs.0, theirs.1));
         row(what, ratio(ours.0, ours.1), ratio(theirs.0, theirs.1), difference);
     };
@@ -103,7 +107,8 @@ pub(super) fn table(real: &Samples, simulated: &Samples, targets: &[u32]) -> Str
         (overlay.requested * 1_000, overlay.first_copies)
     });
     row("gossip: most hops", ours.hops_max.to_string(), theirs.hops_max.to_string(), String::new());
-    let (count, other) = (real.timelines.len() as u64, simulated.timelines.len() as u64);
+    let count = real.timelines.len() as u64;
+    let other = simulated.timelines.len() as u64;
     row(
         "gossip: first copies in a rollout, all nodes",
         (ours.first_copies / count.max(1)).to_string(),

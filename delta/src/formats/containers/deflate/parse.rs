@@ -257,7 +257,9 @@ impl HuffmanTable {
     }
 
     fn symbol_slowly(&self, bits: &mut BitReader<'_>) -> Option<u16> {
-        let (mut code, mut first, mut index) = (0, 0, 0);
+        let mut code = 0;
+        let mut first = 0;
+        let mut index = 0;
         for length in 1..16 {
             code |= (bits.peek() >> (length - 1) & 1) as u32;
             let count = u32::from(self.counts[length]);

@@ -49,7 +49,8 @@ impl FunctionTable {
     pub(super) fn read(file: &ElfFile<'_>) -> io::Result<Option<Self>> {
         let Some(section) = SECTIONS.iter().find_map(|name| file.section(name)) else { return Ok(None) };
         let at = section.at;
-        let (magic, pointer) = (file.source.u32(at)?, file.source.u8(at.saturating_add(7))?);
+        let magic = file.source.u32(at)?;
+        let pointer = file.source.u8(at.saturating_add(7))?;
         let function_bytes = match (magic, pointer) {
             (Some(MAGIC_1_18), Some(8)) => 40,
             (Some(MAGIC_1_20), Some(8)) => 44,

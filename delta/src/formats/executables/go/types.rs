@@ -129,7 +129,8 @@ impl TypeWalker<'_, '_> {
     fn scan_descriptor(&mut self, address: u64) -> io::Result<()> {
         let Some(at) = self.file.file_at(address) else { return Ok(()) };
         let Some(head) = self.file.source.get::<HEADER_BYTES>(at)? else { return Ok(()) };
-        let (flags, kind) = (head[20], head[23] & 31);
+        let flags = head[20];
+        let kind = head[23] & 31;
         self.name_offset(at + 40)?;
         self.type_offset(at + 44)?;
         let more = at + HEADER_BYTES as u64;
@@ -179,7 +180,8 @@ impl TypeWalker<'_, '_> {
     /// Parameter and result types follow a function's descriptor.
     fn function(&mut self, at: u64, has_methods: bool) -> io::Result<()> {
         const METHODS_BYTES: u64 = 16;
-        let (parameters, results) = (self.file.source.u8(at)?, self.file.source.get::<2>(at + 2)?);
+        let parameters = self.file.source.u8(at)?;
+        let results = self.file.source.get::<2>(at + 2)?;
         let results = results.map_or(0, |given| u64::from(u16::from_le_bytes(given) & 0x7fff));
         let count = u64::from(parameters.unwrap_or(0)) + results;
         let first = at + 8 + if has_methods { METHODS_BYTES } else { 0 };
@@ -196,7 +198,8 @@ impl TypeWalker<'_, '_> {
         size: u64,
         mut visit: impl FnMut(&mut Self, u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (address, count) = (self.file.source.u64(at)?, self.file.source.u64(at + 8)?);
+        let address = self.file.source.u64(at)?;
+        let count = self.file.source.u64(at + 8)?;
         let first = address.and_then(|address| self.file.file_at(address));
         if let (Some(first), Some(count @ 1..=MEMBERS_MAX)) = (first, count) {
             for number in 0..self.take_budget(count) {

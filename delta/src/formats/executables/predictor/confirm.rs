@@ -92,7 +92,8 @@ impl Predictor<'_> {
     /// `confirm` for rel32 displacements, which are most fields in code.
     #[inline]
     fn confirm_rel32(&mut self, reference: &Reference, old_value: u64, new_at: u32) -> Option<u64> {
-        let (at, kind) = (reference.at, reference.kind);
+        let at = reference.at;
+        let kind = reference.kind;
         self.previous = None;
         self.seek(at, new_at);
         if kind == ReferenceKind::Rel32
@@ -192,8 +193,10 @@ impl Predictor<'_> {
             _ => return None,
         };
         let (old, by) = target;
-        let (old, new) = (shifts::address(old), shifts::address(old.wrapping_add(by)));
-        let (old, new) = (Target::Address(old), Target::Address(new));
+        let new = shifts::address(old.wrapping_add(by));
+        let old = shifts::address(old);
+        let old = Target::Address(old);
+        let new = Target::Address(new);
         self.previous = Some(PreviousField { old_at: at, old, new, expected: true });
         Some(encoded)
     }

@@ -55,7 +55,8 @@ impl CodeSection {
         lanes: &mut Lanes,
         visit: &mut impl FnMut(Reference),
     ) {
-        let (start, end) = (piece.at.max(self.range.start), piece.end().min(self.range.end));
+        let start = piece.at.max(self.range.start);
+        let end = piece.end().min(self.range.end);
         if start >= end {
             return;
         }
@@ -100,7 +101,8 @@ impl CodeSection {
             OperandClass::Displacement => fields.address_or_member(end.wrapping_sub(4), word()),
             OperandClass::Number => fields.address_or_line(end.wrapping_sub(4), word()),
             OperandClass::Address | OperandClass::Other | OperandClass::Nothing => {
-                let (position, code) = (start.wrapping_add(candidate.at), code(candidate.at));
+                let position = start.wrapping_add(candidate.at);
+                let code = code(candidate.at);
                 fields.emit(position, self.address_of(position), code, &decode(code));
             }
         }

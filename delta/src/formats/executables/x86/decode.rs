@@ -239,7 +239,8 @@ impl Cursor<'_> {
     #[inline]
     fn modrm(&mut self, instruction: &mut Instruction) -> Option<u8> {
         let modrm = self.next()?;
-        let (mode, register) = (modrm >> 6, modrm & 7);
+        let mode = modrm >> 6;
+        let register = modrm & 7;
         if mode == 3 {
             instruction.before_immediate = self.at;
             return Some(modrm);

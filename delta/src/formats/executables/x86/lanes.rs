@@ -130,7 +130,8 @@ impl Lanes {
                 break;
             }
             for (batch, lane) in batches.iter_mut().zip(&lanes) {
-                (batch.count, batch.filter) = (0, interest.for_batch(lane.at));
+                batch.count = 0;
+                batch.filter = interest.for_batch(lane.at);
             }
             let [mut first, mut second, mut third, mut fourth] = lanes.map(|lane| lane.at);
             let [of_first, of_second, of_third, of_fourth] = &mut batches;
@@ -150,7 +151,8 @@ impl Lanes {
         for ((lane, found), batch) in lanes.iter().zip(&mut self.found).zip(&mut batches) {
             let mut at = lane.at;
             while at < lane.end {
-                (batch.count, batch.filter) = (0, interest.for_batch(at));
+                batch.count = 0;
+                batch.filter = interest.for_batch(at);
                 for _ in 0..BATCH {
                     if at >= lane.end {
                         break;

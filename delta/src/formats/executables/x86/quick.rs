@@ -136,7 +136,8 @@ const fn forms() -> [u32; 4096] {
         let mut entry = 1 | class.fallback;
         if class.has_modrm {
             entry += 1;
-            let (mode, register) = (modrm >> 6, modrm & 7);
+            let mode = modrm >> 6;
+            let register = modrm & 7;
             match (mode, register) {
                 (3, _) => {}
                 (0, 5) => {

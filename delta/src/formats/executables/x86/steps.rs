@@ -178,7 +178,8 @@ static REX: [u8; 256] = {
     let mut table = [0; 256];
     let mut byte = 0x40;
     while byte < 0x50 {
-        let (other_base, wide) = (byte & 1, byte >> 3 & 1);
+        let other_base = byte & 1;
+        let wide = byte >> 3 & 1;
         table[byte] = 8 | low((other_base << 6 | wide << 7) as u64);
         byte += 1;
     }
@@ -205,8 +206,10 @@ const fn resolve_cases() -> [u16; 1024] {
     let mut at = 0_usize;
     while at < 1024 {
         let case = low(at as u64 & 0xf);
-        let (on_stack, baseless, other_base, wide) =
-            (at & 16 != 0, at & 32 != 0, at & 64 != 0, at & 128 != 0);
+        let on_stack = at & 16 != 0;
+        let baseless = at & 32 != 0;
+        let other_base = at & 64 != 0;
+        let wide = at & 128 != 0;
         let operand = match case {
             BASELESS if baseless => OperandClass::Other as u8,
             MAYBE_STACK if on_stack && !other_base => OperandClass::Slot as u8,
@@ -314,7 +317,8 @@ mod tests {
         ) {
             code[..prefix.len()].copy_from_slice(&prefix);
             let instruction = decode(&code);
-            let (mut at, mut is_prefix) = (0, true);
+            let mut at = 0;
+            let mut is_prefix = true;
             let all = OperandFilter::new(true, true);
             while is_prefix {
                 let step = StepTable::new().step(u64::from_le_bytes(*code[at..].first_chunk().unwrap()), all);

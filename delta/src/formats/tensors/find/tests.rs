@@ -80,7 +80,9 @@ fn numpy_file() -> (Vec<u8>, Vec<Tensor>) {
 
 /// Returns an uncompressed zip archive and each member's data offset.
 fn archive(members: &[(&str, &[u8])]) -> (Vec<u8>, Vec<u64>) {
-    let (mut file, mut directory, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
+    let mut file = Vec::new();
+    let mut directory = Vec::new();
+    let mut offsets = Vec::new();
     for (name, bytes) in members {
         let head_at = u32::try_from(file.len()).unwrap();
         let size = u32::try_from(bytes.len()).unwrap().to_le_bytes();

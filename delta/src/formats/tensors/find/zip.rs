@@ -86,7 +86,8 @@ fn members<'a>(file: &dyn ReadAt, directory: &'a [u8]) -> Option<Vec<ZipMember<'
         let lengths = [u16(rest, 28)?, u16(rest, 30)?, u16(rest, 32)?].map(usize::from);
         let head = rest.get(46..)?;
         let name = head.get(..lengths[0])?;
-        let (compressed_bytes, bytes) = (u32(rest, 20)?, u32(rest, 24)?);
+        let compressed_bytes = u32(rest, 20)?;
+        let bytes = u32(rest, 24)?;
         if u16(rest, 10)? == 0 && compressed_bytes == bytes {
             let at = data_at(file, u32(rest, 42)?.into())?;
             let ends = at.checked_add(bytes.into()).filter(|ends| *ends <= file.size())?;

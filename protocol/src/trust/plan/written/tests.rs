@@ -95,7 +95,8 @@ fn written_fields_override_the_preset_and_hold_follows() {
 
 #[test]
 fn an_emergency_asks_for_the_same_evidence() {
-    let (quick, usual) = (Preset::Emergency.plan(), Preset::Canary.plan());
+    let quick = Preset::Emergency.plan();
+    let usual = Preset::Canary.plan();
     assert_eq!((quick.lane, quick.all_rules()), (Lane::Critical, usual.all_rules()));
     assert_eq!((quick.hold_permille, quick.stop_permille), (usual.hold_permille, usual.stop_permille));
 }
