@@ -32,6 +32,7 @@
 //! | [`facts`] | statements that nodes sign (vote, ballot, proposal, beacon), and the registers |
 //! | [`rollout`] | what facts imply: ranks, jury, leader, open ranks, stop; a juror's view and gate |
 //! | [`measure`] | health by numbers: rules, comparisons with waiting machines, the error budget |
+//! | [`committee`] | the few electors that answer for the fleet in one matter |
 //! | [`lease`] | the leases that keep machines on trial within a budget |
 //! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
@@ -58,6 +59,7 @@
 //! No decision uses floating point. Lost frames need no retry queue, since due work is re-evaluated after every input.
 
 pub mod bounds;
+pub mod committee;
 pub mod device;
 pub mod digest;
 pub mod facts;

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use groundswell_protocol::committee::Committee;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::record::{Ending, Installed, SlotRecord};
 use groundswell_protocol::node::{Config, Record};
-use groundswell_protocol::placement::context::grantors;
 use groundswell_protocol::placement::fit::{Capacity, Choice, Offer};
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::search::index_of;
@@ -410,7 +410,11 @@ impl Fleet {
     }
 
     pub fn grantors(&self) -> Vec<u32> {
-        grantors(&self.census_document).into_iter().filter_map(|node| self.index_of(node)).collect()
+        Committee::SeatGrantors
+            .members(&self.census_document)
+            .into_iter()
+            .filter_map(|node| self.index_of(node))
+            .collect()
     }
 
     pub fn is_enrolled(&self, index: u32) -> bool {

@@ -11,10 +11,11 @@ use super::record::Record;
 use super::rollout::Rollout;
 use super::writes::AfterWrite;
 use crate::bounds::{CLAIM_WITHIN, GROUPS_MAX, HEARTBEAT_EVERY, HEARTBEAT_PAUSE_MIN};
+use crate::committee::Committee;
 use crate::digest::{Digest, prefix_u64};
 use crate::facts::{Fact, Statement};
 use crate::identity::NodeId;
-use crate::placement::context::{Context, Group, grantors};
+use crate::placement::context::{Context, Group};
 use crate::placement::fit::Capacity;
 use crate::placement::grantor::Grantor;
 use crate::placement::holder::{Phase, Replica};
@@ -160,7 +161,10 @@ impl Node {
         let context = Context {
             me: self.me,
             census: Arc::clone(census),
-            grantors: known.map_or_else(|| grantors(census), |known| known.context.grantors.clone()),
+            grantors: known.map_or_else(
+                || Committee::SeatGrantors.members(census),
+                |known| known.context.grantors.clone(),
+            ),
             groups: self.derive_groups(),
             drained: self.drained().collect(),
         };

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::bounds::{
-    EXCLUSIVE_EXTRA, GRANTORS_MAX, HEARTBEAT_EVERY, HEARTBEAT_EVERY_LARGE, JURY_MAX, SILENCE_TOLERATED,
-    SPARES_MIN,
+    EXCLUSIVE_EXTRA, HEARTBEAT_EVERY, HEARTBEAT_EVERY_LARGE, JURY_MAX, SILENCE_TOLERATED, SPARES_MIN,
 };
+use crate::committee::majority;
 use crate::digest::{Digest, prefix_u64};
 use crate::identity::NodeId;
 use crate::time::Span;
@@ -84,20 +84,6 @@ impl Group {
     }
 }
 
-/// Up to [`GRANTORS_MAX`] electors, from one zone after the other, so that most survive the loss of a zone.
-pub fn grantors(census: &Census) -> Vec<NodeId> {
-    let mut taken = vec![0; census.zones.len()];
-    let mut ranked = Vec::new();
-    for member in census.members.iter().filter(|member| member.elector) {
-        if let Some(count) = taken.get_mut(usize::from(member.zone)).filter(|count| **count < GRANTORS_MAX) {
-            ranked.push((*count, member.node));
-            *count += 1;
-        }
-    }
-    ranked.sort_unstable();
-    ranked.into_iter().map(|(_, node)| node).take(GRANTORS_MAX).collect()
-}
-
 pub(crate) struct Context {
     pub(crate) me: NodeId,
     pub(crate) census: Arc<Census>,
@@ -109,7 +95,7 @@ pub(crate) struct Context {
 
 impl Context {
     pub(crate) fn majority(&self) -> usize {
-        self.grantors.len() / 2 + 1
+        majority(self.grantors.len())
     }
 
     /// Whether an operator wants the machine's replica elsewhere.

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use groundswell_api::calls::Call;
 use groundswell_explain::replicas::describe_obstacles;
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
-use groundswell_protocol::placement::context::grantors;
 use groundswell_protocol::placement::fit::{Choice, Obstacle, Obstacles, Offer, check_labels};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::census::Census;
@@ -64,8 +64,11 @@ pub(crate) fn choose(
             "name an agent with --agent",
         )
     })?;
-    let old: Vec<NodeId> =
-        grantors(census).into_iter().filter(|node| wanted.left_out.contains(node)).collect();
+    let old: Vec<NodeId> = Committee::SeatGrantors
+        .members(census)
+        .into_iter()
+        .filter(|node| wanted.left_out.contains(node))
+        .collect();
     if !old.is_empty() {
         let why = format!(
             "{} must help to place them, with an agent that is too old",

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use groundswell_api::calls::migration::{Migration, Standing, Step};
 use groundswell_api::calls::{Call, Caller};
+use groundswell_protocol::committee::Committee;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::DriverError;
@@ -12,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::backend::{AgentBackend, Request};
-use crate::migrations::{Attempt, GRANTORS_MAX, Grantors};
+use crate::migrations::{Attempt, Grantors};
 
 struct Electors<'a> {
     backend: &'a AgentBackend,
@@ -48,7 +49,7 @@ async fn attempt(backend: AgentBackend, rollout: RolloutId, component: Component
     let ring = backend.membership.keyring.labels()?.ring;
     let electors = Electors {
         backend: &backend,
-        nodes: bundle.census()?.electors().take(GRANTORS_MAX).collect(),
+        nodes: Committee::DutyGrantors.members(bundle.census()?),
         migration: Migration { component: component.clone(), rollout, ring },
         token: getrandom::u64().ok()?,
     };

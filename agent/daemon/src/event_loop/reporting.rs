@@ -13,13 +13,14 @@ use groundswell_config::Config;
 use groundswell_history::audit::writer::AuditWriter;
 use groundswell_history::audit::{self, Entry, Kind};
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::committee::Committee;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::node::{Event, Node, SignedBy, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_reporting::notifications::Notifier;
-use groundswell_reporting::notifications::claims::{WITNESSES, Witnesses};
+use groundswell_reporting::notifications::claims::Witnesses;
 use groundswell_reporting::telemetry::traces::Tracer;
 use groundswell_units::clock::unix_ms;
 use tokio::time::timeout;
@@ -198,7 +199,7 @@ impl Witnesses for AgentBackend {
         let own = self.link.own_node();
         let census = bundle.as_ref().and_then(|bundle| bundle.census());
         let mut all: Vec<NodeId> =
-            census.into_iter().flat_map(|census| census.electors()).take(WITNESSES).collect();
+            census.map(|census| Committee::Witnesses.members(census)).unwrap_or_default();
         all.extend((!all.contains(&own)).then_some(own));
         all
     }

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::book::LEASE_TIME;
 
-pub(crate) const GRANTORS_MAX: usize = 64;
 const HOLD_TIME: Duration = Duration::from_secs(LEASE_TIME.as_secs() * 3 / 4);
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);

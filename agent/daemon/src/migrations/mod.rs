@@ -11,4 +11,4 @@ mod holder;
 mod tests;
 
 pub(crate) use self::book::Book;
-pub(crate) use self::holder::{Attempt, GRANTORS_MAX, Grantors};
+pub(crate) use self::holder::{Attempt, Grantors};

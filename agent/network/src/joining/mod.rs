@@ -11,6 +11,7 @@ pub mod identity;
 
 use std::sync::Arc;
 
+use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::bundle::FleetBundle;
 
@@ -23,7 +24,6 @@ pub fn collectors(documents: &Documents) -> Vec<NodeId> {
         .borrow()
         .iter()
         .filter_map(|bundle| bundle.census())
-        .flat_map(|census| census.electors())
-        .take(3)
+        .flat_map(|census| Committee::JoinCollectors.members(census))
         .collect()
 }

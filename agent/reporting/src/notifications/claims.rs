@@ -14,7 +14,6 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use serde::{Deserialize, Serialize};
 
-pub const WITNESSES: usize = 5;
 /// In one call.
 pub const ITEMS_MAX: usize = 100;
 const REMEMBERED_MAX: usize = 4_096;

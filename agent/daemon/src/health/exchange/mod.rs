@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use groundswell_api::calls::{Call, Caller, message};
 use groundswell_api::reports::{FleetHealth, Trouble, Troubles};
 use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_units::clock::unix_ms;
@@ -32,7 +33,6 @@ const REPORT_BYTES_MAX: u64 = 2 << 20;
 pub(crate) const REPEAT_EVERY: Duration = Duration::from_secs(120);
 const REPEAT_IN_LARGE_FLEETS: Duration = Duration::from_secs(600);
 const RETRY_AFTER: Duration = Duration::from_secs(3);
-const COLLECTORS: usize = 5;
 /// Spreads the calls of a large fleet whose machines all fail at once.
 const DELAY_PER_MEMBER: Duration = Duration::from_millis(2);
 /// Of machines in trouble, and as many neighbours.
@@ -63,7 +63,8 @@ impl Others {
             );
         }
         let place = census.index_of(&own).and_then(|place| place.try_into().ok()).unwrap_or(0);
-        let collectors = census.electors().take(COLLECTORS).filter(|node| *node != own).collect();
+        let mut collectors = Committee::TroubleCollectors.members(&census);
+        collectors.retain(|node| *node != own);
         Self::Large { collectors, delay: DELAY_PER_MEMBER * place }
     }
 

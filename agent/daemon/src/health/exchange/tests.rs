@@ -144,7 +144,7 @@ async fn a_collector_that_has_restarted_hides_nothing_and_those_that_are_gone_ar
         assert_eq!(ill(&fleet.read_at(reader).await.troubles), [node(60)], "at {reader}");
     }
     fleet.running.lock().unwrap().retain(|one, _| *one > node(4));
-    assert_eq!(fleet.read_at(31).await.unanswered.len(), COLLECTORS);
+    assert_eq!(fleet.read_at(31).await.unanswered.len(), Committee::TroubleCollectors.size_max());
 }
 
 #[tokio::test(start_paused = true)]
