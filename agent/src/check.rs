@@ -11,8 +11,6 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use groundswell_cli::daemon::Daemon;
-use groundswell_cli::failure::CliError;
-use groundswell_cli::screen::{CommandOutput, Screen};
 use groundswell_config::addresses::Multiaddr;
 use groundswell_config::{ComponentConfig, Config, ConfigError, Diagnostic, runs_as_root_warning};
 use groundswell_daemon::control::check_socket_path;
@@ -20,6 +18,8 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_storage::join_record::JoinRecord;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::count;
 use rustix::fs::{Access, FlockOperation, flock};
 use rustix::io::Errno;

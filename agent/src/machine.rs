@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 use groundswell_cli::context::Context;
-use groundswell_cli::failure::CliError;
 use groundswell_proxy::folder::FOLDER_COMMAND;
 use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND};
 use groundswell_running::service::SHIM_COMMAND;
 use groundswell_running::service::systemd::PASS_SOCKETS_COMMAND;
+use groundswell_terminal::failure::CliError;
 use rustix::fs::Mode;
 use rustix::process::umask;
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-use groundswell_cli::screen::CommandOutput;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::screen::CommandOutput;
 use serde_json::json;
 
 /// Prints the completions for a shell

@@ -9,9 +9,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::runtime::runtime;
-use groundswell_cli::screen::{CommandOutput, Screen};
 use groundswell_config::{Config, ConfigError};
 use groundswell_daemon::control::server::BindError;
 use groundswell_daemon::event_loop::{self as driver, AgentError, AgentOptions};
@@ -20,6 +17,9 @@ use groundswell_running::self_update::Description;
 use groundswell_running::self_update::launcher::Launcher;
 use groundswell_running::service;
 use groundswell_storage::store::journal::JournalError;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::runtime::runtime;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use crate::check;
 
@@ -125,7 +125,7 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
     if !args.launched
         && let Some(launcher) = Launcher::for_config(&args.config)
     {
-        let code = groundswell_cli::runtime::single_threaded("run the agent")?.block_on(launcher.run());
+        let code = groundswell_terminal::runtime::single_threaded("run the agent")?.block_on(launcher.run());
         return code.map(ExitCode::from).map_err(|source| {
             agent_failure(&AgentError::System { what: "cannot start its process", source }, &args.config)
         });

@@ -33,7 +33,7 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 26] = [
+const LAYERS: [&str; 27] = [
     "protocol",
     "delta",
     "agent/units",
@@ -49,6 +49,7 @@ const LAYERS: [&str; 26] = [
     "agent/secrets",
     "agent/scrape",
     "agent/web",
+    "agent/terminal",
     // The operator's commands come before everything that runs an agent.
     "agent/cli",
     "agent/network",

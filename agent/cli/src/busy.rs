@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::Args;
 use groundswell_api::messages::BusyRequest;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::seconds;
 
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::options::{parse_note, parse_time};
-use crate::screen::CommandOutput;
 
 /// Puts switches off on this machine for a while
 #[derive(Args, Debug)]

@@ -4,8 +4,7 @@ use std::fmt::Write;
 
 use groundswell_api::components::{ComponentState, ComponentView};
 use groundswell_release::definition::Port;
-
-use crate::screen::{Screen, literal};
+use groundswell_terminal::screen::{Screen, literal};
 
 pub(crate) fn ports(ports: &[Port]) -> String {
     ports.iter().map(|port| format!("{}={}", port.name, port.address)).collect::<Vec<_>>().join(", ")

@@ -20,14 +20,13 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::NamedBlob;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::Recipient;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::runtime::single_threaded;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
-
-use crate::failure::{CliError, Code};
-use crate::progress::spinner;
-use crate::runtime::single_threaded;
-use crate::screen::Screen;
 
 const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.

@@ -10,11 +10,11 @@ use groundswell_config::addresses::{PeerId, node_of, peer_of};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 const KEY_FILE: &str = "identity.key";
 

@@ -8,12 +8,12 @@ use groundswell_release::definition::{Definition, read_text, template};
 use groundswell_release::disk::write_new;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 
 use crate::context::{Context, path_word};
-use crate::failure::{CliError, Code};
 use crate::project::compose;
 use crate::project::recognition::{heading, recognise};
-use crate::screen::CommandOutput;
 
 const FIRST_PORT: u16 = 8080;
 

@@ -1,11 +1,10 @@
 //! The operator's commands, one file or folder each, and the [`console`]. They reach an agent only by the control API.
 //!
-//! A command takes its parsed arguments, calls the crate that does the work, and returns a [`screen::CommandOutput`] or a
+//! A command takes its parsed arguments, calls the crate that does the work, and returns a `CommandOutput` or a
 //! [`CliError`].
 
 mod agents;
 mod busy;
-pub mod clock;
 mod component;
 mod component_notes;
 pub mod console;
@@ -14,14 +13,12 @@ mod copies;
 pub mod daemon;
 mod deploy;
 mod doctor;
-pub mod failure;
 pub mod fleet;
 mod following;
 mod history;
 mod identity;
 mod incident;
 mod init;
-pub mod labels;
 mod maintenance;
 pub mod members;
 pub mod new_file;
@@ -33,17 +30,13 @@ mod orders;
 mod own_bundle;
 pub mod picture;
 mod pin;
-pub mod progress;
 mod project;
-pub mod prompt;
 mod release;
 mod reload;
 mod remote;
 mod replicas;
 mod rollback;
 mod rollout;
-pub mod runtime;
-pub mod screen;
 mod secrets_key;
 mod settings;
 mod snapshot;
@@ -55,7 +48,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-pub use failure::{CliError, Code};
+pub use groundswell_terminal::failure::{CliError, Code};
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {

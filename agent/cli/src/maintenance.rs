@@ -5,12 +5,12 @@ use std::fmt::Write;
 use clap::{Args, Subcommand};
 use groundswell_api::maintenance::{JobView, MaintenanceView, Outcome, Run, RunRequest};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 use groundswell_units::formatting::{bytes, span, when};
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::progress::spinner;
-use crate::screen::{CommandOutput, Screen, literal, table};
 
 /// Shows and runs the routine jobs of a machine: backups, clean-ups, log rotation, checks of disks
 #[derive(Subcommand, Debug)]

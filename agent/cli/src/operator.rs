@@ -6,10 +6,10 @@ use groundswell_protocol::trust::policy::{FleetId, RoleName};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::own_bundle::{LocalBundle, LocalBundleArgs};
 
 /// A pin or kill with the highest counter could not be replaced, so an agent must not be able to suggest it.

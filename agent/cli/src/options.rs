@@ -5,11 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::is_note;
+use groundswell_terminal::labels::{LabelKey, parse_label};
 use groundswell_units::parse;
 
 const DAY_S: u64 = 86_400;
-
-use crate::labels::{LabelKey, parse_label};
 
 /// The machines that a release is for.
 #[derive(Args, Clone, Debug, Default)]

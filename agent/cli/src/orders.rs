@@ -18,12 +18,12 @@ use groundswell_release::keys::AnySigner;
 use groundswell_release::nearest::nearest;
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::{Named, find, members_of};
-use crate::prompt;
 
 pub(crate) fn find_member(text: &str, status: &Status, context: &Context) -> Result<Named, CliError> {
     let admitted = Admitted::read(&context.directory)?.with_names_in(status);

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 
 use clap::Args;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Reloads the agent's configuration without a restart
 #[derive(Args, Debug)]

@@ -6,9 +6,9 @@ use clap::Args;
 use groundswell_release::encryption::source::{FileSource, KeySource, ProgramSource};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::prompt;
 
 use crate::context::Context;
-use crate::prompt;
 
 const VARIABLE: &str = "SWELL_SECRETS_KEY";
 

@@ -18,6 +18,10 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::runtime::runtime;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_web::access::{Access, Role};
 use groundswell_web::feed::{Feed, Reconnect};
 use groundswell_web::operations::Operations;
@@ -26,12 +30,8 @@ use groundswell_web::signing::Signing;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::operations::operator::ConsoleOperator;
 use crate::own_bundle::LocalBundleArgs;
-use crate::prompt::print_note;
-use crate::runtime::runtime;
-use crate::screen::CommandOutput;
 
 /// An agent's own page may have 9747.
 const USUAL_PORT: u16 = 9748;

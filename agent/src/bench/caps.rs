@@ -1,10 +1,10 @@
 //! `swell bench caps`: measures the accuracy of upload caps over every one-second window.
 
 use clap::Args;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::progress::ProgressDisplay;
-use groundswell_cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{CapAccuracy, measure_cap_accuracy};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
 use groundswell_units::parse::size;
 
@@ -43,7 +43,7 @@ pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, CliE
         args.cap.clone()
     };
     let progress = ProgressDisplay::new(screen);
-    let runtime = groundswell_cli::runtime::runtime("measure caps")?;
+    let runtime = groundswell_terminal::runtime::runtime("measure caps")?;
     let mut held = Vec::new();
     for (done, cap) in (0..).zip(&caps) {
         progress.step(&format!("{} a second", bytes(*cap)), done, caps.len() as u64);

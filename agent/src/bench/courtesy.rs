@@ -4,12 +4,12 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::progress::ProgressDisplay;
-use groundswell_cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{
     BackgroundLimitOptions, BackgroundLimitReport, PhaseResult, measure_background_limit,
 };
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
 use groundswell_units::formatting::micros;
 

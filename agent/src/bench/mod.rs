@@ -12,8 +12,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::screen::Screen;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::Screen;
 
 /// Runs transfer and scaling benchmarks
 #[derive(Subcommand, Debug)]
@@ -44,7 +44,7 @@ pub(crate) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, CliError>
 }
 
 fn node(args: &NodeArgs) -> Result<ExitCode, CliError> {
-    match groundswell_cli::runtime::runtime("run a node of a bench")?
+    match groundswell_terminal::runtime::runtime("run a node of a bench")?
         .block_on(groundswell_lab::bench::run_node(&args.task))
     {
         Ok(()) => Ok(ExitCode::SUCCESS),

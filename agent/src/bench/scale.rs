@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::progress::ProgressDisplay;
-use groundswell_cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{Cost, Workload, measure_cost};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 
@@ -71,7 +71,7 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Cli
     let swell = this_program()?;
     let stop = stop_on_signal()?;
     let progress = ProgressDisplay::new(screen);
-    let runtime = groundswell_cli::runtime::runtime("measure")?;
+    let runtime = groundswell_terminal::runtime::runtime("measure")?;
     let mut rows = Vec::new();
     for &grows in all {
         for load in [1, 10].map(|times| grows.workload(args.percent, times)) {

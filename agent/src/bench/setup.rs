@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use groundswell_cli::failure::{CliError, Code};
+use groundswell_terminal::failure::{CliError, Code};
 
 /// A tmpfs, to keep disk speed out of the results.
 const MEMORY: &str = "/dev/shm";
@@ -45,7 +45,7 @@ pub(super) fn stop_on_signal() -> Result<Arc<AtomicBool>, CliError> {
     use tokio::signal::unix::{SignalKind, signal};
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
-    let runtime = groundswell_cli::runtime::runtime("wait for signals")?;
+    let runtime = groundswell_terminal::runtime::runtime("wait for signals")?;
     std::thread::spawn(move || {
         runtime.block_on(async {
             let (Ok(mut interrupt), Ok(mut end)) =

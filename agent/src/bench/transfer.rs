@@ -4,11 +4,11 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::progress::ProgressDisplay;
-use groundswell_cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::bench::{CAP, Case, Contender, ContenderResult, Options, Spread, draw, run as measure};
 use groundswell_release::nearest::nearest;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
 use serde::Serialize;
 

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::progress::ProgressDisplay;
-use groundswell_cli::screen::{CommandOutput, Screen, table};
 use groundswell_lab::delta_bench::{
     BenchEvent, BenchOptions, BenchReport, Goal, Measurement, PairReport, Tool, run as measure,
 };
 use groundswell_release::nearest::nearest;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::bytes;
 
 /// Corpus directory, relative to the user's cache.

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::progress::ProgressDisplay;
-use groundswell_cli::screen::{CommandOutput, Screen};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::{bytes, span};
 use serde::Serialize;
 

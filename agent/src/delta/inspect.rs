@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_cli::failure::CliError;
-use groundswell_cli::screen::{CommandOutput, Screen, table};
 use groundswell_delta::inspect::{Inspection, Origin, Subject};
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -8,8 +8,8 @@ mod inspect;
 mod picture;
 
 use clap::Subcommand;
-use groundswell_cli::failure::CliError;
-use groundswell_cli::screen::{CommandOutput, Screen};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 
 /// Makes, applies, inspects and benchmarks deltas between files or directories
 #[derive(Subcommand, Debug)]

@@ -40,7 +40,7 @@ pub(super) fn read_or_make(
             !peer_addresses(listen).iter().any(|address| config.listen.contains(address))
         })
     {
-        groundswell_cli::prompt::print_note(&format!(
+        groundswell_terminal::prompt::print_note(&format!(
             "note: {} exists, so --data and --listen have no effect: change them there",
             path.display()
         ));

@@ -17,11 +17,7 @@ use clap::Args;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
 use groundswell_cli::daemon::Daemon;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::labels::{LabelChanges, parse_label};
 use groundswell_cli::members::fingerprint;
-use groundswell_cli::progress::spinner;
-use groundswell_cli::screen::{CommandOutput, Screen};
 use groundswell_cli::status::membership::before_admission;
 use groundswell_config::Config;
 use groundswell_http::proxy::{self, Proxy};
@@ -36,6 +32,10 @@ use groundswell_release::{keys, text};
 use groundswell_running::service::OWN_BINARY;
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_storage::leaving::{has_left, set_membership_aside};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::labels::{LabelChanges, parse_label};
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
@@ -167,7 +167,7 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
     let user = if rustix::process::geteuid().is_root() { "root" } else { "the agent's user" };
     report.rights = rights::notes(&config::read(&args.config)?, &args.config, user);
     for note in report.rights.iter().filter(|_| !screen.json) {
-        groundswell_cli::prompt::print_note(&format!("note: {note}"));
+        groundswell_terminal::prompt::print_note(&format!("note: {note}"));
     }
     if args.no_start {
         let start = if start::enable_unit(&args.config) { "boots" } else { "first runs its agent" };
@@ -245,7 +245,7 @@ impl JoinArgs {
         check_fleet(&token, config, running)?;
         let record = self.record(token, before.as_ref());
         if let Some(Err(why)) = record.proxy.as_ref().map(|(url, exceptions)| Proxy::new(url, exceptions)) {
-            groundswell_cli::prompt::print_note(&format!("note: HTTPS_PROXY is not used, since {why}"));
+            groundswell_terminal::prompt::print_note(&format!("note: HTTPS_PROXY is not used, since {why}"));
         }
         if is_member
             && !self.new_key
@@ -254,7 +254,7 @@ impl JoinArgs {
                     != (&record.labels, record.elector, record.device)
             })
         {
-            groundswell_cli::prompt::print_note(
+            groundswell_terminal::prompt::print_note(
                 "note: a member keeps the labels of the census: change them with `swell fleet enrol`",
             );
         }
@@ -333,7 +333,7 @@ impl JoinArgs {
             );
         }
         if self.wait && !screen.json {
-            groundswell_cli::prompt::print_note(line.trim_end());
+            groundswell_terminal::prompt::print_note(line.trim_end());
         }
         let status = {
             let _spinner = spinner("waiting for the fleet", screen);
@@ -381,7 +381,7 @@ fn begin_anew(token: Option<&Token>, config: &Config) -> Result<(), Problem> {
         return Err(Problem::refused("cannot join", why, "run `swell leave` to its end first"));
     }
     let aside = set_membership_aside(data).map_err(|error| Problem::writing(data, &error))?;
-    groundswell_cli::prompt::print_note(&format!(
+    groundswell_terminal::prompt::print_note(&format!(
         "note: this machine has left a fleet, and joins with a new key. Services find their data in {} again. The rest \
          is in {}, which you may delete",
         data.join("state").display(),

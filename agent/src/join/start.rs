@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_cli::daemon::Daemon;
-use groundswell_cli::failure::{CliError, Code};
+use groundswell_terminal::failure::{CliError, Code};
 
 use super::config::SYSTEM_PATH;
 

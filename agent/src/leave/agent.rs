@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use groundswell_api::client::switch_mark;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::runtime::single_threaded;
 use groundswell_running::service::proc;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::runtime::single_threaded;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::settings::Settings;

@@ -28,14 +28,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::progress::spinner;
-use groundswell_cli::prompt;
-use groundswell_cli::runtime::single_threaded;
-use groundswell_cli::screen::{CommandOutput, Screen};
 use groundswell_daemon::resolver;
 use groundswell_running::service::{image, leftovers, systemd};
 use groundswell_storage::leaving::mark_as_left;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt;
+use groundswell_terminal::runtime::single_threaded;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use self::plan::Plan;
 use self::settings::Settings;

@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use groundswell_cli::daemon::Daemon;
-use groundswell_cli::failure::{CliError, Code};
-use groundswell_cli::screen::Screen;
 use groundswell_daemon::resolver;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_running::service::systemd::{self, AgentUnits};
 use groundswell_running::service::{Folders, image, leftovers, package};
 use groundswell_storage::leaving::has_left;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 use tokio::runtime::Runtime;

@@ -5,10 +5,10 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use groundswell_cli::failure::{CliError, Code};
 use groundswell_release::disk::{parent, write_atomic};
 use groundswell_release::problem::Problem;
 use groundswell_storage::leaving::{MARK, is_own, names_in};
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 
 use super::settings::{Fate, Settings, USUAL_DATA};

@@ -4,12 +4,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use groundswell_cli::failure::{CliError, Code};
 use groundswell_config::Dns;
 use groundswell_release::disk::{parent, read_bounded};
 use groundswell_release::problem::Problem;
 use groundswell_release::text;
 use groundswell_storage::leaving::{MARK, has_left};
+use groundswell_terminal::failure::{CliError, Code};
 use rustix::process::geteuid;
 
 use super::REFUSED;

@@ -5,9 +5,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use groundswell_cli::failure::CliError;
 use groundswell_running::service::Folders;
 use groundswell_running::service::own_user::{self, OwnUser};
+use groundswell_terminal::failure::CliError;
 
 use super::components::{self, Traces};
 use super::{mounts, unfinished};

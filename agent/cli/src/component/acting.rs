@@ -10,15 +10,16 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::CommandOutput;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::members::{self, Named};
 use crate::options::{AudienceArgs, ReasonArgs};
-use crate::progress::spinner;
-use crate::screen::CommandOutput;
-use crate::{orders, prompt};
+use crate::orders;
 
 #[derive(Args, Debug)]
 pub struct Target {

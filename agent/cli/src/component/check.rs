@@ -11,10 +11,9 @@ use groundswell_release::definition::{Definition, OpenedBy, SwitchMode, find_cyc
 use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::disk::parent;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use serde::Serialize;
-
-use crate::failure::{CliError, Code};
-use crate::screen::{CommandOutput, Screen};
 
 /// Checks definitions, and explains each mistake
 #[derive(Args, Debug)]

@@ -8,14 +8,14 @@ use groundswell_api::calls::permit::Order;
 use groundswell_api::versions::{CleanReport, CleanRequest, CleanedVersion, Reason};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 use groundswell_units::formatting::{bytes, count};
 
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::options::{ReasonArgs, parse_size, parse_time};
 use crate::orders;
-use crate::progress::spinner;
-use crate::screen::{CommandOutput, Screen, literal, table};
 
 /// Removes old versions from one machine
 #[derive(Args, Debug)]

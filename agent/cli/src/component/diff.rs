@@ -5,12 +5,12 @@ use std::fmt::Write;
 use clap::Args;
 use groundswell_api::diff::{Change, Diff, DiffRequest, Omitted, Side, VersionDiff};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 use groundswell_units::formatting::bytes;
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::progress::spinner;
-use crate::screen::{CommandOutput, Screen, literal, table};
 
 /// Compares two versions on this machine: files, sizes, modes and lines
 #[derive(Args, Debug)]

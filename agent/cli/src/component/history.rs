@@ -5,12 +5,12 @@ use groundswell_api::components::HistoryEntry;
 use groundswell_api::versions::{Place, VersionView};
 use groundswell_explain::describe::step_name;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::clock::local_time;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, literal, table};
 use groundswell_units::formatting::bytes;
 
-use crate::clock::local_time;
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, literal, table};
 
 /// Shows a component's versions, and its switches, hooks, commands and healing
 #[derive(Args, Debug)]

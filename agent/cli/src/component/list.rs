@@ -4,11 +4,11 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::components::{ComponentState, ComponentView, InstanceState};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 
 use crate::component_notes::{notes, ports};
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen, literal, table};
 
 /// Lists this machine's components: state, version, instances, ports
 #[derive(Args, Debug)]

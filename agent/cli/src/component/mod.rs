@@ -14,14 +14,14 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use groundswell_api::components::Action;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 
 use self::acting::{Target, act};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::ReasonArgs;
 use crate::own_bundle::LocalBundleArgs;
 use crate::replicas::{GroupArgs, moving, recommend, scale};
-use crate::screen::CommandOutput;
 
 /// Defines components, and steers them on this machine or another
 #[derive(Subcommand, Debug)]

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 
-use crate::failure::CliError;
 use crate::init::{template_for, write_definition};
-use crate::screen::{CommandOutput, Screen};
 
 /// Writes a commented component.toml from what a tree holds
 #[derive(Args, Debug)]

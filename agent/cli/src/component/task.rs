@@ -11,15 +11,15 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::audiences;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::{CommandOutput, literal};
 use groundswell_units::formatting::truncated_list;
 
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::members::{Named, is_heard};
 use crate::options::{AudienceArgs, ReasonArgs};
 use crate::orders;
-use crate::prompt::print_note;
-use crate::screen::{CommandOutput, literal};
 
 /// Runs one of a component's [tasks] on one machine, and shows its output
 #[derive(Args, Debug)]

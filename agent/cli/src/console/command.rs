@@ -5,13 +5,13 @@ use std::rc::Rc;
 
 use clap::Args;
 use groundswell_explain::explain_with;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::runtime::runtime;
 
 use crate::console::{self, ConsoleOptions};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::operations::operator::ConsoleOperator;
 use crate::own_bundle::LocalBundleArgs;
-use crate::runtime::runtime;
 
 /// Monitors and controls the fleet on one screen
 #[derive(Args, Debug)]

@@ -7,11 +7,11 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use groundswell_api::Client;
 use groundswell_explain::health::operation::Operation;
+use groundswell_terminal::clock::local_time;
 use groundswell_web::operations::{LogNews, LogQuery, Runner};
 
 use super::model::Model;
 use super::overview::{Dialogue, Request};
-use crate::clock::local_time;
 
 const REASON: &str = "from the console";
 const LOG_LINES: usize = 200;

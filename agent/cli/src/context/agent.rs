@@ -9,11 +9,11 @@ use groundswell_protocol::node::status::{Signing, Status};
 use groundswell_release::disk::{read_bounded, write_atomic};
 use groundswell_release::problem::Problem;
 use groundswell_release::text;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
 
 use super::{Context, variable};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
-use crate::prompt::print_note;
 use crate::remote;
 
 const SOCKET_VARIABLE: &str = "SWELL_SOCKET";

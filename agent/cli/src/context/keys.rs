@@ -9,9 +9,9 @@ use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::keys::{self, AnySigner, PassphrasePrompt, Passphrases, ProgramSigner};
 use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::text;
+use groundswell_terminal::prompt;
 
 use super::{Context, variable};
-use crate::prompt;
 
 const PASSPHRASE_VARIABLE: &str = "SWELL_PASSPHRASE_FILE";
 /// Most bytes read from a passphrase file.

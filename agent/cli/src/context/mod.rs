@@ -12,13 +12,13 @@ use groundswell_explain::Wording;
 use groundswell_protocol::node::status::Status;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::shell_word;
 
 pub(crate) use self::agent::other_fleet;
 pub use self::agent::{AgentSource, local_socket};
 pub use self::keys::read_passphrase;
-use crate::failure::{CliError, Code};
-use crate::screen::Screen;
 
 const USUAL_DIRECTORY: &str = "fleet";
 

@@ -11,11 +11,11 @@ use groundswell_release::build::{PlatformTree, scan_tree};
 use groundswell_release::definition::{Definition, Source, read_text};
 use groundswell_release::image::{CONFIG_FILE, FOLDER, ImageConfig};
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::ProgressDisplay;
 
 use super::changes::Changes;
 use super::parts::{Part, Parts, definition_of};
-use crate::failure::CliError;
-use crate::progress::ProgressDisplay;
 use crate::project::image::cache::Cache;
 use crate::project::{Made, git};
 use crate::release::build::report_progress;

@@ -10,12 +10,12 @@ use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::definition::{Source, Volume};
+use groundswell_terminal::failure::{CliError, Code};
 
 use super::parts::{Parts, definition_of};
 use super::session::Session;
 use super::{DeployArgs, UNDEPLOYED, shipping};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::project::Made;
 use crate::project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
 use crate::project::container::write_trees;

@@ -23,13 +23,13 @@ use groundswell_release::build::PlatformTree;
 use groundswell_release::definition::Definition;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
 
 use self::parts::{Parts, definition_of, version_of};
 use self::session::{Session, parse_fleet};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::{AudienceArgs, parse_note};
-use crate::progress::ProgressDisplay;
 use crate::project::{Made, Project, Targets};
 use crate::release::build_args::{parse_lane, parse_version};
 use crate::secrets_key::SecretsKeyArgs;

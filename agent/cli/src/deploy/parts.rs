@@ -16,12 +16,12 @@ use groundswell_release::definition::Definition;
 use groundswell_release::dependencies::PUBLISH_BOTH;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::rollback::PastRelease;
+use groundswell_terminal::failure::{CliError, Code};
 use serde::Serialize;
 
 use super::changes::Changes;
 use super::session::Session;
 use super::{FleetArgs, UNDEPLOYED};
-use crate::failure::{CliError, Code};
 use crate::following::{has_only_failed, is_failing};
 use crate::options::AudienceArgs;
 use crate::release::build::{QUICKER_DELTA, build_release};

@@ -10,13 +10,13 @@ use groundswell_release::definition::{Definition, needs_of};
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_ms;
 
 use super::parts::{Parts, definition_of};
 use super::session::Session;
 use super::{FleetArgs, shipping};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::release::build_args::{BuildArgs, DefaultPlan};
 
 /// Takes a component off its machines, in waves

@@ -17,13 +17,13 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 use tempfile::TempDir;
 
 use super::{FleetArgs, UNDEPLOYED};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::project::Targets;
 use crate::project::image::{Wanted, cache};
 use crate::release::acceptance::machines_to_ask;

@@ -11,22 +11,22 @@ use groundswell_release::publish::publish_set;
 use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::SignatureReview;
 use groundswell_release::sign::sign;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::CommandOutput;
 
 use super::UNDEPLOYED;
 use super::overview::{ReleaseReport, Report, State, describe};
 use super::parts::{Part, Parts, definition_of};
 use super::session::Session;
 use crate::context::path_word;
-use crate::failure::{CliError, Code};
 use crate::following::{Until, follow};
-use crate::progress::ProgressDisplay;
-use crate::prompt;
 use crate::release::acceptance;
 use crate::release::audience::watch_for_twin;
 use crate::release::publish::check_release;
 use crate::release::render_warnings;
 use crate::rollout::command::abort_failed;
-use crate::screen::CommandOutput;
 use crate::settings::publish::Published;
 
 /// `name` is that of the project.

@@ -12,11 +12,11 @@ use groundswell_release::encryption::source::KeySource;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::secrets::{self, About, Stored};
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_seconds;
 
 use super::UNDEPLOYED;
 use super::parts::Parts;
-use crate::failure::{CliError, Code};
 use crate::project::compose::Sealed;
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::FolderArgs;

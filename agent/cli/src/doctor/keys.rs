@@ -10,12 +10,12 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::{read_json, write_json};
 use groundswell_release::keys::{self, KeyFile};
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, when};
 
 use super::{Findings, Level};
 use crate::context::{Context, path_word};
-use crate::failure::CliError;
 
 /// In the fleet directory: when a copy of each key was last seen.
 const BACKED_UP_FILE: &str = "keys-backup.json";

@@ -7,12 +7,12 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen, literal};
 
 /// Checks your keys and the fleet for what will hurt later
 #[derive(Args, Debug)]

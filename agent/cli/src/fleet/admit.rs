@@ -7,6 +7,11 @@ use std::net::IpAddr;
 use clap::Args;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::joining::Machine;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::labels::LabelChanges;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::count;
 use serde::Serialize;
 use serde_json::json;
@@ -14,12 +19,7 @@ use serde_json::json;
 use super::editor::{Applicant, Editor};
 use super::enrol::describe_own_labels;
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::labels::LabelChanges;
 use crate::members::{find, fingerprint};
-use crate::progress::spinner;
-use crate::prompt;
-use crate::screen::{CommandOutput, Screen, table};
 
 /// Lists the machines that ask to join, and admits them
 #[derive(Args, Debug)]

@@ -1,11 +1,11 @@
 //! `swell fleet agent`: shows and changes the agent that the fleet directory remembers.
 
 use clap::Args;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Shows or sets the agent that commands talk to when none is named
 #[derive(Args, Debug)]

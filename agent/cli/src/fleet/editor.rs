@@ -15,13 +15,13 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::joining::{BadToken, Request};
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
 use super::handover;
 use crate::context::{Context, other_fleet};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::Named;
 
 pub(super) struct Editor {

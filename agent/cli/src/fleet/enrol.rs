@@ -9,16 +9,16 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::census::{CensusChange, enrol};
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::labels::{LabelChanges, own_labels, parse_label};
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
 use super::handover::{self, Handover};
 use super::min_agent::MinAgentArgs;
 use crate::context::Context;
-use crate::failure::{CliError, Code};
-use crate::labels::{LabelChanges, own_labels, parse_label};
 use crate::members::find_nodes;
-use crate::screen::CommandOutput;
 
 const DEFAULT_LABEL: &str = "default";
 const MACHINES_SHOWN: usize = 20;

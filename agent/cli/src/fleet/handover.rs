@@ -2,10 +2,10 @@
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_terminal::failure::{CliError, Code};
 
 use crate::context::{AgentSource, Context, other_fleet};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 
 /// The agent that a change goes to, if there is one.
 pub(super) struct Handover {

@@ -12,16 +12,16 @@ use groundswell_release::joining::Token;
 use groundswell_release::keys::{Passphrases, open};
 use groundswell_release::problem::Problem;
 use groundswell_release::roles::KeyRole;
+use groundswell_terminal::clock;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::arguments::{parse_role_key, parse_role_number};
 use super::questions::{NewKeyArgs, prompt_for_missing};
 use super::token::{Terms, describe};
-use crate::clock;
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::options::parse_days;
-use crate::screen::CommandOutput;
 
 /// Makes the fleet's keys and its first policy
 #[derive(Args, Debug)]

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_release::keys::{self, Signer};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::questions::{NewKeyArgs, new_key_storage};
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Makes a key file, or prints a public key
 #[derive(Args, Debug)]

@@ -4,10 +4,10 @@ use clap::Args;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::failure::{CliError, Code};
 
 use super::handover::Handover;
 use crate::agents::{OutdatedAgents, describe_members, parse_agent};
-use crate::failure::{CliError, Code};
 
 /// The minimum agent version for the fleet's documents.
 #[derive(Args, Clone, Copy, Debug)]

@@ -21,12 +21,12 @@ mod sync;
 mod token;
 
 use clap::Subcommand;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 
 use self::recovery::{backup, replace, restore};
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::replicas::{drain, rebalance};
-use crate::screen::CommandOutput;
 
 /// Founds a fleet, admits machines, changes keys, backs up, restores
 #[derive(Subcommand, Debug)]

@@ -7,9 +7,8 @@ use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 use groundswell_release::bundle::FleetBundle;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::{count, truncated_join, truncated_list};
-
-use crate::failure::{CliError, Code};
 
 /// Members named in one note.
 const NAMED_MAX: usize = 32;

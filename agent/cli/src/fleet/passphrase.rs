@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_release::keys;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use crate::context::{Context, read_passphrase};
-use crate::failure::{CliError, Code};
-use crate::prompt;
-use crate::screen::CommandOutput;
 
 /// File name of an agent's own key.
 const IDENTITY: &str = "identity.key";

@@ -7,10 +7,10 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::fleet::{FleetDirectory, KeyStorage};
 use groundswell_release::problem::Problem;
 use groundswell_release::roles::KeyRole;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt;
 
 use crate::context::Context;
-use crate::failure::{CliError, Code};
-use crate::prompt;
 
 /// Where new keys go, and how they are locked.
 #[derive(Args, Debug, Default)]

@@ -3,15 +3,15 @@
 use clap::Args;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::census::retire;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::CommandOutput;
 
 use super::enrol::finish;
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::members::find_nodes;
-use crate::prompt::print_note;
-use crate::screen::CommandOutput;
 
 /// Retires nodes: links to them are refused from then on
 #[derive(Args, Debug)]

@@ -11,6 +11,9 @@ use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{Rotation, rotate};
 use groundswell_release::roles::KeyRole;
 use groundswell_release::{census, limits};
+use groundswell_terminal::clock;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
@@ -19,11 +22,8 @@ use super::handover::{self, Handover};
 use super::min_agent::MinAgentArgs;
 use super::notes;
 use super::questions::{NewKeyArgs, new_key_storage};
-use crate::clock;
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::options::parse_days;
-use crate::screen::CommandOutput;
 
 /// Makes the next policy, with new keys, thresholds or expiry
 #[derive(Args, Debug)]

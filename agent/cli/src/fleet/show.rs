@@ -17,14 +17,14 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_release::problem::ProblemKind;
 use groundswell_release::roles::KeyRole;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::labels::own_labels;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, seconds, thousandths, when};
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::labels::own_labels;
-use crate::screen::{CommandOutput, Screen, table};
 
 /// Shows who may sign what, and who belongs to the fleet
 #[derive(Args, Debug)]

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::{agent, handover, notes};
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Fetches newer policies and the census from an agent, and submits those that it lacks
 #[derive(Args, Debug)]

@@ -11,15 +11,15 @@ use groundswell_release::joining::{Invitation, PEERS_MAX, Token};
 use groundswell_release::keys::{self, AnySigner};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, when};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::options::parse_time;
-use crate::prompt::print_note;
-use crate::screen::CommandOutput;
 
 /// Prints a line to paste on machines that are to join
 #[derive(Args, Debug)]

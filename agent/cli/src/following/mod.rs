@@ -27,6 +27,8 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::plan_file::Fleet;
 use groundswell_release::plan_file::estimate::{Estimate, estimate};
 use groundswell_release::rollback::PastRelease;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, literal};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, span};
 use serde::Serialize;
@@ -34,10 +36,8 @@ use serde::Serialize;
 use self::progress::{Progress, passed};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::Named;
 use crate::orders;
-use crate::screen::{CommandOutput, literal};
 
 const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// How long the agent may be away, or not know the rollout, as after a restart.

@@ -12,12 +12,11 @@ use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::gate::Hold;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::plan_file::estimate::Estimate;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::{Screen, literal};
 use groundswell_units::formatting::{bar, span};
 use indicatif::ProgressBar;
-
-use crate::progress::spinner;
-use crate::prompt::print_note;
-use crate::screen::{Screen, literal};
 
 /// In a larger rollout only waves and failures get a line.
 const MACHINES_NAMED_MAX: u32 = 20;

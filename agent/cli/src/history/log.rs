@@ -9,11 +9,11 @@ use groundswell_history::audit::line::{self, Line};
 use groundswell_history::audit::{self, Entry};
 use groundswell_release::disk::open_regular;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::Screen;
 
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
-use crate::screen::Screen;
 
 pub(crate) struct Log {
     file: File,

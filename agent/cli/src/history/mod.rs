@@ -22,14 +22,14 @@ use groundswell_protocol::digest::Digest;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, literal, table};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 use groundswell_web::page::report::Report;
 
 use self::filter::Filter;
 use self::log::Log;
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, literal, table};
 
 const SHOWN: usize = 50;
 

@@ -17,14 +17,14 @@ use groundswell_protocol::node::status::{Status, VoteStatus};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::literal;
 
 use super::{Archive, IncidentArgs};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Named, find, members_of};
 use crate::orders::reader_key;
-use crate::progress::ProgressDisplay;
-use crate::screen::literal;
 
 const AT_ONCE: usize = 8;
 const TIME_LIMIT: Duration = Duration::from_secs(60);

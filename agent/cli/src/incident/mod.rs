@@ -23,6 +23,8 @@ use groundswell_explain::{Wording, explain_with};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::VoteStatus;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 use groundswell_web::feed::Snapshot;
@@ -30,11 +32,9 @@ use groundswell_web::page::rollout_file;
 use serde_json::json;
 
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::history::csv::{Sheet, write_entries};
 use crate::history::log::Log;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
-use crate::screen::{CommandOutput, Screen, literal};
 
 /// Writes one archive about a rollout: timeline, votes, numbers, logs and versions
 #[derive(Args, Debug)]

@@ -6,14 +6,14 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use groundswell_api::receivers::ReceiverView;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 use groundswell_units::formatting::when;
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
-use crate::screen::{CommandOutput, Screen, literal, table};
 
 /// Shows this agent's receivers and what waits for them; tests and silences them
 #[derive(Args, Debug)]

@@ -6,14 +6,14 @@ use clap::Args;
 use groundswell_explain::health::silences::{self, Silence};
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::{ReasonArgs, parse_time};
 use crate::orders::{find_member, means_all, no_such_component};
 use crate::own_bundle::LocalBundleArgs;
 use crate::replicas::direct;
-use crate::screen::CommandOutput;
 
 /// A silence that nobody remembers hides the next fault.
 const LONGEST: Duration = Duration::from_secs(30 * 86_400);

@@ -17,6 +17,7 @@ use groundswell_api::logs::LogLine;
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::screen::literal;
 use groundswell_web::operations::{LogNews, LogQuery, Outcome, Preview, Runner};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -24,7 +25,6 @@ use tokio::sync::watch;
 use self::process::{Line, Process};
 use crate::context::Context;
 use crate::own_bundle::LocalBundleArgs;
-use crate::screen::literal;
 
 /// A browser does not wait for ever.
 const OUTCOME_WITHIN: Duration = Duration::from_secs(50);

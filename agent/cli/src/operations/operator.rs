@@ -11,12 +11,12 @@ use groundswell_protocol::trust::policy::{FleetId, RoleName};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner, KeyFile, LockedKey, Passphrases};
 use groundswell_release::problem::Problem;
+use groundswell_terminal::prompt;
 
 use super::Commands;
 use crate::context::Context;
 use crate::operator::at_least_one;
 use crate::own_bundle::LocalBundleArgs;
-use crate::prompt;
 
 /// Passphrases are collected up front, since neither the console nor the page can ask later.
 pub(crate) struct ConsoleOperator {

@@ -8,13 +8,13 @@ use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_web::operations::Preview;
 use serde_json::Value;
 
 use super::process::{Line, Process, problem};
 use crate::component::acting::choose;
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::{AudienceArgs, parse_time};
 use crate::orders::find_member;
 use crate::replicas::GroupArgs;

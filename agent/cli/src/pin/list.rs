@@ -9,12 +9,12 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::pin::{Keeps, Machines};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen, table};
 
 const RELEASES_SHOWN: usize = 3;
 

@@ -19,14 +19,14 @@ use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::own_bundle::LocalBundleArgs;
-use crate::screen::CommandOutput;
 use scope::ScopeArgs;
 use submit::{PinSigner, of_same_scope};
 

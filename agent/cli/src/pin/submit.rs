@@ -12,10 +12,10 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::CliError;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::own_bundle::LocalBundleArgs;
 

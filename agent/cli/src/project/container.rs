@@ -6,11 +6,11 @@ use groundswell_release::build::PlatformTree;
 use groundswell_release::definition::{Build, Completes, ImageSource, Source, is_dockerfile};
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::failure::{CliError, Code};
 use toml_edit::DocumentMut;
 
 use super::image::{Fetched, Images, Wanted, defaults};
 use super::{Made, NewTree, Project, UNBUILT, files};
-use crate::failure::{CliError, Code};
 
 pub(super) fn make(
     project: &Project,

@@ -19,11 +19,11 @@ use groundswell_release::definition::{Build, Definition, Dependencies, read_text
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::Screen;
 
 use self::image::{Fetched, Images, Wanted};
 use self::tools::Tools;
-use crate::failure::{CliError, Code};
-use crate::screen::Screen;
 
 const UNBUILT: &str = "nothing was deployed";
 

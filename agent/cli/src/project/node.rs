@@ -5,10 +5,10 @@ use std::path::Path;
 
 use groundswell_api::calls::Platform;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
 
 use super::tools::Tools;
 use super::{UNBUILT, files, missing_on_machines};
-use crate::failure::{CliError, Code};
 
 /// What `uname` says, what npm says, and ELF's number.
 const PROCESSORS: [(&str, &str, u8); 5] = [

@@ -11,11 +11,11 @@ use std::path::Path;
 use groundswell_api::calls::Platform;
 use groundswell_release::definition::PYTHON_PACKAGES;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
 
 use super::requirements::requirements;
 use super::tools::Tools;
 use super::{files, missing_on_machines};
-use crate::failure::CliError;
 
 const LABEL: &str = "installing Python packages";
 const QUIET: [&str; 3] = ["--quiet", "--disable-pip-version-check", "--no-input"];

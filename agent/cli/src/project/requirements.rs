@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
+use groundswell_terminal::failure::{CliError, Code};
 use toml::{Table, Value};
 
 use super::recognition::{read, read_toml};
 use super::tools::Tools;
 use super::{UNBUILT, files};
-use crate::failure::{CliError, Code};
 
 /// As arguments of pip.
 pub(super) fn requirements(project: &Path, scratch: &Path, tools: &Tools) -> Result<Vec<OsString>, CliError> {

@@ -7,11 +7,12 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::{Screen, literal};
+
 use super::UNBUILT;
-use crate::failure::{CliError, Code};
-use crate::progress::spinner;
-use crate::prompt::print_note;
-use crate::screen::{Screen, literal};
 
 const LINES_KEPT: usize = 40;
 /// Where there is no spinner, as in CI.

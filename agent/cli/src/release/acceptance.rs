@@ -10,12 +10,12 @@ use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_release::audiences;
 use groundswell_release::definition::Definition;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::literal;
 
 use crate::agents::describe_members;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::is_heard;
-use crate::screen::literal;
 
 const MACHINES_ASKED_MAX: usize = 48;
 

@@ -11,12 +11,12 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::count;
 
 use super::known_releases;
 use crate::agents::{OutdatedAgents, describe_members};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 
 /// Time for a release that somebody gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_millis(1_500);

@@ -27,18 +27,19 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::plan_file::{self, PlanFile};
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_release::{lanes, limits, losses};
+use groundswell_terminal::clock;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, seconds};
 use serde::Serialize;
 
 use crate::agents::{OutdatedAgents, describe_members};
-use crate::clock;
 use crate::context::path_word;
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::find_nodes;
-use crate::progress::ProgressDisplay;
 use crate::release::build_args::{BuildArgs, DefaultPlan, Required};
 use crate::release::component_checks::{
     check_component, check_needed, check_required, check_written, is_named_by,
@@ -47,7 +48,6 @@ use crate::release::predecessors::Predecessors;
 use crate::release::surroundings::Surroundings;
 use crate::release::{check_agent_knows_all_releases, known_releases, precautions, render_warnings, sealed};
 use crate::replicas::{self, members::Wanted};
-use crate::screen::CommandOutput;
 use groundswell_protocol::trust::placement::Placement;
 
 /// Describes the minimum agent version and the members that it excludes.

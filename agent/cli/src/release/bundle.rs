@@ -13,6 +13,8 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::release_set::{Combined, ReleaseSet, combine};
 use groundswell_release::review::policy_of;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::audience::is_overtaken;
@@ -22,8 +24,6 @@ use super::{known_releases, render_warnings};
 use crate::agents::OutdatedAgents;
 use crate::context::{AgentSource, Context, path_word};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
-use crate::screen::CommandOutput;
 
 const WHAT: &str = "cannot make the bundle";
 /// A default name lists the parts if it stays this short.

@@ -8,8 +8,8 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_release::nearest::nearest;
+use groundswell_terminal::failure::{CliError, Code};
 
-use crate::failure::{CliError, Code};
 use crate::status::describe_written_files;
 
 /// Rejects an unknown component that looks like a typo, unless `force` is set. Other unknown components yield a

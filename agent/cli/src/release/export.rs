@@ -25,16 +25,16 @@ use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::signers::choose_signers;
 use groundswell_release::{audiences, keys, platforms};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::bytes;
 use serde_json::json;
 
 use super::released_files::{Blobs, Holders, chunks_of, digest_of};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
-use crate::screen::CommandOutput;
 
 const BLOBS_AT_ONCE: usize = 256;
 

@@ -18,15 +18,15 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::export::{Exported, damaged};
 use groundswell_release::platforms;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 use groundswell_units::formatting::bytes;
 use serde::Serialize;
 use tokio::io::AsyncReadExt as _;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
-use crate::screen::{CommandOutput, Screen, literal};
 
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_BLOBS: usize = 4_096;

@@ -35,11 +35,11 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
-use crate::screen::{CommandOutput, Screen};
 
 /// Builds, shows, signs and publishes releases
 #[derive(Subcommand, Debug)]

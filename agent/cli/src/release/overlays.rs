@@ -6,8 +6,7 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_settings::check::Findings;
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay::Overlay;
-
-use crate::failure::{CliError, Code};
+use groundswell_terminal::failure::{CliError, Code};
 
 const MISTAKES_SHOWN: usize = 20;
 /// The fewest digits of a node's id that name its overlay.

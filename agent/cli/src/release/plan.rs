@@ -15,16 +15,16 @@ use groundswell_release::plan_file::{
 };
 use groundswell_release::problem::Problem;
 use groundswell_scrape::check_selector;
+use groundswell_terminal::clock;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::count;
 
 use self::fleet::KnownFleet;
 use self::report::PlanReport;
-use crate::clock;
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::parse_days;
-use crate::screen::CommandOutput;
 
 /// Prints a plan with its fields explained, or checks one: its waves, its end, and what can hold it
 #[derive(Args, Debug)]

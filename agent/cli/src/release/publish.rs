@@ -16,18 +16,18 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::publish::{PublishSummary, publish_set};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::{contents, exposure, limits};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
 use crate::release::component_checks::{check_component, check_written, is_named_by};
 use crate::release::predecessors::check_losses;
 use crate::release::review::output;
 use crate::release::surroundings::{Surroundings, refuse_fatal};
 use crate::release::{audience, check_agent_knows_all_releases, obstacles, render_warnings};
-use crate::screen::{CommandOutput, Screen};
 
 /// Uploads a signed release or bundle to an agent, which spreads it; this machine may then go offline
 #[derive(Args, Debug)]

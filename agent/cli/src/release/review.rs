@@ -12,6 +12,8 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::losses::{self, Loss};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview, review};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
@@ -21,8 +23,6 @@ use super::surroundings::Surroundings;
 use crate::agents::describe_members;
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen};
 
 /// What a review needs besides the release.
 pub(crate) struct Inspection {

@@ -21,14 +21,14 @@ use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay;
 use groundswell_settings::secrets::{self, Sealing};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_units::formatting::count;
 use tempfile::TempDir;
 
 use super::build::report_progress;
 use super::build_args::BuildArgs;
 use crate::context::Context;
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
 use crate::release::overlays::{name_machines, refuse_findings};
 
 const UNBUILT: &str = "the release was not built";

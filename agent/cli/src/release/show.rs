@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_release::release_set::ReleaseSet;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 
 use super::review::{Inspection, output, render_reviews};
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Shows a release or a bundle: bytes, plan, census, what changed, who has signed
 #[derive(Args, Debug)]

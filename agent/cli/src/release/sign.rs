@@ -8,14 +8,14 @@ use groundswell_release::contents;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::Review;
 use groundswell_release::sign::sign;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::review::{Inspection, output, render_reviews};
 use super::surroundings::refuse_fatal;
 use crate::context::Context;
 use crate::context::path_word;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Shows what a release or a bundle changes, and adds signatures to it
 #[derive(Args, Debug)]

@@ -18,11 +18,11 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::parent;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::{Past, PastRelease};
+use groundswell_terminal::failure::{CliError, Code};
 
 use super::audience::{describe_missing_delta, is_overtaken};
 use super::released_files::Holders;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 
 /// Entries of a folder that are looked at.
 const ENTRIES_MAX: usize = 4_096;

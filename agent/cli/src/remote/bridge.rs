@@ -9,12 +9,12 @@ use std::process::{Command, ExitCode};
 
 use groundswell_api::Client;
 use groundswell_api::client::ClientErrorKind;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::runtime::single_threaded;
 use tokio::process::{ChildStdin, ChildStdout};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use super::READY;
-use crate::failure::{CliError, Code};
-use crate::runtime::single_threaded;
 
 /// The near end explains the exit code.
 pub(crate) fn run(socket: &Path) -> Result<ExitCode, CliError> {

@@ -11,9 +11,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use groundswell_api::Client;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::runtime::single_threaded;
 
-use crate::failure::CliError;
-use crate::runtime::single_threaded;
 use ssh::Destination;
 
 /// What the bridge prints before it begins. A login script may print anything before it.

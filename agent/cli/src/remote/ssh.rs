@@ -6,14 +6,14 @@ use std::process::{Child, Command, Stdio};
 use std::str::FromStr;
 
 use groundswell_api::Client;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::runtime::single_threaded;
 use tokio::io::DuplexStream;
 use tokio::process::{ChildStdin, ChildStdout};
 use tokio::sync::mpsc;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use super::READY;
-use crate::failure::{CliError, Code};
-use crate::runtime::single_threaded;
 
 const BANNER_BYTES_MAX: u64 = 1 << 20;
 /// Against what a user's configuration may say for interactive logins, and against waiting for ever.

@@ -5,15 +5,15 @@ use groundswell_explain::health::effects::of_drain;
 use groundswell_explain::replicas::{describe_machines, drained, name};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::shell_word;
 
 use super::{direct, offers_of, wait_for};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::parse_note;
 use crate::orders::{announce, find_member};
 use crate::own_bundle::LocalBundleArgs;
-use crate::screen::CommandOutput;
 
 /// Moves a machine's replicas elsewhere, and keeps new ones from it until that is lifted
 #[derive(Args, Debug)]

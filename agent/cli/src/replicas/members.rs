@@ -17,6 +17,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::{Placement, Replicas};
 use groundswell_release::audiences;
 use groundswell_release::definition::{Definition, SwitchMode};
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::count;
 
 use super::{informed_status, offers_of};
@@ -24,7 +25,6 @@ use crate::agents::describe_members;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::is_heard;
 
 const WHAT: &str = "its replicas cannot be placed";

@@ -28,15 +28,15 @@ use groundswell_release::audiences;
 use groundswell_release::keys::sign_statement;
 use groundswell_release::nearest::nearest;
 use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
 use groundswell_units::clock::unix_seconds;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::options::AudienceArgs;
 use crate::own_bundle::LocalBundleArgs;
-use crate::progress::spinner;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A problem that lasts so long ends a wait.

@@ -14,17 +14,18 @@ use groundswell_protocol::placement::fit::{Choice, Obstacle};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_storage::copies::holders_for;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::CommandOutput;
 
 use super::{GroupArgs, direct, informed_status, offers_of, wait_for};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, newest};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::Named;
+use crate::orders;
 use crate::own_bundle::LocalBundleArgs;
-use crate::progress::spinner;
-use crate::screen::CommandOutput;
-use crate::{orders, prompt};
 
 const HOLDERS_ASKED: usize = 16;
 const LOOK_EVERY: Duration = Duration::from_millis(300);

@@ -13,16 +13,16 @@ use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
 use super::{informed_status, offers_of, wait_for};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::members::is_heard;
 use crate::orders;
-use crate::screen::CommandOutput;
 
 const WHAT: &str = "the fleet was not rebalanced";
 /// In a machine's score. It is more than uptime and files at hand make up together, and one replica's weight.

@@ -3,12 +3,12 @@
 use clap::Args;
 use groundswell_explain::replicas::name;
 use groundswell_protocol::placement::usage::{Forecast, Recommendation};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, table};
 use groundswell_units::formatting::{roughly, thousandths};
 
 use super::{GroupArgs, informed_status};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
-use crate::screen::{CommandOutput, table};
 
 const WHAT: &str = "nothing can be recommended";
 const DAY_S: u64 = 86_400;

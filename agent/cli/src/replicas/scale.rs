@@ -4,14 +4,14 @@ use groundswell_explain::health::effects::of_replicas;
 use groundswell_explain::replicas::{describe_machines, name};
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::placement::Replicas;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 
 use super::{GroupArgs, direct, wait_for};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::orders::announce;
 use crate::own_bundle::LocalBundleArgs;
-use crate::screen::CommandOutput;
 
 /// `None` stands for `auto`.
 #[derive(Clone, Copy, Debug)]

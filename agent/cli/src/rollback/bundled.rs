@@ -1,11 +1,11 @@
 //! The other parts of a bundle that a rollback leaves.
 
 use groundswell_release::rollback::PastRelease;
+use groundswell_terminal::failure::{CliError, Code};
 
 use super::component::Component;
 use super::{Fleet, RollbackArgs, Step};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 
 pub(super) struct LeftBundle<'a> {
     /// The parts that can go back, the last one first.

@@ -17,13 +17,13 @@ use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
 use groundswell_release::review::{Review, review};
 use groundswell_release::rollback::{Past, PastRelease, Rollback};
+use groundswell_terminal::clock;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_seconds;
 
 use super::{Fleet, RollbackArgs, Step, UNSIGNED};
 use crate::agents::OutdatedAgents;
-use crate::clock;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::release::build::check_jury;
 use crate::release::{known_releases, obstacles};
 use crate::replicas::{self, members::Wanted};

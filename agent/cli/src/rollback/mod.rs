@@ -27,6 +27,9 @@ use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::Review;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::sign::sign;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
@@ -34,10 +37,8 @@ use self::bundled::LeftBundle;
 use self::component::Component;
 use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::options::{AudienceArgs, parse_note};
 use crate::own_bundle::LocalBundleArgs;
-use crate::prompt;
 use crate::release::audience::{is_overtaken, watch_for_twin};
 use crate::release::bundle::PartReport;
 use crate::release::check_agent_knows_all_releases;
@@ -45,7 +46,6 @@ use crate::release::review::render_reviews;
 use crate::release::surroundings::Surroundings;
 use crate::rollout::command::{listen_for_jurors, promote_to_all};
 use crate::rollout::find::RolloutSelector;
-use crate::screen::{CommandOutput, Screen};
 use crate::secrets_key::SecretsKeyArgs;
 
 const UNSIGNED: &str = "nothing was signed";

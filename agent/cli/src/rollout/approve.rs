@@ -10,15 +10,15 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::command::Instruction;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
 use super::command::{CommandArgs, check_live};
 use super::past;
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::operator;
-use crate::screen::CommandOutput;
 use crate::status::rollout_line;
 
 /// Lets a rollout into a ring that its plan names under `approve`

@@ -13,18 +13,19 @@ use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::{Instruction, Waiver};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
 use super::find::{RolloutSelector, ended_error};
 use super::past;
 use crate::context::Context;
-use crate::failure::{CliError, Code};
+use crate::operator;
 use crate::options::parse_note;
 use crate::own_bundle::LocalBundleArgs;
-use crate::screen::CommandOutput;
 use crate::status::rollout_line;
-use crate::{operator, prompt};
 
 /// Jurors that have only just learnt of a release are given this long to be heard, before they count as absent.
 const LISTEN_TIME: Duration = Duration::from_secs(3);

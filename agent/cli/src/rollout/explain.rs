@@ -8,13 +8,13 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RequirementStatus, gates};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::CommandOutput;
 
 /// Explains a rollout's state as this node sees it
 #[derive(Args, Debug)]

@@ -6,9 +6,8 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{describe, meant_by_component};
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
-
-use crate::failure::{CliError, Code};
 
 /// Candidates named in an error.
 const CANDIDATES_SHOWN: usize = 6;

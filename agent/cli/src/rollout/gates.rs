@@ -8,9 +8,8 @@ use groundswell_explain::{Wording, rings};
 use groundswell_protocol::node::status::gates::RingStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::plan::Rung;
+use groundswell_terminal::screen::{Screen, table};
 use groundswell_units::formatting::{count, thousandths};
-
-use crate::screen::{Screen, table};
 
 /// Lines with a label, as at the top of `show`.
 pub(super) fn lines(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {

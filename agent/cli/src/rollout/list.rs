@@ -15,6 +15,8 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{EndedStatus, RolloutStatus, Status};
 use groundswell_release::audiences;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, truncated_list, when};
 use serde::Serialize;
@@ -22,8 +24,6 @@ use serde::Serialize;
 use super::find::recency_key;
 use super::past;
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen, table};
 use crate::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
 
 /// Rows shown without `--all`. Live rollouts are always shown.

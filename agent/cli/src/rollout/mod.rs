@@ -16,9 +16,9 @@ mod wait;
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use groundswell_terminal::failure::CliError;
 
 use crate::context::Context;
-use crate::failure::CliError;
 
 /// Shows and controls rollouts
 #[derive(Subcommand, Debug)]

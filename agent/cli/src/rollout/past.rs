@@ -10,14 +10,14 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::when;
 use serde::Serialize;
 
 use super::votes;
 use crate::context::Context;
-use crate::failure::CliError;
-use crate::screen::Screen;
 
 /// The agent's history, newest first.
 pub(super) fn records(context: &Context) -> Result<Vec<RolloutRecord>, CliError> {

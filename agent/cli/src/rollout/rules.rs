@@ -2,8 +2,7 @@
 
 use groundswell_explain::rules::{group, state};
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
-
-use crate::screen::{Screen, literal, table};
+use groundswell_terminal::screen::{Screen, literal, table};
 
 pub(super) const NOT_COUNTED_HERE: &str =
     "Measurements go to the jurors alone: `swell rollout explain` names an agent to ask.";

@@ -15,12 +15,12 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bytes, seconds};
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::{gates, past, picture, rules, votes};
-use crate::failure::CliError;
-use crate::screen::{CommandOutput, Screen, table};
 use crate::status::rollout_line;
 use crate::status::rollouts::outlook;
 

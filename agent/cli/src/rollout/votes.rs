@@ -3,8 +3,7 @@
 use groundswell_explain::describe::{describe_health_numbers, describe_vote};
 use groundswell_protocol::node::status::VoteStatus;
 use groundswell_release::joining::admitted::Admitted;
-
-use crate::screen::{Screen, table};
+use groundswell_terminal::screen::{Screen, table};
 
 /// Ranks below `open` are marked as open.
 pub(super) fn table_of(votes: &[VoteStatus], open: u32, names: &Admitted, screen: Screen) -> String {

@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use groundswell_terminal::failure::CliError;
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::following::{Followed, Until, follow};
 
 /// Follows a rollout until it ends, or waits for people or for its time

@@ -14,16 +14,16 @@ use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::overlay::{Machine, Overlay};
 use groundswell_settings::render::render;
 use groundswell_settings::set;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 use groundswell_units::formatting::count;
 use serde_json::{Value, json};
 
 use super::folder::{self, FolderArgs, OverlayArgs, Settings};
 use super::publish::{Edit, PublishArgs, SaveArgs, exceptions};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::AudienceArgs;
 use crate::release::overlays::{name_machines, refuse_findings};
-use crate::screen::{CommandOutput, Screen, literal};
 
 /// Checks, compares, changes and publishes a folder of settings
 #[derive(Subcommand, Debug)]

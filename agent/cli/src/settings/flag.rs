@@ -7,14 +7,14 @@ use groundswell_settings::flags::{USUAL_FILES, file_name};
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::render::merged_value;
 use groundswell_settings::set::{overriding, set_path};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, literal, table};
 use serde_json::{Value, json};
 
 use super::folder::{FolderArgs, OverlayArgs};
 use super::kill::{self, KillArgs};
 use super::publish::{Edit, SaveArgs, exceptions};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
-use crate::screen::{CommandOutput, literal, table};
 
 /// Lists, changes and kills feature flags
 #[derive(Subcommand, Debug)]

@@ -15,12 +15,12 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::{self, Folder, PUBLISHED_FILE};
 use groundswell_settings::overlay::Overlay;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt;
 
 use crate::context::Context;
 use crate::context::option;
-use crate::failure::{CliError, Code};
 use crate::members::find_nodes;
-use crate::prompt;
 use crate::release::build_args::parse_component;
 use crate::release::overlays::name_machines;
 

@@ -11,14 +11,14 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::keys::sign_statement;
 use groundswell_release::nearest::nearest;
 use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, literal};
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::options::parse_note;
 use crate::own_bundle::LocalBundleArgs;
-use crate::screen::{CommandOutput, literal};
 
 /// Time for an order that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(1);

@@ -27,6 +27,8 @@ use groundswell_release::signers::choose_signers;
 use groundswell_settings::folder::File;
 use groundswell_settings::formats::decode;
 use groundswell_settings::overlay::Overlay;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::truncated_list;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +37,6 @@ use super::waiting::{Outcome, wait_for_end};
 use crate::context::Context;
 use crate::context::path_word;
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::options::{AudienceArgs, parse_note};
 use crate::release::audience::watch_for_twin;
 use crate::release::build::build_release;
@@ -45,7 +46,6 @@ use crate::release::predecessors::{Encrypted, Predecessors, name};
 use crate::release::publish::{check_release, render_unwatched};
 use crate::release::released_files::Holders;
 use crate::release::{known_releases, newest_documents, render_warnings};
-use crate::screen::{CommandOutput, Screen};
 use crate::secrets_key::SecretsKeyArgs;
 
 const UNPUBLISHED: &str = "the settings were not published";

@@ -14,6 +14,9 @@ use groundswell_release::text;
 use groundswell_settings::folder::File;
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::secrets::{self, About, Stored, VALUE_BYTES_MAX};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
+use groundswell_terminal::{clock, prompt};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, when};
 use serde_json::json;
@@ -21,11 +24,8 @@ use serde_json::json;
 use super::folder::{FolderArgs, OverlayArgs, Settings};
 use super::publish::{Edit, SaveArgs};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::options::parse_time;
-use crate::screen::{CommandOutput, Screen, table};
 use crate::secrets_key::{self, SecretsKeyArgs};
-use crate::{clock, prompt};
 
 /// Sets, rotates and lists the secrets in a folder of settings
 #[derive(Subcommand, Debug)]

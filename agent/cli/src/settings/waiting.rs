@@ -2,13 +2,13 @@
 
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::record::Ending;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::literal;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::following::{self, MACHINES_SHOWN, Until, follow};
-use crate::prompt::print_note;
-use crate::screen::literal;
 
 #[derive(Default)]
 pub(super) struct Outcome {

@@ -6,6 +6,9 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::Head;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
@@ -16,10 +19,7 @@ use crate::agents::describe_members;
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, owner_of};
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::members::{find, members_of};
-use crate::progress::spinner;
-use crate::screen::{CommandOutput, Screen, table};
 
 /// Makes a snapshot here from a copy on other members
 #[derive(Args, Debug)]

@@ -9,6 +9,10 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
@@ -16,10 +20,6 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::failure::CliError;
-use crate::progress::spinner;
-use crate::prompt;
-use crate::screen::{CommandOutput, Screen, table};
 
 /// Lists, makes, verifies and restores snapshots of a component's state on this machine
 #[derive(Subcommand, Debug)]

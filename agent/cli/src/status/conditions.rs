@@ -9,8 +9,7 @@ use groundswell_explain::rules::unwatched_here;
 use groundswell_protocol::measure::condition::{AlertLevel, Condition};
 use groundswell_protocol::measure::{Metric, RuleState};
 use groundswell_protocol::node::status::ComponentStatus;
-
-use crate::screen::{Screen, literal, table};
+use groundswell_terminal::screen::{Screen, literal, table};
 
 /// Its errors have ended, and only its rules still have them in their windows.
 pub(super) fn is_mended(one: &ComponentStatus, agent: &AgentStatus) -> bool {

@@ -8,16 +8,16 @@ use groundswell_explain::health::member;
 use groundswell_explain::health::operation::Verb;
 use groundswell_explain::health::resources;
 use groundswell_protocol::identity::NodeId;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 use groundswell_units::formatting::when;
 use serde_json::json;
 
 use super::health::{Overview, render_item, render_rows};
 use super::{MEMBERS_SHOWN, StatusArgs};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::members::Named;
 use crate::orders::{find_member, no_such_component};
-use crate::screen::{CommandOutput, Screen, literal, table};
 
 pub(super) fn run(
     args: &StatusArgs,

@@ -3,8 +3,7 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Wording;
 use groundswell_explain::devices::{own_lines, summary};
-
-use crate::screen::{Screen, literal};
+use groundswell_terminal::screen::{Screen, literal};
 
 pub(super) fn lines(agent: &AgentStatus, wording: &Wording, most: usize, screen: Screen) -> String {
     let mut lines = Vec::new();

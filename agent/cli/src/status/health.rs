@@ -8,8 +8,7 @@ use groundswell_explain::health::attention::{self, Item, verdict};
 use groundswell_explain::health::components::{Installation, Row, coverage, rows};
 use groundswell_explain::health::operation::Operation;
 use groundswell_explain::health::silences;
-
-use crate::screen::{Screen, literal, table};
+use groundswell_terminal::screen::{Screen, literal, table};
 
 /// Without --all.
 const ITEMS_SHOWN: usize = 6;

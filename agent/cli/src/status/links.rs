@@ -4,14 +4,14 @@ use groundswell_api::calls::Call;
 use groundswell_api::network::Route;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use serde::Serialize;
 use serde_json::json;
 
 use crate::daemon::Daemon;
-use crate::failure::CliError;
 use crate::members::members_of;
-use crate::progress::spinner;
-use crate::screen::{CommandOutput, Screen, table};
 
 #[derive(Serialize)]
 struct MemberLinks {

@@ -14,11 +14,11 @@ use groundswell_explain::{Wording, devices};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{BehindStatus, MemberStatus, Status};
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::screen::{Screen, literal, table};
 use groundswell_units::formatting::{count, span, truncated_list};
 
 use super::MEMBERS_SHOWN;
 use crate::members::Named;
-use crate::screen::{Screen, literal, table};
 
 /// Releases named in a member's row without --all.
 const RUNS_SHOWN: usize = 4;

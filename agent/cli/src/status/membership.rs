@@ -4,10 +4,10 @@ use groundswell_api::calls::CopyView;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
 use groundswell_protocol::identity::NodeId;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{count, when};
 
 use crate::members::{fingerprint, members_of};
-use crate::screen::Screen;
 
 /// All that there is to say of a machine without the fleet's documents.
 pub fn before_admission(agent: &AgentStatus, screen: Screen) -> String {

@@ -30,6 +30,8 @@ use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
 use groundswell_protocol::node::status::{ComponentStatus, RolloutStatus, Signing, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{bar, bytes, count, truncated_list, when};
 use groundswell_web::feed::Snapshot;
 use groundswell_web::page::status_file;
@@ -37,9 +39,7 @@ use serde::Serialize;
 
 use crate::component_notes::notes;
 use crate::context::Context;
-use crate::failure::CliError;
 use crate::members::Named;
-use crate::screen::{CommandOutput, Screen, table};
 
 /// Members shown without --all.
 const MEMBERS_SHOWN: usize = 32;

@@ -6,9 +6,8 @@ use groundswell_explain::describe::gates::{PIN_ENDS_SOON_S, describe_pin, pins_i
 use groundswell_explain::{Wording, unpin_command};
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::node::status::gates::PinStatus;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::truncated_list;
-
-use crate::screen::Screen;
 
 const COMMANDS_SHOWN: usize = 4;
 

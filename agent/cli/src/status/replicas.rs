@@ -3,8 +3,7 @@
 use groundswell_explain::Wording;
 use groundswell_explain::replicas::{describe_machines, describe_number, drained, name, problems};
 use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus};
-
-use crate::screen::{Screen, literal, table};
+use groundswell_terminal::screen::{Screen, literal, table};
 
 /// Without `shows_all`, only the groups that are not settled.
 pub(super) fn render(status: &PlacementStatus, wording: &Wording, shows_all: bool, screen: Screen) -> String {

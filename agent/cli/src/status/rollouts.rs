@@ -12,9 +12,9 @@ use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::derived::Stop;
 use groundswell_release::audiences;
+use groundswell_terminal::screen::Screen;
 
 use super::rollout_line;
-use crate::screen::Screen;
 
 /// Empty if none is live.
 pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {

@@ -4,9 +4,8 @@ use std::fmt::Write;
 
 use groundswell_api::messages::{FetchMethod, SwarmView};
 use groundswell_api::network::Caps;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{bytes, count, thousandths};
-
-use crate::screen::Screen;
 
 /// Most `built` lines shown; `--json` has all.
 const CHOICES_SHOWN: usize = 3;

@@ -19,6 +19,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
 use groundswell_units::clock::unix_ms;
 use groundswell_units::formatting::span;
 use tokio::sync::mpsc;
@@ -27,10 +29,8 @@ use tokio::time::{interval, sleep, timeout};
 use super::merging::{self, Merger};
 use super::{LogsArgs, print_line, until_closed};
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::members::Named;
 use crate::orders::{find_machines, means_all, reader_key};
-use crate::prompt::print_note;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 /// A machine may search for 20 s.

@@ -14,16 +14,16 @@ use groundswell_api::Client;
 use groundswell_api::logs::{LINES_DEFAULT, LINES_MAX, LogLine, LogRequest, pattern};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
+use groundswell_terminal::clock::local_time;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::{Screen, literal};
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
-use crate::clock::local_time;
 use crate::context::Context;
-use crate::failure::{CliError, Code};
 use crate::members::Named;
 use crate::options::{AudienceArgs, parse_time};
-use crate::prompt::print_note;
-use crate::screen::{Screen, literal};
 
 /// The default of `--lines` with `--since`.
 const LINES_SINCE: u32 = 10_000;

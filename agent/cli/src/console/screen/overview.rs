@@ -4,6 +4,7 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::attention::{Item, verdict};
 use groundswell_explain::health::components::{Row, Standing, coverage};
 use groundswell_explain::health::operation::Operation;
+use groundswell_terminal::screen::literal;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::text::{Line, Span};
@@ -15,7 +16,6 @@ use super::text::{cut, fit, width, wrap};
 use super::{heading, panel};
 use crate::console::model::Model;
 use crate::console::overview::Dialogue;
-use crate::screen::literal;
 
 const ITEMS_SHOWN: usize = 5;
 const DETAIL_ROWS: u16 = 8;

@@ -19,6 +19,9 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::transfer::pull;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::{ProgressDisplay, spinner};
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
@@ -28,10 +31,7 @@ use crate::agents::describe_members;
 use crate::context::Context;
 use crate::copies::{Survey, newest, owner_of};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::members::{Named, members_of};
-use crate::progress::{ProgressDisplay, spinner};
-use crate::screen::{CommandOutput, Screen};
 
 /// Saves all that the fleet needs to come back, except keys
 #[derive(Args, Debug)]

@@ -22,18 +22,18 @@ use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
 use groundswell_storage::copies::transfer::{ReadObject, push};
 use groundswell_storage::copies::{CopyStore, RESTORING_RING, StateCopy};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde_json::{Value, json};
 
 use super::folder::Contents;
 use crate::copies::{FoundCopy, RecoveryKey};
-use crate::failure::CliError;
 use crate::fleet::editor::{Applicant, Editor};
 use crate::members::{Named, fingerprint};
-use crate::progress::spinner;
-use crate::prompt::print_note;
-use crate::screen::Screen;
 
 /// For an admitted machine to learn of it and link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);

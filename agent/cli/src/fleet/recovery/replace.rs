@@ -4,18 +4,18 @@ use clap::Args;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::{RESTORING_RING, holders_for};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::CommandOutput;
 
 use super::folder::BackupFolder;
 use super::plan::{Lost, Means, Newcomer, Plan};
 use crate::agents::describe_members;
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
-use crate::failure::CliError;
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
-use crate::progress::spinner;
-use crate::prompt;
-use crate::screen::CommandOutput;
 
 /// Members that are asked for copies. A machine offers them to the first few, but the census may have grown since.
 const HOLDERS_ASKED: usize = 256;

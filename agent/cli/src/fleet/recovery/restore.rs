@@ -13,19 +13,19 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
 use groundswell_storage::copies::RESTORING_RING;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::{ProgressDisplay, spinner};
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use super::folder::{BackupFolder, Contents, SavedRelease};
 use super::plan::{Lost, Means, Newcomer, Plan};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
 use crate::daemon::Daemon;
-use crate::failure::{CliError, Code};
 use crate::fleet::agent;
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
-use crate::progress::{ProgressDisplay, spinner};
-use crate::prompt;
-use crate::screen::{CommandOutput, Screen};
 
 /// Brings the fleet back from a surviving machine or from a backup
 #[derive(Args, Debug)]

@@ -28,6 +28,8 @@ use groundswell_release::definition::{Source, Volume};
 use groundswell_release::image::Defaults;
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::literal;
 use serde_json::Value;
 
 use self::keys::{Findings, Keys, Remarks};
@@ -37,8 +39,6 @@ use self::tool::Tool;
 use self::written::Written;
 use super::UNBUILT;
 use super::image::{Fetched, Images, Wanted, build_advice};
-use crate::failure::{CliError, Code};
-use crate::screen::literal;
 
 /// In the order in which Compose looks for them.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use groundswell_protocol::trust::manifest::Select;
+use groundswell_terminal::labels::{LabelKey, parse_label};
 
 use super::keys::Keys;
-use crate::labels::{LabelKey, parse_label};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Placement {

@@ -4,12 +4,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::literal;
 use serde_json::{Value, json};
 
-use crate::failure::{CliError, Code};
 use crate::project::UNBUILT;
 use crate::project::tools::Tools;
-use crate::screen::literal;
 
 const PROGRAMS: [&[&str]; 3] = [&["docker", "compose"], &["docker-compose"], &["podman", "compose"]];
 

@@ -163,7 +163,7 @@ impl Cache {
                     && path.components().count() <= 4
                     && !path.iter().any(|part| part == "node_modules")
             };
-            Some(crate::screen::literal(&paths.find(is_own)?.to_string_lossy()))
+            Some(groundswell_terminal::screen::literal(&paths.find(is_own)?.to_string_lossy()))
         })
     }
 }

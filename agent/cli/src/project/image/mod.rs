@@ -14,6 +14,8 @@ use groundswell_release::image::{self, Image, ImageConfig};
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::Screen;
 use oci_client::Reference;
 
 use self::cache::Cache;
@@ -21,8 +23,6 @@ use self::engine::Engine;
 use self::registry::Failure;
 use super::UNBUILT;
 use super::tools::Tools;
-use crate::failure::{CliError, Code};
-use crate::screen::Screen;
 
 /// The platforms to get an image for.
 #[derive(Clone, Debug, Default)]
@@ -278,7 +278,7 @@ impl<'a> Images<'a> {
                 "write it with `docker save`, and do not compress the file",
             )
         };
-        let _spinner = crate::progress::spinner("reading the image", self.screen);
+        let _spinner = groundswell_terminal::progress::spinner("reading the image", self.screen);
         let mut all = Image::all_in_archive(archive).map_err(unusable)?;
         all.retain(|one| one.config.os == "linux");
         let offered: Vec<String> = all.iter().map(|one| one.config.platform()).collect();

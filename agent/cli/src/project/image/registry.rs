@@ -9,6 +9,9 @@ use futures::{StreamExt, TryStreamExt};
 use groundswell_release::image::{self, DOCUMENT_BYTES_MAX, ImageConfig};
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::{Screen, literal};
 use oci_client::client::{BlobResponse, ClientConfig, ClientProtocol};
 use oci_client::errors::{OciDistributionError as Error, OciErrorCode};
 use oci_client::manifest::{
@@ -21,10 +24,7 @@ use serde::Deserialize;
 
 use super::cache::Cache;
 use super::{Wanted, logins};
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
 use crate::project::UNBUILT;
-use crate::screen::{Screen, literal};
 
 const ACCEPTED: [&str; 4] = [
     OCI_IMAGE_INDEX_MEDIA_TYPE,
@@ -100,7 +100,7 @@ pub(super) fn pull(
     screen: Screen,
 ) -> Result<(String, Vec<(String, ImageConfig)>), Failure> {
     let (login, no_login) = logins::login_for(reference.registry());
-    crate::runtime::single_threaded("pull an image")?.block_on(async {
+    groundswell_terminal::runtime::single_threaded("pull an image")?.block_on(async {
         let progress = ProgressDisplay::new(screen);
         progress.set_bytes(&format!("asking for {name}"), 0, None);
         let pull = Pull { name, reference, client: client_for(reference).await?, login, no_login, cache };

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_simulator::whatif::{Durations, Rehearsal, Unplayable, durations};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::Screen;
 
 use super::fleet::KnownFleet;
-use crate::failure::{CliError, Code};
-use crate::progress::ProgressDisplay;
-use crate::screen::Screen;
 
 pub(super) const RELEASE_BYTES: u64 = 20_000_000;
 const RUNS: u64 = 20;

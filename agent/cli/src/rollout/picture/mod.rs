@@ -11,13 +11,13 @@ use groundswell_protocol::measure::Action;
 use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_terminal::screen::literal;
 use groundswell_units::formatting::count;
 
 use super::rules::NOT_COUNTED_HERE;
 use crate::picture::canvas::Canvas;
 use crate::picture::text::wrap;
 use crate::picture::{INNER, MARGIN};
-use crate::screen::literal;
 
 /// Orange and blue stay distinct with colour blindness.
 const STYLE: &str = "\

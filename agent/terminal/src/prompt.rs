@@ -10,7 +10,7 @@ use crate::screen::sanitise;
 /// Attempts at typing the same passphrase twice.
 const TRIES_MAX: u32 = 3;
 
-pub(crate) fn is_interactive() -> bool {
+pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
@@ -25,7 +25,7 @@ fn show(question: &str) -> io::Result<()> {
 }
 
 /// Reads a trimmed line. `None` at end of input (Ctrl-D).
-pub(crate) fn line(question: &str) -> Result<Option<String>, Problem> {
+pub fn line(question: &str) -> Result<Option<String>, Problem> {
     let mut answer = String::new();
     let read = show(question).and_then(|()| io::stdin().lock().read_line(&mut answer));
     let bytes = read.map_err(|error| prompt_error(&error))?;
@@ -45,12 +45,12 @@ pub fn confirm(question: &str, otherwise: &str) -> Result<(), Problem> {
 }
 
 /// Reads a line without echo.
-pub(crate) fn secret(question: &str) -> Result<String, Problem> {
+pub fn secret(question: &str) -> Result<String, Problem> {
     show(question).and_then(|()| Term::stderr().read_secure_line()).map_err(|error| prompt_error(&error))
 }
 
 /// Asks for a new passphrase twice. `None` if it is empty.
-pub(crate) fn new_passphrase(question: &str) -> Result<Option<String>, Problem> {
+pub fn new_passphrase(question: &str) -> Result<Option<String>, Problem> {
     for _ in 0..TRIES_MAX {
         let passphrase = secret(question)?;
         if passphrase.is_empty() {

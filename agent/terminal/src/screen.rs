@@ -17,7 +17,7 @@ const COLOURS: [&str; 6] = ["\u{1b}[0m", "\u{1b}[1m", "\u{1b}[2m", "\u{1b}[31m",
 #[derive(Clone, Copy, Debug)]
 pub struct Screen {
     pub json: bool,
-    pub(crate) colour: bool,
+    pub colour: bool,
 }
 
 /// A command's result, as both text and JSON.
@@ -37,7 +37,7 @@ impl Screen {
     }
 
     /// Whether progress may be shown on standard error.
-    pub(crate) fn shows_progress(self) -> bool {
+    pub fn shows_progress(self) -> bool {
         !self.json && io::stderr().is_terminal()
     }
 
@@ -105,7 +105,7 @@ impl CommandOutput {
 
 /// Makes untrusted text safe for a terminal. Replaces control and bidirectional characters, except newlines and our own
 /// colour codes.
-pub(crate) fn sanitise(text: &str) -> String {
+pub fn sanitise(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
@@ -127,7 +127,7 @@ pub(crate) fn sanitise(text: &str) -> String {
 }
 
 /// Like [`sanitise`], for text that must neither change colours nor begin a new line. Tabs become four spaces.
-pub(crate) fn literal(text: &str) -> String {
+pub fn literal(text: &str) -> String {
     sanitise(&text.replace(['\u{1b}', '\n'], "\u{fffd}").replace('\t', "    "))
 }
 

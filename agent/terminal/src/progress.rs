@@ -51,7 +51,7 @@ impl ProgressDisplay {
     }
 
     /// Caps the time estimate of the next task at its timeout, `left`.
-    pub(crate) fn set_deadline(&self, left: Duration) {
+    pub fn set_deadline(&self, left: Duration) {
         self.state.borrow_mut().deadline = Instant::now().checked_add(left);
     }
 

@@ -73,7 +73,7 @@ impl CliError {
         Self::new(code, what, error.to_string(), todo)
     }
 
-    pub(crate) fn to_json(&self) -> String {
+    pub fn to_json(&self) -> String {
         let Self { what, why, todo, code } = self;
         let error = FailureView { what, why, todo, code: *code as u8 };
         serde_json::to_string(&FailureJson { error }).expect("BUG: text must serialise to JSON")

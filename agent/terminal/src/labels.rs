@@ -40,7 +40,7 @@ pub fn parse_label(text: &str) -> Result<String, String> {
 }
 
 /// `gpu=a100,team=shop`.
-pub(crate) fn own_labels(machine: &Enrolment) -> String {
+pub fn own_labels(machine: &Enrolment) -> String {
     let all: Vec<String> =
         machine.description.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     all.join(",")
@@ -87,7 +87,7 @@ impl LabelChanges {
         }
     }
 
-    pub(crate) fn apply_to_member(&self, Enrolment { zone, ring, class, description, .. }: &mut Enrolment) {
+    pub fn apply_to_member(&self, Enrolment { zone, ring, class, description, .. }: &mut Enrolment) {
         self.apply_to_census([zone, ring, class]);
         for (key, change) in &self.0 {
             match (key, change) {
