@@ -33,7 +33,7 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 27] = [
+const LAYERS: [&str; 28] = [
     "protocol",
     "delta",
     "agent/units",
@@ -50,6 +50,7 @@ const LAYERS: [&str; 27] = [
     "agent/scrape",
     "agent/web",
     "agent/terminal",
+    "agent/project",
     // The operator's commands come before everything that runs an agent.
     "agent/cli",
     "agent/network",

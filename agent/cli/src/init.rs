@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
+use groundswell_project::compose;
+use groundswell_project::recognition::{heading, recognise};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, read_text, template};
 use groundswell_release::disk::write_new;
@@ -12,8 +14,6 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 
 use crate::context::{Context, path_word};
-use crate::project::compose;
-use crate::project::recognition::{heading, recognise};
 
 const FIRST_PORT: u16 = 8080;
 

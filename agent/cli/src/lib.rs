@@ -30,7 +30,6 @@ mod orders;
 mod own_bundle;
 pub mod picture;
 mod pin;
-mod project;
 mod release;
 mod reload;
 mod remote;

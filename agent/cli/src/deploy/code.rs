@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_delta::Tree;
+use groundswell_project::image::cache::Cache;
+use groundswell_project::{Made, git};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
@@ -16,8 +18,6 @@ use groundswell_terminal::progress::ProgressDisplay;
 
 use super::changes::Changes;
 use super::parts::{Part, Parts, definition_of};
-use crate::project::image::cache::Cache;
-use crate::project::{Made, git};
 use crate::release::build::report_progress;
 use crate::release::build_args::BuildArgs;
 use crate::release::predecessors::Predecessors;

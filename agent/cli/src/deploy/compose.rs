@@ -5,6 +5,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use groundswell_project::Made;
+use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
+use groundswell_project::container::write_trees;
+use groundswell_project::image::{Fetched, Images};
+use groundswell_project::tools::Tools;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
@@ -16,11 +21,6 @@ use super::parts::{Parts, definition_of};
 use super::session::Session;
 use super::{DeployArgs, UNDEPLOYED, shipping};
 use crate::context::Context;
-use crate::project::Made;
-use crate::project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
-use crate::project::container::write_trees;
-use crate::project::image::{Fetched, Images};
-use crate::project::tools::Tools;
 
 /// A release of one of the project's services that is in force.
 struct Deployed {

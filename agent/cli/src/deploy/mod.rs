@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use groundswell_project::{Made, Project, Targets};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
@@ -30,7 +31,6 @@ use self::parts::{Parts, definition_of, version_of};
 use self::session::{Session, parse_fleet};
 use crate::context::Context;
 use crate::options::{AudienceArgs, parse_note};
-use crate::project::{Made, Project, Targets};
 use crate::release::build_args::{parse_lane, parse_version};
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::FolderArgs;
@@ -159,7 +159,7 @@ impl DeployArgs {
                 .is_some_and(|ending| ending == "yaml" || ending == "yml")
                 .then(|| Some(file.clone())),
             None if self.folder.join(DEFINITION_FILE).exists() => None,
-            None => crate::project::compose::file_in(&self.folder).map(|_| None),
+            None => groundswell_project::compose::file_in(&self.folder).map(|_| None),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::path::PathBuf;
 
+use groundswell_project::compose::Mark;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::builds::Builds;
 use groundswell_protocol::trust::directive::GroupId;
@@ -19,7 +20,6 @@ use super::changes::Changes;
 use super::parts::{Part, Parts, definition_of};
 use super::session::Session;
 use crate::following::{Followed, estimate_for};
-use crate::project::compose::Mark;
 use crate::release::publish::render_unwatched;
 use crate::release::render_warnings;
 

@@ -6,6 +6,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Call, Platform};
+use groundswell_project::Targets;
+use groundswell_project::image::{Wanted, cache};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::builds::Builds;
 use groundswell_protocol::trust::census::Enrolment;
@@ -24,8 +26,6 @@ use tempfile::TempDir;
 use super::{FleetArgs, UNDEPLOYED};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::project::Targets;
-use crate::project::image::{Wanted, cache};
 use crate::release::acceptance::machines_to_ask;
 use crate::release::newest_documents;
 use crate::release::predecessors::Predecessors;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use groundswell_project::compose::Sealed;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -17,7 +18,6 @@ use groundswell_units::clock::unix_seconds;
 
 use super::UNDEPLOYED;
 use super::parts::Parts;
-use crate::project::compose::Sealed;
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::FolderArgs;
 

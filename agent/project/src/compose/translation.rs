@@ -13,7 +13,7 @@ use super::keys::{Findings, Keys, text_of};
 use super::placement::Placement;
 use super::sealing::Sealing;
 use super::{Compose, Fleet, Service, Translated};
-use crate::project::image::defaults::{self, section};
+use crate::image::defaults::{self, section};
 
 /// Docker's.
 const GRACE: Duration = Duration::from_secs(10);

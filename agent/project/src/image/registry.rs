@@ -24,7 +24,7 @@ use serde::Deserialize;
 
 use super::cache::Cache;
 use super::{Wanted, logins};
-use crate::project::UNBUILT;
+use crate::UNBUILT;
 
 const ACCEPTED: [&str; 4] = [
     OCI_IMAGE_INDEX_MEDIA_TYPE,

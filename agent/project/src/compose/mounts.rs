@@ -12,7 +12,7 @@ use super::keys::Keys;
 use super::sealing::Sealed;
 use super::translation::Translation;
 use super::{Compose, Translated};
-use crate::project::{files, git};
+use crate::{files, git};
 
 /// In a release: the project's files. Those from N folders above it are in `files-N`.
 pub(super) const FILES: &str = "files";
@@ -46,7 +46,7 @@ impl Compose {
     }
 
     /// Adds the files that a service mounts to its tree.
-    pub(crate) fn copy_mounted(&self, service: &Translated, tree: &Path) -> Result<(), Problem> {
+    pub fn copy_mounted(&self, service: &Translated, tree: &Path) -> Result<(), Problem> {
         for path in &service.mounted {
             let (name, root) = root_of(&self.folder, path);
             let inner = path.strip_prefix(root).unwrap_or(path);

@@ -12,10 +12,10 @@ const COMMON_BYTES_MAX: usize = 24;
 const NAME_BYTES_MAX: usize = 48;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Sealed {
-    pub(crate) value: Vec<u8>,
+pub struct Sealed {
+    pub value: Vec<u8>,
     /// Masking `production` or `8080` would make output unreadable.
-    pub(crate) is_unmasked: bool,
+    pub is_unmasked: bool,
 }
 
 pub(super) struct Sealing<'a> {

@@ -92,7 +92,7 @@ pub(super) fn make(
 }
 
 /// One for each of the image's builds. `fill` adds the files that it mounts.
-pub(crate) fn write_trees(
+pub fn write_trees(
     (image, images): (&Fetched, &Images<'_>),
     definition: &str,
     project: &Path,

@@ -8,11 +8,11 @@ use groundswell_terminal::labels::{LabelKey, parse_label};
 use super::keys::Keys;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Placement {
+pub struct Placement {
     /// By their keys as they are written.
-    pub(crate) labels: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// It is meant for several machines, although each has state of its own.
-    pub(crate) is_global: bool,
+    pub is_global: bool,
 }
 
 fn values_of<'a>(audience: &'a mut Select, key: &str) -> Option<&'a mut Vec<String>> {
@@ -25,7 +25,7 @@ fn values_of<'a>(audience: &'a mut Select, key: &str) -> Option<&'a mut Vec<Stri
 }
 
 /// The audience that a placement by these keys has narrowed.
-pub(crate) fn without(mut audience: Select, keys: &[String]) -> Select {
+pub fn without(mut audience: Select, keys: &[String]) -> Select {
     for key in keys {
         values_of(&mut audience, key).map(Vec::clear);
     }
@@ -63,7 +63,7 @@ impl Placement {
     }
 
     /// `None` if the audience has none of its machines.
-    pub(crate) fn narrow(&self, mut audience: Select) -> Option<Select> {
+    pub fn narrow(&self, mut audience: Select) -> Option<Select> {
         for (key, value) in &self.labels {
             *values_of(&mut audience, key).filter(|all| all.is_empty() || all.contains(value))? =
                 vec![value.clone()];

@@ -8,8 +8,8 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::literal;
 use serde_json::{Value, json};
 
-use crate::project::UNBUILT;
-use crate::project::tools::Tools;
+use crate::UNBUILT;
+use crate::tools::Tools;
 
 const PROGRAMS: [&[&str]; 3] = [&["docker", "compose"], &["docker-compose"], &["podman", "compose"]];
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::keys::{Keys, text_of};
 use super::translation::Translation;
-use crate::project::image::defaults::section;
+use crate::image::defaults::section;
 
 const FLAGS: [(&str, &str); 5] = [
     ("init", "--init"),

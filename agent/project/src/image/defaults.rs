@@ -12,10 +12,10 @@ const TIMEOUT_MS: u64 = 30_000;
 const RETRIES: u32 = 3;
 const WITHIN_MS: std::ops::RangeInclusive<u64> = 30_000..=86_400_000;
 const PROBE_MS: std::ops::RangeInclusive<u64> = 100..=3_600_000;
-pub(crate) const PORTS_MAX: usize = 16;
+pub const PORTS_MAX: usize = 16;
 
 /// The table of that name, which is made if need be.
-pub(crate) fn section<'a>(definition: &'a mut DocumentMut, name: &str) -> &'a mut dyn TableLike {
+pub fn section<'a>(definition: &'a mut DocumentMut, name: &str) -> &'a mut dyn TableLike {
     let item = definition.entry(name).or_insert(Item::None);
     if !item.is_table_like() {
         *item = Item::Table(Table::new());
@@ -24,7 +24,7 @@ pub(crate) fn section<'a>(definition: &'a mut DocumentMut, name: &str) -> &'a mu
 }
 
 /// The first port is the one that is waited for, so those of HTTP lead.
-pub(crate) fn port_order(port: u16) -> u8 {
+pub fn port_order(port: u16) -> u8 {
     match Protocol::usual_on(port) {
         Protocol::Http => 0,
         Protocol::Auto => 1,
@@ -34,11 +34,7 @@ pub(crate) fn port_order(port: u16) -> u8 {
 
 /// Without `[ports]`, each exposed one has the same number on the machine. A single port that the image does not
 /// expose leads to the first that it does. Returns a warning.
-pub(crate) fn add_ports(
-    definition: &mut DocumentMut,
-    image: &Defaults,
-    has_own_network: bool,
-) -> Option<String> {
+pub fn add_ports(definition: &mut DocumentMut, image: &Defaults, has_own_network: bool) -> Option<String> {
     let mut exposed = image.ports("tcp");
     exposed.sort_by_key(|port| port_order(*port));
     if !definition.contains_key("ports") {
@@ -67,7 +63,7 @@ pub(crate) fn add_ports(
 }
 
 /// A `VOLUME` that nothing is mounted on becomes state.
-pub(crate) fn add_volumes(definition: &mut DocumentMut, image: &Defaults) {
+pub fn add_volumes(definition: &mut DocumentMut, image: &Defaults) {
     let container = section(definition, "container");
     let list = |key: &str| -> Vec<String> {
         let all = container.get(key).and_then(Item::as_array).into_iter().flatten();
@@ -85,7 +81,7 @@ pub(crate) fn add_volumes(definition: &mut DocumentMut, image: &Defaults) {
 }
 
 /// The program and arguments of a check. `None` if it is turned off.
-pub(crate) fn command_of(check: &HealthCheck) -> Option<Vec<String>> {
+pub fn command_of(check: &HealthCheck) -> Option<Vec<String>> {
     match check.test.as_deref()? {
         [kind, words @ ..] if kind == "CMD" && !words.is_empty() => Some(words.to_vec()),
         [kind, line, ..] if kind == "CMD-SHELL" => {
@@ -97,12 +93,7 @@ pub(crate) fn command_of(check: &HealthCheck) -> Option<Vec<String>> {
 
 /// It is ready once the check passes, within the time after which Docker would call it unhealthy. With `restarts`, it
 /// is also restarted when that happens later.
-pub(crate) fn add_probes(
-    definition: &mut DocumentMut,
-    check: &HealthCheck,
-    command: &[String],
-    restarts: bool,
-) {
+pub fn add_probes(definition: &mut DocumentMut, check: &HealthCheck, command: &[String], restarts: bool) {
     let or =
         |nanoseconds: u64, usual| Some(nanoseconds / 1_000_000).filter(|time| *time > 0).unwrap_or(usual);
     let [period, timeout] = [or(check.interval, INTERVAL_MS), or(check.timeout, TIMEOUT_MS)]
@@ -128,7 +119,7 @@ pub(crate) fn add_probes(
     }
 }
 
-pub(crate) fn time(milliseconds: u64) -> Value {
+pub fn time(milliseconds: u64) -> Value {
     if milliseconds.is_multiple_of(1_000) {
         format!("{}s", milliseconds / 1_000)
     } else {

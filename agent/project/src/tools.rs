@@ -19,14 +19,14 @@ const LINES_KEPT: usize = 40;
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
 const QUIET_FOR: Duration = Duration::from_secs(20);
 
-pub(crate) struct Tools {
+pub struct Tools {
     screen: Screen,
     /// The label that was printed last.
     announced: RefCell<String>,
 }
 
 impl Tools {
-    pub(crate) fn new(screen: Screen) -> Self {
+    pub fn new(screen: Screen) -> Self {
         Self { screen, announced: RefCell::default() }
     }
 

@@ -14,8 +14,8 @@ use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
 use tempfile::NamedTempFile;
 
-use crate::project::UNBUILT;
-use crate::project::files::is_env_file;
+use crate::UNBUILT;
+use crate::files::is_env_file;
 
 /// After its last use.
 const KEPT_FOR: Duration = Duration::from_secs(14 * 86_400);
@@ -23,10 +23,10 @@ const KEPT_FOR: Duration = Duration::from_secs(14 * 86_400);
 const LAYERS_SEARCHED: usize = 6;
 
 #[derive(Clone)]
-pub(crate) struct Cache(PathBuf);
+pub struct Cache(PathBuf);
 
 /// Images are too large for a `/tmp` that lies in memory.
-pub(crate) fn folder() -> Result<PathBuf, Problem> {
+pub fn folder() -> Result<PathBuf, Problem> {
     let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let usual = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
     let without_home =
@@ -53,7 +53,7 @@ pub(crate) fn folder() -> Result<PathBuf, Problem> {
 }
 
 impl Cache {
-    pub(crate) fn open() -> Result<Self, Problem> {
+    pub fn open() -> Result<Self, Problem> {
         let folder = folder()?.join("images");
         fs::create_dir_all(&folder).map_err(|error| Problem::writing(&folder, &error))?;
         for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
@@ -119,7 +119,7 @@ impl Cache {
     }
 
     /// Those files of an image in a release that are here, by their paths in its tree.
-    pub(crate) fn whole_files_of(&self, config: &ImageConfig) -> BTreeMap<String, PathBuf> {
+    pub fn whole_files_of(&self, config: &ImageConfig) -> BTreeMap<String, PathBuf> {
         let mut files = self.files_of(config);
         files.retain(|_, file| self.has(&file.file_name().unwrap_or_default().to_string_lossy()));
         files
@@ -133,7 +133,7 @@ impl Cache {
             .collect()
     }
 
-    pub(crate) fn put_into(&self, config: &ImageConfig, tree: &Path) -> Result<(), Problem> {
+    pub fn put_into(&self, config: &ImageConfig, tree: &Path) -> Result<(), Problem> {
         fs::create_dir_all(tree.join(FOLDER)).map_err(|error| Problem::writing(tree, &error))?;
         let files = self.files_of(config);
         if files.len() <= config.layers.len() {

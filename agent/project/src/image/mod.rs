@@ -1,7 +1,7 @@
 //! Gets a project's image onto this machine: from a registry, from the local engine, or by building it.
 
-pub(crate) mod cache;
-pub(crate) mod defaults;
+pub mod cache;
+pub mod defaults;
 mod engine;
 mod logins;
 mod registry;
@@ -26,29 +26,29 @@ use super::tools::Tools;
 
 /// The platforms to get an image for.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub struct Wanted {
     /// Of the machines, of the release before, and of the definition.
-    pub(crate) known: BTreeSet<String>,
+    pub known: BTreeSet<String>,
     /// A machine has not said its own, so the common ones go along if a registry has them.
-    pub(crate) has_unknown: bool,
+    pub has_unknown: bool,
 }
 
 /// An image whose layers are in the cache.
 #[derive(Clone)]
-pub(crate) struct Fetched {
+pub struct Fetched {
     /// With its digest.
-    pub(crate) name: String,
+    pub name: String,
     /// `None` for one that was built for this release.
-    pub(crate) tag: Option<String>,
+    pub tag: Option<String>,
     /// Where it comes from, in words.
-    pub(crate) origin: &'static str,
+    pub origin: &'static str,
     /// By the platform of the machines that get it. At least one.
-    pub(crate) builds: Vec<(String, ImageConfig)>,
-    pub(crate) warnings: Vec<String>,
+    pub builds: Vec<(String, ImageConfig)>,
+    pub warnings: Vec<String>,
 }
 
-pub(crate) struct Images<'a> {
-    pub(crate) cache: Cache,
+pub struct Images<'a> {
+    pub cache: Cache,
     pub(super) tools: &'a Tools,
     screen: Screen,
 }
@@ -86,7 +86,7 @@ impl Wanted {
 
 impl Fetched {
     /// Its defaults stand for all builds.
-    pub(crate) fn config(&self) -> &ImageConfig {
+    pub fn config(&self) -> &ImageConfig {
         &self.builds[0].1
     }
 }
@@ -98,7 +98,7 @@ fn pinned(name: &str, builds: &[(String, ImageConfig)]) -> String {
 }
 
 impl<'a> Images<'a> {
-    pub(crate) fn new(tools: &'a Tools, screen: Screen) -> Result<Self, CliError> {
+    pub fn new(tools: &'a Tools, screen: Screen) -> Result<Self, CliError> {
         Ok(Self { cache: Cache::open()?, tools, screen })
     }
 
@@ -109,7 +109,7 @@ impl<'a> Images<'a> {
     }
 
     /// The local engine's counts if it was built here and never pushed, or if no registry has the name.
-    pub(crate) fn named(&self, name: &str, wanted: &Wanted, is_local: bool) -> Result<Fetched, CliError> {
+    pub fn named(&self, name: &str, wanted: &Wanted, is_local: bool) -> Result<Fetched, CliError> {
         let reference: Reference = name.parse().map_err(|why| {
             let todo = "write it like registry.example/shop/web:1.4, in small letters; or name a Dockerfile, or an archive in the project";
             CliError::new(Code::BadInput, UNBUILT, format!("{name:?} is no image's name: {why}"), todo)

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-use crate::project::tools::Tools;
+use crate::tools::Tools;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Engine {
+pub(super) enum Engine {
     Docker,
     Podman,
 }

@@ -9,15 +9,15 @@ use super::tools::Tools;
 /// Leaves room for a suffix.
 const VERSION_BYTES_MAX: usize = 48;
 
-pub(crate) struct Commit {
+pub struct Commit {
     /// A tag without its `v`, with the commits since; else the start of the commit's id.
-    pub(crate) version: String,
-    pub(crate) subject: String,
-    pub(crate) has_changes: bool,
+    pub version: String,
+    pub subject: String,
+    pub has_changes: bool,
 }
 
 /// `None` without git, a repository or a commit. Changes to what is `set_aside` do not count.
-pub(crate) fn head(folder: &Path, set_aside: &[PathBuf]) -> Option<Commit> {
+pub fn head(folder: &Path, set_aside: &[PathBuf]) -> Option<Commit> {
     let git = |words: &[&str], more: &[String]| {
         let output = Tools::command("git", folder).args(words).args(more).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -28,11 +28,11 @@ const BIND: &str = "127.0.0.1:${PORT}";
 
 /// What a project needs, as far as its files tell.
 #[derive(Debug, Default)]
-pub(crate) struct Recognised {
+pub struct Recognised {
     /// Such as "Flask under gunicorn".
-    pub(crate) what: String,
+    pub what: String,
     /// What its owner should know or do.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     run: Vec<String>,
     serve: Option<&'static str>,
     /// Its Dockerfile.
@@ -44,7 +44,7 @@ pub(crate) struct Recognised {
     migrate: Option<Vec<String>>,
     /// A path that it seems to answer.
     live: Option<&'static str>,
-    pub(crate) has_no_port: bool,
+    pub has_no_port: bool,
 }
 
 /// Empty if it is not there, or no text.
@@ -118,7 +118,7 @@ fn route(sources: &[(String, String)]) -> Option<&'static str> {
     ["/health", "/healthz", "/up", "/ping"].into_iter().find(has)
 }
 
-pub(crate) fn recognise(folder: &Path) -> Option<Recognised> {
+pub fn recognise(folder: &Path) -> Option<Recognised> {
     dockerfile(folder).or_else(|| of_sources(folder))
 }
 
@@ -424,14 +424,14 @@ fn site(folder: &Path) -> Option<Recognised> {
 }
 
 /// The lines that every new definition begins with.
-pub(crate) fn heading(name: &ComponentName) -> String {
+pub fn heading(name: &ComponentName) -> String {
     let mut user = format!("{OWN_USER_PREFIX}{name}").replace('.', "-");
     user.truncate(USER_BYTES_MAX);
     format!("name = \"{name}\"\nuser = \"{user}\" # each machine makes it\n")
 }
 
 impl Recognised {
-    pub(crate) fn definition(&self, name: &ComponentName, port: u16) -> String {
+    pub fn definition(&self, name: &ComponentName, port: u16) -> String {
         if let Some(file) = self.image {
             let address = self
                 .inside

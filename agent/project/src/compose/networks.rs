@@ -7,7 +7,7 @@ use toml_edit::{InlineTable, Value};
 
 use super::keys::Keys;
 use super::translation::Translation;
-use crate::project::image::defaults::{PORTS_MAX, port_order, section};
+use crate::image::defaults::{PORTS_MAX, port_order, section};
 
 impl Translation<'_> {
     /// Returns the names of its networks.

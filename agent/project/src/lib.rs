@@ -1,15 +1,15 @@
 //! A project's folder, and how the files of a release are made of it: see `[build]` in its definition.
 
-pub(crate) mod compose;
-pub(crate) mod container;
+pub mod compose;
+pub mod container;
 mod files;
-pub(crate) mod git;
-pub(crate) mod image;
+pub mod git;
+pub mod image;
 mod node;
 mod python;
-pub(crate) mod recognition;
+pub mod recognition;
 mod requirements;
-pub(crate) mod tools;
+pub mod tools;
 
 use std::path::{Path, PathBuf};
 
@@ -27,35 +27,35 @@ use self::tools::Tools;
 
 const UNBUILT: &str = "nothing was deployed";
 
-pub(crate) struct Project {
-    pub(crate) folder: PathBuf,
-    pub(crate) definition: Definition,
+pub struct Project {
+    pub folder: PathBuf,
+    pub definition: Definition,
     text: String,
 }
 
 #[derive(Default)]
-pub(crate) struct Made {
+pub struct Made {
     /// What is in the folder and no part of the program, such as the fleet directory.
-    pub(crate) set_aside: Vec<PathBuf>,
-    pub(crate) warnings: Vec<String>,
+    pub set_aside: Vec<PathBuf>,
+    pub warnings: Vec<String>,
     /// One for all machines, or one for each platform.
-    pub(crate) trees: Vec<PlatformTree>,
-    pub(crate) image: Option<Fetched>,
+    pub trees: Vec<PlatformTree>,
+    pub image: Option<Fetched>,
 }
 
 /// The machines that a project is built for.
 #[derive(Default)]
-pub(crate) struct Targets {
+pub struct Targets {
     /// Each once.
-    pub(crate) machines: Vec<Platform>,
-    pub(crate) platforms: Wanted,
+    pub machines: Vec<Platform>,
+    pub platforms: Wanted,
 }
 
 /// Gives a new folder for the files of a platform.
-pub(crate) type NewTree<'a> = &'a dyn Fn(&str) -> PathBuf;
+pub type NewTree<'a> = &'a dyn Fn(&str) -> PathBuf;
 
 impl Project {
-    pub(crate) fn open(folder: &Path, definition: Option<&Path>) -> Result<Self, CliError> {
+    pub fn open(folder: &Path, definition: Option<&Path>) -> Result<Self, CliError> {
         let file = definition.map_or_else(|| folder.join(DEFINITION_FILE), Path::to_owned);
         if definition.is_none() && !file.exists() {
             let todo =
@@ -83,13 +83,13 @@ impl Project {
     }
 
     /// Whether its files depend on what the machines are.
-    pub(crate) fn needs_platforms(&self) -> bool {
+    pub fn needs_platforms(&self) -> bool {
         let build = self.definition.build.as_ref();
         self.definition.container().is_some()
             || build.is_some_and(|build| build.command.is_some() || build.dependencies.is_some())
     }
 
-    pub(crate) fn make(
+    pub fn make(
         &self,
         name: &str,
         mut targets: Targets,

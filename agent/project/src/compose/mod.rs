@@ -11,7 +11,7 @@ mod keys;
 mod mounts;
 mod networks;
 mod options;
-pub(crate) mod placement;
+pub mod placement;
 mod sealing;
 #[cfg(test)]
 mod tests;
@@ -34,7 +34,7 @@ use serde_json::Value;
 
 use self::keys::{Findings, Keys, Remarks};
 use self::placement::Placement;
-pub(crate) use self::sealing::Sealed;
+pub use self::sealing::Sealed;
 use self::tool::Tool;
 use self::written::Written;
 use super::UNBUILT;
@@ -44,11 +44,11 @@ use super::image::{Fetched, Images, Wanted, build_advice};
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const MARK: &str = "# compose:";
 
-pub(crate) struct Compose {
-    pub(crate) name: String,
-    pub(crate) folder: PathBuf,
+pub struct Compose {
+    pub name: String,
+    pub folder: PathBuf,
     /// Each after those that it depends on.
-    pub(crate) services: Vec<Service>,
+    pub services: Vec<Service>,
     /// As `docker compose config` prints it.
     model: Value,
     written: Written,
@@ -57,45 +57,45 @@ pub(crate) struct Compose {
     warnings: Vec<String>,
 }
 
-pub(crate) struct Service {
-    pub(crate) name: String,
-    pub(crate) component: ComponentName,
+pub struct Service {
+    pub name: String,
+    pub component: ComponentName,
     /// The settings that hold its sealed values.
-    pub(crate) values: ComponentName,
-    pub(crate) placement: Placement,
+    pub values: ComponentName,
+    pub placement: Placement,
 }
 
 /// What a definition depends on in the fleet. Services go by their names in the file.
-pub(crate) struct Fleet<'a> {
+pub struct Fleet<'a> {
     /// How many a service is for.
-    pub(crate) machines: &'a dyn Fn(&str) -> usize,
+    pub machines: &'a dyn Fn(&str) -> usize,
     /// Whether the first service is on every machine of the second.
-    pub(crate) runs_beside: &'a dyn Fn(&str, &str) -> bool,
+    pub runs_beside: &'a dyn Fn(&str, &str) -> bool,
     /// By the name of a volume: in whose state it lies. A new one goes to the first that mounts it.
-    pub(crate) owners: RefCell<BTreeMap<String, ComponentName>>,
+    pub owners: RefCell<BTreeMap<String, ComponentName>>,
 }
 
-pub(crate) struct Translated {
-    pub(crate) definition: String,
+pub struct Translated {
+    pub definition: String,
     /// By the name of the secret.
-    pub(crate) values: BTreeMap<String, Sealed>,
+    pub values: BTreeMap<String, Sealed>,
     /// The services with whose updates it restarts.
-    pub(crate) follows: Vec<String>,
+    pub follows: Vec<String>,
     volumes: Vec<Volume>,
     mounted: Vec<PathBuf>,
 }
 
 /// The first line of a definition, by which the next deployment knows the project's components.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
-    pub(crate) project: String,
-    pub(crate) service: String,
+pub struct Mark {
+    pub project: String,
+    pub service: String,
     /// The keys of the labels that the file has added to its audience.
-    pub(crate) placed_by: Vec<String>,
+    pub placed_by: Vec<String>,
 }
 
 impl Translated {
-    pub(crate) fn has_named_volume(&self) -> bool {
+    pub fn has_named_volume(&self) -> bool {
         self.volumes.iter().any(|one| {
             matches!(one.source, Source::Own(_)) && one.source != Volume::unnamed(&one.target).source
         })
@@ -103,7 +103,7 @@ impl Translated {
 }
 
 impl Mark {
-    pub(crate) fn of(definition: &str) -> Option<Self> {
+    pub fn of(definition: &str) -> Option<Self> {
         let mut words = definition.lines().next()?.strip_prefix(MARK)?.split_whitespace().map(str::to_owned);
         Some(Self { project: words.next()?, service: words.next()?, placed_by: words.collect() })
     }
@@ -114,7 +114,7 @@ impl Mark {
     }
 }
 
-pub(crate) fn file_in(folder: &Path) -> Option<PathBuf> {
+pub fn file_in(folder: &Path) -> Option<PathBuf> {
     FILE_NAMES.iter().map(|name| folder.join(name)).find(|file| file.is_file())
 }
 
@@ -128,7 +128,7 @@ fn usual_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 impl Compose {
-    pub(crate) fn open(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, CliError> {
+    pub fn open(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, CliError> {
         let whole = |path: &Path| path.canonicalize().map_err(|error| Problem::reading(path, &error));
         let folder = whole(folder)?;
         let file = file.map(whole).transpose()?;
@@ -213,7 +213,7 @@ impl Compose {
 
     /// A service keeps the component that it has. A new one takes over that of a service that is gone, if it mounts a
     /// volume of that one: it has been renamed, and the two must never write to the data at once.
-    pub(crate) fn keep_components(
+    pub fn keep_components(
         &mut self,
         had: &BTreeMap<String, ComponentName>,
         owners: &BTreeMap<String, ComponentName>,
@@ -293,7 +293,7 @@ impl Compose {
     }
 
     /// Without its image, for what can be refused before anything is pulled or built.
-    pub(crate) fn translate_roughly(&self, service: &Service, fleet: &Fleet<'_>) -> Translated {
+    pub fn translate_roughly(&self, service: &Service, fleet: &Fleet<'_>) -> Translated {
         let findings = Findings::default();
         let rough =
             translation::translate(self, service, ("image@sha256:", &Defaults::default()), fleet, &findings);
@@ -301,7 +301,7 @@ impl Compose {
         rough
     }
 
-    pub(crate) fn translate(&self, service: &Service, image: &Fetched, fleet: &Fleet<'_>) -> Translated {
+    pub fn translate(&self, service: &Service, image: &Fetched, fleet: &Fleet<'_>) -> Translated {
         translation::translate(self, service, (&image.name, &image.config().defaults), fleet, &self.findings)
     }
 
@@ -326,7 +326,7 @@ impl Compose {
     }
 
     /// Fails if something cannot be honoured. Returns the warnings so far.
-    pub(crate) fn check(&self) -> Result<Vec<String>, CliError> {
+    pub fn check(&self) -> Result<Vec<String>, CliError> {
         let refusals = self.lines(&self.findings.refusals);
         if refusals.is_empty() {
             return Ok([self.warnings.clone(), self.lines(&self.findings.notes)].concat());
@@ -340,18 +340,18 @@ impl Compose {
         ))
     }
 
-    pub(crate) fn image_name(&self, service: &Service) -> String {
+    pub fn image_name(&self, service: &Service) -> String {
         self.model["services"][&service.name]["image"]
             .as_str()
             .map_or_else(|| format!("{}-{}", self.name, service.name.to_lowercase()), str::to_owned)
     }
 
-    pub(crate) fn is_built(&self, service: &Service) -> bool {
+    pub fn is_built(&self, service: &Service) -> bool {
         let own = &self.model["services"][&service.name];
         own["build"].is_object() && (own["image"].is_null() || own["pull_policy"] != "always")
     }
 
-    pub(crate) fn fetch(
+    pub fn fetch(
         &self,
         service: &Service,
         mut wanted: Wanted,
