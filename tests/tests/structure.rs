@@ -33,7 +33,7 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 28] = [
+const LAYERS: [&str; 29] = [
     "protocol",
     "delta",
     "agent/units",
@@ -51,6 +51,7 @@ const LAYERS: [&str; 28] = [
     "agent/web",
     "agent/terminal",
     "agent/project",
+    "agent/console",
     // The operator's commands come before everything that runs an agent.
     "agent/cli",
     "agent/network",

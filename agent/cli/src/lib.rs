@@ -1,4 +1,4 @@
-//! The operator's commands, one file or folder each, and the [`console`]. They reach an agent only by the control API.
+//! The operator's commands, one file or folder each. They reach an agent only by the control API.
 //!
 //! A command takes its parsed arguments, calls the crate that does the work, and returns a `CommandOutput` or a
 //! [`CliError`].
@@ -7,7 +7,7 @@ mod agents;
 mod busy;
 mod component;
 mod component_notes;
-pub mod console;
+mod console;
 pub mod context;
 mod copies;
 pub mod daemon;
@@ -81,7 +81,7 @@ pub enum Verb {
     Pins(pin::list::PinsArgs),
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
-    Console(console::command::ConsoleArgs),
+    Console(console::ConsoleArgs),
     Web(web::WebArgs),
     History(history::HistoryArgs),
     Notifications(notifications::NotificationsArgs),
@@ -119,7 +119,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
         Verb::Component(verb) => return component::run(verb, context),
         Verb::Web(args) => return web::run(&args, context),
         Verb::History(args) => return history::run(&args, context),
-        Verb::Console(args) => return console::command::run(&args, context),
+        Verb::Console(args) => return console::run(&args, context),
     };
     context.screen.print(&answer)
 }

@@ -125,7 +125,7 @@ fn render(model: &Model, width: u16, height: u16) -> String {
 }
 
 fn assert_snapshot(name: &str, picture: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/console/snapshots/{name}.txt"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/snapshots/{name}.txt"));
     if std::env::var_os("UPDATE_SNAPSHOTS").is_some() {
         std::fs::write(&path, picture).unwrap();
     }

@@ -12,7 +12,7 @@ use ratatui::widgets::Paragraph;
 use super::palette::Palette;
 use super::text::{cut, fit, width};
 use super::{heading, panel};
-use crate::console::model::Model;
+use crate::model::Model;
 
 const NAME_COLUMNS_MAX: usize = 20;
 

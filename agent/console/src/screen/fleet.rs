@@ -17,7 +17,7 @@ use ratatui::widgets::Paragraph;
 use super::palette::Palette;
 use super::text::{fit, fit_name};
 use super::{gates, heading, panel};
-use crate::console::model::Model;
+use crate::model::Model;
 
 /// Columns of a version's name.
 const NAME_COLUMNS: usize = 15;

@@ -1,12 +1,12 @@
 //! Runs the console against a fake fleet over a real socket, for work on the screen layout.
 //!
 //! ```text
-//! cargo run -p groundswell-cli --example console_preview -- serve /tmp/preview.sock
-//! cargo run -p groundswell-cli --example console_preview -- show /tmp/preview.sock
+//! cargo run -p groundswell-console --example console_preview -- serve /tmp/preview.sock
+//! cargo run -p groundswell-console --example console_preview -- show /tmp/preview.sock
 //! ```
 //! The fleet alternates between good and bad releases, and accepts commands from the console.
 
-#[path = "../src/console/sample.rs"]
+#[path = "../src/sample.rs"]
 mod sample;
 
 use std::error::Error;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use groundswell_api::command::Operator;
 use groundswell_api::messages::{AgentStatus, Counters, EgressRequest, ReloadOutcome, SwarmView};
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_cli::console::{self, ConsoleOptions};
+use groundswell_console::ConsoleOptions;
 use groundswell_daemon::control::server::Server;
 use groundswell_daemon::control::{Backend, EventLog, EventStream, ImportError};
 use groundswell_protocol::digest::Digest;

@@ -3,7 +3,6 @@
 //! [`run`] feeds statuses, events and key presses into a [`model::Model`], which [`screen::draw`] renders. The console
 //! reaches the agent only through the control API. The caller supplies signing keys and rollout explanations.
 
-pub mod command;
 mod commands;
 mod feed;
 mod key;

@@ -9,7 +9,7 @@ use ratatui::widgets::{Block, BorderType, Clear, Padding, Paragraph, Wrap};
 use super::palette::Palette;
 use super::text::wrap;
 use super::waves::NodeProgress;
-use crate::console::model::{Model, Overlay};
+use crate::model::{Model, Overlay};
 
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     match model.overlay {

@@ -15,7 +15,7 @@ use ratatui::widgets::Paragraph;
 use super::palette::Palette;
 use super::text::{clock, cut, wrap};
 use super::{heading, panel};
-use crate::console::model::{Model, TailLine};
+use crate::model::{Model, TailLine};
 
 /// Lines that one vote's reason or one event may take.
 const WRAP_LINES: usize = 3;

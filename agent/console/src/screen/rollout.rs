@@ -19,7 +19,7 @@ use ratatui::widgets::Paragraph;
 use super::palette::Palette;
 use super::text::{cut, fit_name};
 use super::{gates, heading, panel, waves};
-use crate::console::model::Model;
+use crate::model::Model;
 
 /// From this width on, the list shows the wave.
 const WIDE_COLUMNS: usize = 50;

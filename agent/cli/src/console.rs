@@ -4,11 +4,11 @@ use std::process::ExitCode;
 use std::rc::Rc;
 
 use clap::Args;
+use groundswell_console::ConsoleOptions;
 use groundswell_explain::explain_with;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::runtime::runtime;
 
-use crate::console::{self, ConsoleOptions};
 use crate::context::Context;
 use crate::operations::operator::ConsoleOperator;
 use crate::own_bundle::LocalBundleArgs;
@@ -22,7 +22,7 @@ pub struct ConsoleArgs {
     own: LocalBundleArgs,
 }
 
-pub fn run(args: &ConsoleArgs, context: &Context) -> Result<ExitCode, CliError> {
+pub(crate) fn run(args: &ConsoleArgs, context: &Context) -> Result<ExitCode, CliError> {
     let client = context.client()?;
     let operator = ConsoleOperator::new(&args.own, context)?;
     let has_trusted = Rc::clone(&operator.has_trusted);
@@ -34,7 +34,7 @@ pub fn run(args: &ConsoleArgs, context: &Context) -> Result<ExitCode, CliError> 
         explain: explain_with,
         names: context.names(),
     };
-    let shown = runtime("show the console")?.block_on(console::run(options));
+    let shown = runtime("show the console")?.block_on(groundswell_console::run(options));
     if has_trusted.get() {
         args.own.warn_unverified(false);
     }

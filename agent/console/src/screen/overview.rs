@@ -14,8 +14,8 @@ use super::overlay::draw_box;
 use super::palette::Palette;
 use super::text::{cut, fit, width, wrap};
 use super::{heading, panel};
-use crate::console::model::Model;
-use crate::console::overview::Dialogue;
+use crate::model::Model;
+use crate::overview::Dialogue;
 
 const ITEMS_SHOWN: usize = 5;
 const DETAIL_ROWS: u16 = 8;
