@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::tools::Tools;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Engine {
+pub(crate) enum Engine {
     Docker,
     Podman,
 }
