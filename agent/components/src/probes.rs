@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use crate::drivers::{Drivers, Judgement, Site};
 use crate::jobs::Report;
 use crate::listing::Listing;
-use crate::measuring::Measuring;
+use crate::measuring_task::MeasuringTask;
 use crate::outbox::Outbox;
 use crate::own_health::{OwnHealth, update, worsen};
 use crate::record::StoppedBy;
@@ -120,13 +120,13 @@ pub(crate) struct Probes {
     /// What the core last asked for.
     plan: Option<(Digest, Vec<Probe>)>,
     round: Round,
-    measuring: Measuring,
+    measuring: MeasuringTask,
     demand: watch::Receiver<Demand>,
     outbox: Outbox,
 }
 
 impl Probes {
-    pub(crate) fn new(measuring: Measuring, demand: watch::Receiver<Demand>, outbox: Outbox) -> Self {
+    pub(crate) fn new(measuring: MeasuringTask, demand: watch::Receiver<Demand>, outbox: Outbox) -> Self {
         Self { plan: None, round: Round::default(), measuring, demand, outbox }
     }
 
@@ -157,7 +157,7 @@ impl Probes {
         self.round.last_failure.clone()
     }
 
-    pub(crate) fn measuring(&mut self) -> &mut Measuring {
+    pub(crate) fn measuring(&mut self) -> &mut MeasuringTask {
         &mut self.measuring
     }
 

@@ -20,10 +20,10 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::decryption::plain_files;
+use crate::delivered_settings::DeliveredSettings;
 use crate::drivers::{Drivers, Site, until_serving};
 use crate::error::{WorkError, blocking};
 use crate::exits::Exits;
-use crate::given::GivenSettings;
 use crate::installation::Installation;
 use crate::listing::{Listing, WITHDRAWAL_TIME};
 use crate::memory;
@@ -57,7 +57,7 @@ pub(crate) struct Processes {
     is_drained: bool,
     shares: Option<Shares>,
     exits: Exits,
-    given: GivenSettings,
+    settings: DeliveredSettings,
     outbox: Outbox,
     /// Cancelled when the current version is left.
     leaving: CancellationToken,
@@ -74,7 +74,7 @@ impl Processes {
             is_drained: false,
             shares: None,
             exits: Exits::default(),
-            given: GivenSettings::default(),
+            settings: DeliveredSettings::default(),
             outbox,
             leaving: CancellationToken::new(),
             shutdown,
@@ -209,7 +209,7 @@ impl Processes {
             self.supervisor.check_ports(&service).await?;
             warn_of_lost_state(installed, version).await;
             version.prepare_folders().await?;
-            self.given.give_all(installed, version).await?;
+            self.settings.record_start(installed, version).await?;
         }
         match replaces {
             true => self.supervisor.replace(&service, count, sockets).await?,
@@ -280,8 +280,8 @@ impl Processes {
     }
 
     /// Records that the processes of `tree` have these settings now. Returns what they had.
-    pub(crate) fn give_settings(&mut self, tree: Digest, offer: &Arc<Offer>) -> Option<Arc<Offer>> {
-        self.given.replace(tree, offer)
+    pub(crate) fn record_settings(&mut self, tree: Digest, offer: &Arc<Offer>) -> Option<Arc<Offer>> {
+        self.settings.replace(tree, offer)
     }
 }
 

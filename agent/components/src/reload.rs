@@ -13,9 +13,9 @@ use groundswell_running::service::{ServiceState, ServiceStatus, Supervisor};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep_until};
 
+use crate::delivered_settings::{check_readable, note_secrets, secrets_from};
 use crate::drivers::Site;
 use crate::error::WorkError;
-use crate::given::{check_readable, note_secrets, secrets_from};
 use crate::lifecycle::Lifecycle;
 use crate::offer::{Handover, HandoverStep, Offer};
 use crate::probes::ProbeRun;
@@ -76,7 +76,7 @@ async fn take(
     is_revert: bool,
 ) -> Result<(), WorkError> {
     // Even a reload that fails may have changed something, so going back repeats it.
-    let had = component.give_settings(version.tree, offer).or(before);
+    let had = component.record_settings(version.tree, offer).or(before);
     let had = had.as_deref();
     let secrets = changed_secrets(version, offer, had);
     if secrets.is_empty() && had.is_some_and(|had| had.files_digest == offer.files_digest) {

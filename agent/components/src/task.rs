@@ -18,22 +18,22 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::autoscaler::Autoscaler;
 use crate::backup::{self, Schedule};
 use crate::drivers::{self, Drivers};
 use crate::error::WorkError;
 use crate::flags::Flags;
-use crate::healing::Healer;
+use crate::healer::Healer;
 use crate::installation::{Host, Installation};
 use crate::jobs::{BackupOutcome, CheckRequest, Job, OneOffError, Release, Report};
 use crate::lifecycle::Lifecycle;
 use crate::logs::{self, LogSources};
-use crate::measuring::Measuring;
+use crate::measuring_task::MeasuringTask;
 use crate::one_offs::OneOffs;
 use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::processes::Processes;
 use crate::ring_check::{self, RingChecks};
-use crate::scaling::Autoscaler;
 use crate::{actions, reload};
 
 /// Pause between attempts at whatever is blocked, and between looks at what runs.
@@ -139,7 +139,7 @@ impl Task {
             flags: &flags,
         });
         let (measuring, loads) =
-            Measuring::start(&installed, &supervisor, host.statuses, machine, demand.clone());
+            MeasuringTask::start(&installed, &supervisor, host.statuses, machine, demand.clone());
         let probes = Probes::new(measuring, demand.clone(), outbox.clone());
         Self {
             component: Lifecycle::new(

@@ -347,8 +347,8 @@ impl Lifecycle {
     }
 
     /// Records that the processes of `tree` have these settings now. Returns what they had.
-    pub(crate) fn give_settings(&mut self, tree: Digest, offer: &Arc<Offer>) -> Option<Arc<Offer>> {
-        self.processes.give_settings(tree, offer)
+    pub(crate) fn record_settings(&mut self, tree: Digest, offer: &Arc<Offer>) -> Option<Arc<Offer>> {
+        self.processes.record_settings(tree, offer)
     }
 
     pub(crate) async fn shut_down(mut self, keep_running: bool) {

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::drivers::{Driver, Observer};
 use crate::installation::Host;
-use crate::measuring::Measuring;
+use crate::measuring_task::MeasuringTask;
 use crate::outbox::Outbox;
 use crate::record::{ComponentRecord, SwitchRecord, SwitchStep};
 
@@ -172,8 +172,13 @@ impl Bench {
         let supervisor = Supervisor::open("web", &self.data, Path::new(OWN_BINARY)).await.unwrap();
         let machine = Arc::new(Machine::new(String::new(), None));
         let demand = watch::Sender::default().subscribe();
-        let (measuring, _) =
-            Measuring::start(&installed, &supervisor, installed.statuses().clone(), machine, demand.clone());
+        let (measuring, _) = MeasuringTask::start(
+            &installed,
+            &supervisor,
+            installed.statuses().clone(),
+            machine,
+            demand.clone(),
+        );
         let processes = Processes::new(supervisor, installed.outbox().clone(), CancellationToken::new());
         let drivers = Drivers::only(Box::new(self.driver.clone()));
         Lifecycle::new(installed, drivers, processes, Probes::new(measuring, demand, outbox))

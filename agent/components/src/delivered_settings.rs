@@ -14,16 +14,16 @@ use crate::version::Version;
 
 /// By the service's version and the name of the settings.
 #[derive(Default)]
-pub(crate) struct GivenSettings(BTreeMap<(Digest, ComponentName), Arc<Offer>>);
+pub(crate) struct DeliveredSettings(BTreeMap<(Digest, ComponentName), Arc<Offer>>);
 
-impl GivenSettings {
+impl DeliveredSettings {
     /// Returns what that version had before.
     pub(crate) fn replace(&mut self, tree: Digest, offer: &Arc<Offer>) -> Option<Arc<Offer>> {
         self.0.insert((tree, offer.component.clone()), Arc::clone(offer))
     }
 
     /// Call before new processes start. Notes what they get.
-    pub(crate) async fn give_all(
+    pub(crate) async fn record_start(
         &mut self,
         installed: &mut Installation,
         version: &Version,

@@ -25,14 +25,14 @@ use crate::status::Statuses;
 /// How long shutdown waits for the error budget to be saved.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) struct Measuring {
+pub(crate) struct MeasuringTask {
     generation: u64,
     probes: ProbeLog,
     subject: watch::Sender<Option<Arc<Subject>>>,
     task: JoinHandle<()>,
 }
 
-impl Measuring {
+impl MeasuringTask {
     /// Also returns the loads that it measures.
     pub(crate) fn start(
         installed: &Installation,
