@@ -1,4 +1,5 @@
-//! Which settings and secrets a service's processes were given.
+//! Remembers which settings a service's processes have, so that `reload` can tell what has changed. It also notes in
+//! the history which secrets they were given.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,17 +13,19 @@ use crate::installation::Installation;
 use crate::offer::Offer;
 use crate::version::Version;
 
-/// By the service's version and the name of the settings.
+const SECRETS_PER_NOTE: usize = 8;
+
+/// The settings that were delivered, by the service's version and the name of the settings.
 #[derive(Default)]
 pub(crate) struct DeliveredSettings(BTreeMap<(Digest, ComponentName), Arc<Offer>>);
 
 impl DeliveredSettings {
-    /// Returns what that version had before.
+    /// Records that this version has `offer` now. Returns what it had before.
     pub(crate) fn replace(&mut self, tree: Digest, offer: &Arc<Offer>) -> Option<Arc<Offer>> {
         self.0.insert((tree, offer.component.clone()), Arc::clone(offer))
     }
 
-    /// Call before new processes start. Notes what they get.
+    /// Links, checks and records all settings of a version whose processes are about to start.
     pub(crate) async fn record_start(
         &mut self,
         installed: &mut Installation,
@@ -30,6 +33,7 @@ impl DeliveredSettings {
     ) -> Result<(), WorkError> {
         let trees = installed.trees_in_use();
         self.0.retain(|(tree, _), _| trees.contains(tree));
+
         for name in &version.definition.config {
             installed.as_reader().keep_links_of(&trees, name);
             let Some(offer) = installed.as_reader().offer_for(version.tree, name) else { continue };
@@ -41,38 +45,40 @@ impl DeliveredSettings {
     }
 }
 
-/// The names of a service's secrets that come from these settings.
+/// Returns the names of a service's secrets that come from these settings.
 pub(crate) fn secrets_from<'a>(offer: &Offer, version: &'a Version) -> Vec<&'a str> {
     let link = version.links.secrets(&offer.component);
-    let own = version.base.secrets.iter().filter(|(_, path)| path.starts_with(&link));
-    own.map(|(name, _)| name.as_str()).collect()
+    let linked = version.base.secrets.iter().filter(|(_, path)| path.starts_with(&link));
+    linked.map(|(name, _)| name.as_str()).collect()
 }
 
-/// Notes the `given` secrets, and those in files that have changed.
+/// Notes in the history the secrets that were `delivered` by name, and those within files that have changed.
 pub(crate) async fn note_secrets(
     installed: &mut Installation,
     version: &Version,
     offer: &Offer,
-    had: Option<&Offer>,
-    given: &[&str],
+    previous: Option<&Offer>,
+    delivered: &[&str],
 ) {
-    let is_new = |name: &str| {
-        had.and_then(|had| had.secrets.get(name)).is_none_or(|old| old.digest != offer.secrets[name].digest)
-    };
-    let names: Vec<String> = offer
-        .secrets
-        .iter()
-        .filter(|(name, secret)| given.contains(&name.as_str()) || secret.is_in_files && is_new(name))
-        .map(|(name, secret)| format!("{name} (value {:.8})", secret.about.id))
-        .collect();
-    for some in names.chunks(8) {
-        let what = format!("version {} was given {} from {offer:?}", version.name, some.join(", "));
+    let mut names = Vec::new();
+    for (name, secret) in &offer.secrets {
+        let old = previous.and_then(|previous| previous.secrets.get(name));
+        let has_changed = old.is_none_or(|old| old.digest != secret.digest);
+        if delivered.contains(&name.as_str()) || (secret.is_in_files && has_changed) {
+            names.push(format!("{name} (value {:.8})", secret.about.id));
+        }
+    }
+
+    for batch in names.chunks(SECRETS_PER_NOTE) {
+        let what = format!("version {} was given {} from {offer:?}", version.name, batch.join(", "));
         installed.note(ServiceStep::Secret, what).await;
     }
 }
 
+/// Checks that the service's user may read those files of the settings that hold a secret.
 pub(crate) fn check_readable(version: &Version, offer: &Offer) -> Result<(), String> {
-    let (Some(account), Some(file)) = (&version.base.account, &offer.private_file) else { return Ok(()) };
+    let Some(account) = &version.base.account else { return Ok(()) };
+    let Some(file) = &offer.private_file else { return Ok(()) };
     if account.can_read(&offer.files.join(file)) {
         return Ok(());
     }

@@ -16,59 +16,102 @@ const LINES_BYTES_MAX: usize = 4 << 20;
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// After this, a file's lines are still right, but no longer the fewest.
 const FILE_TIME_MAX: Duration = Duration::from_secs(1);
-/// Changes that are listed. All are counted.
+/// How many changes are listed. All are counted.
 const CHANGES_MAX: usize = 10_000;
 
 /// Returns a chunk's bytes, verified.
 pub type ReadChunk<'a> = &'a dyn Fn(&Digest) -> Option<Vec<u8>>;
 
 /// A path's entry in the old and in the new version.
-type Pair<'a> = [Option<&'a Entry>; 2];
+#[derive(Clone, Copy, Default)]
+struct Pair<'a> {
+    old: Option<&'a Entry>,
+    new: Option<&'a Entry>,
+}
+
+impl Pair<'_> {
+    fn is_private(&self) -> bool {
+        self.old.into_iter().chain(self.new).any(|entry| entry.private.is_some())
+    }
+}
 
 /// Compares what lies at or under `under`. Without `read`, there are no lines.
 #[must_use]
 pub fn compare(old: &Tree, new: &Tree, under: &str, read: Option<ReadChunk<'_>>) -> Diff {
-    let mut pairs: BTreeMap<&str, Pair<'_>> = BTreeMap::new();
-    for (side, tree) in [old, new].into_iter().enumerate() {
-        for entry in tree.entries() {
-            pairs.entry(entry.path.as_str()).or_default()[side] = Some(entry);
-        }
-    }
-    let is_private =
-        |path| pairs.get(path).into_iter().flatten().flatten().any(|entry| entry.private.is_some());
-    let under = under.trim_start_matches("./").trim_end_matches('/');
-    let is_wanted = |path| matches!(under, "" | ".") || ancestors(path).any(|above| above == under);
+    let pairs = pair_by_path(old, new);
     let mut diff = Diff::default();
-    let mut collected = 0;
-    let began = Instant::now();
-    for (&path, &pair) in pairs.iter().filter(|(path, _)| is_wanted(path)) {
-        match pair {
-            [None, _] => diff.added += 1,
-            [_, None] => diff.removed += 1,
-            [old, new] if old == new => diff.unchanged += 1,
-            _ => diff.changed += 1,
-        }
-        if pair[0] == pair[1] || diff.changes.len() >= CHANGES_MAX {
+    let mut budget = LineBudget { collected_bytes: 0, began: Instant::now() };
+
+    for (&path, &pair) in &pairs {
+        if !is_under(path, under) {
             continue;
         }
-        let outcome = read.filter(|_| chunks(pair[0]) != chunks(pair[1])).map(|read| {
-            if ancestors(path).any(is_private) {
-                Err(Omitted::Private)
-            } else if collected >= LINES_BYTES_MAX || began.elapsed() >= TIME_MAX {
-                Err(Omitted::Limit)
-            } else {
-                unified(pair, read).inspect(|lines| collected += lines.len())
+        match (pair.old, pair.new) {
+            (None, _) => diff.added += 1,
+            (_, None) => diff.removed += 1,
+            (old, new) if old == new => diff.unchanged += 1,
+            _ => diff.changed += 1,
+        }
+        if pair.old == pair.new || diff.changes.len() >= CHANGES_MAX {
+            continue;
+        }
+
+        let mut change = Change {
+            path: path.to_owned(),
+            old: pair.old.map(side),
+            new: pair.new.map(side),
+            lines: None,
+            omitted: None,
+        };
+        if let Some(read) = read
+            && chunks(pair.old) != chunks(pair.new)
+        {
+            let is_private = ancestors(path).any(|above| pairs.get(above).is_some_and(Pair::is_private));
+            let lines = if is_private { Err(Omitted::Private) } else { budget.compare_lines(pair, read) };
+            match lines {
+                Ok(lines) => change.lines = Some(lines),
+                Err(why) => change.omitted = Some(why),
             }
-        });
-        let (lines, omitted) =
-            outcome.transpose().map_or_else(|why| (None, Some(why)), |lines| (lines, None));
-        let [old, new] = pair.map(|entry| entry.map(side));
-        diff.changes.push(Change { path: path.to_owned(), old, new, lines, omitted });
+        }
+        diff.changes.push(change);
     }
     diff
 }
 
-/// The path and the folders above it.
+/// Limits the bytes and the time that one comparison spends on lines.
+struct LineBudget {
+    collected_bytes: usize,
+    began: Instant,
+}
+
+impl LineBudget {
+    fn compare_lines(&mut self, pair: Pair<'_>, read: ReadChunk<'_>) -> Result<String, Omitted> {
+        if self.collected_bytes >= LINES_BYTES_MAX || self.began.elapsed() >= TIME_MAX {
+            return Err(Omitted::Limit);
+        }
+        let lines = unified_diff(pair, read)?;
+        self.collected_bytes += lines.len();
+        Ok(lines)
+    }
+}
+
+fn pair_by_path<'a>(old: &'a Tree, new: &'a Tree) -> BTreeMap<&'a str, Pair<'a>> {
+    let mut pairs: BTreeMap<&str, Pair<'_>> = BTreeMap::new();
+    for entry in old.entries() {
+        pairs.entry(entry.path.as_str()).or_default().old = Some(entry);
+    }
+    for entry in new.entries() {
+        pairs.entry(entry.path.as_str()).or_default().new = Some(entry);
+    }
+    pairs
+}
+
+fn is_under(path: &str, folder: &str) -> bool {
+    let folder = folder.trim_start_matches("./").trim_end_matches('/');
+    matches!(folder, "" | ".") || ancestors(path).any(|above| above == folder)
+}
+
+/// Returns the path and the folders above it.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0))
 }
@@ -91,25 +134,32 @@ fn chunks(entry: Option<&Entry>) -> &[groundswell_delta::ChunkRef] {
     }
 }
 
-fn unified([old, new]: Pair<'_>, read: ReadChunk<'_>) -> Result<String, Omitted> {
-    let old = text_of(old, read)?;
-    let new = text_of(new, read)?;
+fn unified_diff(pair: Pair<'_>, read: ReadChunk<'_>) -> Result<String, Omitted> {
+    let old = text_of(pair.old, read)?;
+    let new = text_of(pair.new, read)?;
     if old == new {
         return Err(Omitted::SameText);
     }
     Ok(TextDiff::configure().timeout(FILE_TIME_MAX).diff_lines(&old, &new).unified_diff().to_string())
 }
 
-/// With Unix line endings. Empty for what is not a file.
+/// Reads a file's text, with Unix line endings. It is empty for what is not a file.
 fn text_of(entry: Option<&Entry>, read: ReadChunk<'_>) -> Result<String, Omitted> {
-    if chunks(entry).iter().map(|chunk| u64::from(chunk.bytes)).sum::<u64>() > FILE_MAX {
+    let size: u64 = chunks(entry).iter().map(|chunk| u64::from(chunk.bytes)).sum();
+    if size > FILE_MAX {
         return Err(Omitted::TooLarge);
     }
+
     let mut bytes = Vec::new();
     for chunk in chunks(entry) {
-        bytes.extend(read(&Digest(*chunk.digest.as_bytes())).ok_or(Omitted::Altered)?);
+        let digest = Digest(*chunk.digest.as_bytes());
+        bytes.extend(read(&digest).ok_or(Omitted::Altered)?);
     }
-    let text = text::decode(bytes).ok().filter(|text| !text.contains('\0')).ok_or(Omitted::Binary)?;
+
+    let text = text::decode(bytes).map_err(|_| Omitted::Binary)?;
+    if text.contains('\0') {
+        return Err(Omitted::Binary);
+    }
     Ok(text.replace("\r\n", "\n"))
 }
 

@@ -1,4 +1,4 @@
-//! What the event loop asks of a component's task, and what the task tells it.
+//! The messages between the daemon and a component's task: a [`Job`] goes in, and a [`Report`] comes out.
 
 use std::time::Instant;
 
@@ -28,50 +28,57 @@ use crate::offer::Handover;
 pub struct Release {
     pub tree: Digest,
     pub version: String,
-    /// `None` once the core has forgotten the rollout.
+    /// The signed manifest, or `None` once the core has forgotten the rollout.
     pub manifest: Option<Box<Manifest>>,
-    /// Otherwise it is installed already.
+    /// The release has yet to pass its trial. Otherwise it is installed already.
     pub is_trial: bool,
-    /// Of settings on trial: the components that get them only with their next version.
+    /// If these are settings on trial, the components that get them only with their next version.
     pub keepers: Vec<ComponentName>,
-    /// The fleet has stopped the rollout meanwhile.
+    /// This is cancelled when the fleet stops the rollout.
     pub stopped: CancellationToken,
 }
 
+/// What a component's task is asked to do. A sender in a job takes its answer.
 pub enum Job {
-    Activate {
-        release: Release,
-    },
+    /// Switches to a release on trial, or runs an installed one. [`Report::Activated`] answers it.
+    Activate { release: Release },
+    /// Goes back to this release. `None` undoes the first release.
     Revert(Option<Release>),
-    /// This machine no longer has a replica of it.
+    /// Stops the component, since this machine no longer has a replica of it.
     EndReplica,
+    /// Removes old versions, since the fleet has completed the rollout of `tree`.
     Confirm {
         tree: Digest,
+        /// The versions that must stay.
         keep: Vec<Digest>,
+        /// When `keep` was computed. Slots that were staged later stay too.
         listed_at: Instant,
     },
-    Probe {
-        tree: Digest,
-        probes: Vec<Probe>,
-    },
+    /// Runs the plan's probes on this version. [`Report::Probed`] has their results.
+    Probe { tree: Digest, probes: Vec<Probe> },
+    /// Runs a ring's check. [`Report::Checked`] answers it.
     Check(CheckRequest),
+    /// Runs a migration or an operator's task.
     Run(OneOff, oneshot::Sender<Result<(), OneOffError>>),
+    /// Saves the state for a maintenance job.
     BackUp(BackupRequest, oneshot::Sender<BackupOutcome>),
+    /// Checks or takes new settings. It comes from the task of those settings.
     Settings(Handover, oneshot::Sender<Result<(), String>>),
+    /// Applies the component's changed section of `agent.toml`.
     Configure(Box<ComponentConfig>),
     /// Stops its service before a reboot, or starts it again.
-    Drain {
-        stops: bool,
-        done: oneshot::Sender<()>,
-    },
+    Drain { stops: bool, done: oneshot::Sender<()> },
+    /// Performs an operator's command.
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
+    /// Ends the task.
     ShutDown {
+        /// The processes are left to the next agent.
         keep_running: bool,
         done: oneshot::Sender<()>,
     },
 }
 
-/// A ring's check.
+/// Asks for a ring's check of the version `tree`.
 pub struct CheckRequest {
     pub rollout: RolloutId,
     pub tree: Digest,
@@ -80,13 +87,13 @@ pub struct CheckRequest {
 
 /// A command that runs to its end beside the service.
 pub enum OneOff {
-    /// Of a release that is staged. It is killed at the deadline, which its sender keeps moving.
+    /// The `migrate` hook of a staged release. It is killed at the deadline, which its sender keeps moving.
     Migration { release: Box<Release>, deadline: watch::Receiver<Deadline> },
-    /// Of the current version.
+    /// One of the current version's `[tasks]`.
     Task { name: String, output: mpsc::Sender<String> },
 }
 
-/// In words for the whole fleet, so without the command's output.
+/// Why a [`OneOff`] did not succeed. The whole fleet may read it, so it lacks the command's output.
 #[derive(Debug)]
 pub enum OneOffError {
     NotStarted(String),
@@ -94,6 +101,7 @@ pub enum OneOffError {
 }
 
 pub struct BackupRequest {
+    /// The name of the maintenance job.
     pub job: String,
     /// How many of this job's snapshots stay.
     pub keep: u16,
@@ -103,46 +111,37 @@ pub struct BackupRequest {
 
 pub enum BackupOutcome {
     Saved(Snapshot),
+    /// The component has nothing to save.
     NoState,
+    /// Nothing was saved, since a release of the component is on trial.
     OnTrial,
     Failed(String),
 }
 
-/// From a component to the event loop.
+/// What a component's task tells the daemon.
 #[derive(Debug)]
 pub enum Report {
-    Activated {
-        tree: Option<Digest>,
-        outcome: Result<(), DriverError>,
-    },
-    Probed {
-        tree: Digest,
-        report: HealthReport,
-    },
+    /// A switch, a revert or the end of a replica is over.
+    Activated { tree: Option<Digest>, outcome: Result<(), DriverError> },
+    /// The probes have a verdict on this version.
+    Probed { tree: Digest, report: HealthReport },
+    /// A round of measuring this version is over.
     Measured {
         tree: Digest,
         measurement: Measurement,
-        /// If a proxy has counted any.
+        /// Its requests, if a proxy has counted any.
         traffic: Option<Traffic>,
     },
     /// This version was taken back, and has left the state folders as it found them.
-    WroteNothing {
-        tree: Digest,
-    },
+    WroteNothing { tree: Digest },
+    /// A replica's load was measured.
     Usage(Usage),
-    Checked {
-        rollout: RolloutId,
-        result: CheckResult,
-    },
-    Event {
-        step: ServiceStep,
-        what: String,
-    },
+    /// A ring's check is over.
+    Checked { rollout: RolloutId, result: CheckResult },
+    /// An entry was added to the component's history.
+    Event { step: ServiceStep, what: String },
     /// The agent must end, so that its launcher starts another.
     SwitchAgent,
     /// Asks for a slot's altered files to be rebuilt, for its next activation.
-    Repair {
-        tree: Digest,
-        done: oneshot::Sender<Result<(), DriverError>>,
-    },
+    Repair { tree: Digest, done: oneshot::Sender<Result<(), DriverError>> },
 }

@@ -8,7 +8,8 @@ use groundswell_protocol::digest::Digest;
 
 use crate::record::ComponentRecord;
 
-/// The newest confirmed versions within the rule's count, age and bytes, newest first. `installed` do not count.
+/// Returns the newest confirmed versions within the rule's count, age and bytes, newest first. Those that are
+/// `installed` do not count.
 #[must_use]
 pub fn retained(record: &ComponentRecord, installed: &[Digest], now_unix_ms: u64) -> Vec<Digest> {
     let judged = judge(record, installed, now_unix_ms).into_iter();
@@ -23,14 +24,19 @@ pub fn judge(record: &ComponentRecord, installed: &[Digest], now_unix_ms: u64) -
     let mut count = 0;
     let mut bytes = 0_u64;
     let mut judged = Vec::new();
-    for version in record.versions.iter().rev().filter(|old| old.confirmed && seen.insert(old.tree)) {
+    for version in record.versions.iter().rev().filter(|version| version.confirmed) {
+        let is_new = seen.insert(version.tree);
+        if !is_new {
+            continue;
+        }
+
         let age = Duration::from_millis(now_unix_ms.saturating_sub(version.ran_unix_ms));
         let total = bytes.saturating_add(version.bytes);
         let reason = if count >= rule.versions {
             Reason::TooMany
-        } else if rule.age.is_some_and(|most| age > most) {
+        } else if rule.age.is_some_and(|limit| age > limit) {
             Reason::TooOld
-        } else if rule.bytes.is_some_and(|most| total > most) {
+        } else if rule.bytes.is_some_and(|limit| total > limit) {
             Reason::TooLarge
         } else {
             count += 1;

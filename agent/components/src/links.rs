@@ -24,10 +24,11 @@ const FILES: &str = "current";
 const SECRETS: &str = "secrets";
 const READERS: &str = "readers";
 
+/// The place of one set of links: a version's own, or the shared ones.
 #[derive(Clone, Debug)]
 pub(crate) struct Links {
     components: PathBuf,
-    /// The name of its folder among the readers.
+    /// The name of its folder among the readers, or `None` for the shared links.
     own: Option<String>,
 }
 
@@ -42,14 +43,18 @@ impl Links {
 
     fn folder(&self, settings: &ComponentName) -> PathBuf {
         let folder = self.components.join(settings.as_str());
-        self.own.as_ref().map_or(folder.clone(), |own| folder.join(READERS).join(own))
+        match &self.own {
+            Some(name) => folder.join(READERS).join(name),
+            None => folder,
+        }
     }
 
+    /// Returns the link to the files of these settings.
     pub(crate) fn files(&self, settings: &ComponentName) -> PathBuf {
         self.folder(settings).join(FILES)
     }
 
-    /// Leads to a file for each secret.
+    /// Returns the link to a folder that has a file for each secret.
     pub(crate) fn secrets(&self, settings: &ComponentName) -> PathBuf {
         self.folder(settings).join(SECRETS)
     }
@@ -58,6 +63,7 @@ impl Links {
         self.point(&offer.component, &offer.files, offer.secrets_folder.as_deref())
     }
 
+    /// Points the two links for these settings at `files` and `secrets`.
     pub(crate) fn point(
         &self,
         settings: &ComponentName,
@@ -70,18 +76,25 @@ impl Links {
             make_folder(&base.join(READERS), 0o711)?;
             make_folder(&folder, 0o711)?;
         }
-        match secrets {
-            Some(secrets) => replace_link(&self.secrets(settings), secrets)?,
-            None => drop(fs::remove_file(self.secrets(settings))),
+
+        if let Some(secrets) = secrets {
+            replace_link(&self.secrets(settings), secrets)?;
+        } else {
+            // There may be no link to remove.
+            let _ = fs::remove_file(self.secrets(settings));
         }
-        // Relative, so that the data folder can be moved.
-        let up = Path::new(if self.own.is_some() { "../.." } else { "" });
-        let inside = files.strip_prefix(std::path::absolute(base)?).map(|inside| up.join(inside));
-        replace_link(&self.files(settings), inside.as_deref().unwrap_or(files))
+
+        // The link is relative where possible, so that the data folder can be moved.
+        let up_to_base = Path::new(if self.are_shared() { "" } else { "../.." });
+        let target = match files.strip_prefix(std::path::absolute(base)?) {
+            Ok(inside) => up_to_base.join(inside),
+            Err(_) => files.to_owned(),
+        };
+        replace_link(&self.files(settings), &target)
     }
 }
 
-/// Returns the absolute path.
+/// Creates a folder with this mode, and returns its absolute path.
 pub(crate) fn make_folder(path: &Path, mode: u32) -> io::Result<PathBuf> {
     fs::create_dir_all(path)?;
     fs::set_permissions(path, Permissions::from_mode(mode))?;
@@ -105,8 +118,10 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// An existing unit has the shared path in its own files. So has a process that an earlier agent started, which
-    /// another path would restart.
+    /// Returns the links that this version uses.
+    ///
+    /// An existing unit uses the shared ones, since it has their path in its own files. So does a process that an
+    /// earlier agent started, which another path would restart.
     pub(crate) fn links(&self, tree: Digest, definition: &Definition) -> Links {
         let has_own = self.record.trials_of(tree) > 0
             && definition.has_process()
@@ -114,43 +129,59 @@ impl Reader<'_> {
         Links { own: has_own.then(|| folder_name(&self.config.name, tree)), ..Links::shared(self.data) }
     }
 
-    /// What this version is to have of these settings.
+    /// Returns what this version is to have of these settings: those that it keeps, or else the current ones.
     pub(crate) fn offer_for(&self, tree: Digest, settings: &ComponentName) -> Option<Arc<Offer>> {
         let status = self.statuses.get(settings)?;
         let status = status.borrow();
-        let own = (&self.config.name, tree, self.record.trials_of(tree));
-        let kept = status.kept.iter().find(|(kept, _)| (&kept.reader, kept.version, kept.trials) == own);
-        kept.map(|(_, offer)| Arc::clone(offer)).or_else(|| status.offer.clone())
+        let trials = self.record.trials_of(tree);
+        for (kept, offer) in &status.kept {
+            if kept.reader == self.config.name && kept.version == tree && kept.trials == trials {
+                return Some(Arc::clone(offer));
+            }
+        }
+        status.offer.clone()
     }
 
-    /// Puts this version's own links right. They stay as they are while the settings are not in place.
+    /// Updates this version's own links. They stay as they are while the settings are not in place.
     pub(crate) fn link(&self, tree: Digest) -> Result<(), WorkError> {
         let definition = self.config.resolve(self.record.released(tree).as_ref());
         let links = self.links(tree, &definition);
-        for name in definition.config.iter().filter(|_| !links.are_shared()) {
-            let has_files = self.statuses.get(name).is_some_and(|status| status.borrow().has_files);
-            let linked = match self.offer_for(tree, name) {
-                Some(offer) => links.point_at(&offer),
-                // A component of another kind has only its files.
-                None if has_files => std::path::absolute(Links::shared(self.data).files(name))
-                    .and_then(|files| links.point(name, &files, None)),
-                None => Ok(()),
-            };
-            linked.map_err(|error| cannot_link(name, &error))?;
+        if links.are_shared() {
+            return Ok(());
+        }
+        for settings in &definition.config {
+            self.link_settings(&links, tree, settings).map_err(|error| cannot_link(settings, &error))?;
         }
         Ok(())
     }
 
-    /// Puts the links of these versions right, and removes those of all others.
+    fn link_settings(&self, links: &Links, tree: Digest, settings: &ComponentName) -> io::Result<()> {
+        let has_files = self.statuses.get(settings).is_some_and(|status| status.borrow().has_files);
+        if let Some(offer) = self.offer_for(tree, settings) {
+            links.point_at(&offer)?;
+        } else if has_files {
+            // A component of another kind has only its files.
+            let files = std::path::absolute(Links::shared(self.data).files(settings))?;
+            links.point(settings, &files, None)?;
+        }
+        Ok(())
+    }
+
+    /// Updates the links of these versions, and removes those of all others.
     pub(crate) fn keep_links_of(&self, trees: &[Digest], settings: &ComponentName) {
-        // One that fails is tried again before that version starts.
-        trees.iter().for_each(|tree| drop(self.link(*tree)));
+        for tree in trees {
+            // One that fails is tried again before that version starts.
+            let _ = self.link(*tree);
+        }
+
         let reader = &self.config.name;
         let folder = Links::shared(self.data).folder(settings).join(READERS);
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let Ok(entries) = fs::read_dir(folder) else { return };
+        for entry in entries.filter_map(Result::ok) {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_own = name.rsplit_once('@').is_some_and(|(of, _)| of == reader.as_str());
-            if is_own && trees.iter().all(|tree| folder_name(reader, *tree) != name) {
+            let is_own = name.rsplit_once('@').is_some_and(|(owner, _)| owner == reader.as_str());
+            let is_in_use = trees.iter().any(|tree| folder_name(reader, *tree) == name);
+            if is_own && !is_in_use {
                 // What fails is tried again next time.
                 let _ = fs::remove_dir_all(entry.path());
             }

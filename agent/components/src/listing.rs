@@ -1,11 +1,12 @@
-//! Whether a component is among the answers to lookups of its name. It leaves them before it stops.
+//! Says whether service discovery lists a component when its name is looked up. A component withdraws from the
+//! answers before it stops, so that its clients can turn elsewhere.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// For the news to reach other agents, a DNS answer to expire, and a load balancer to ask again.
+/// How long it takes for the news to reach other agents, a DNS answer to expire, and a load balancer to ask again.
 pub const WITHDRAWAL_TIME: Duration = Duration::from_secs(3);
 const INTEREST_LASTS: Duration = Duration::from_secs(30);
 
@@ -13,7 +14,7 @@ const INTEREST_LASTS: Duration = Duration::from_secs(30);
 pub enum Listing {
     #[default]
     Unlisted,
-    /// From when its probes pass until they fail, so also across a switch in which two versions overlap.
+    /// It is listed from when its probes pass until they fail, so also across a switch in which two versions overlap.
     Ready,
     /// It is about to stop, or its connections queue for the next version.
     Leaving,
@@ -29,6 +30,7 @@ impl Interest {
     }
 
     pub fn is_recent(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < INTEREST_LASTS)
+        let renewed_at = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        renewed_at.is_some_and(|at| at.elapsed() < INTEREST_LASTS)
     }
 }

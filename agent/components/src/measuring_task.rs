@@ -1,4 +1,4 @@
-//! Tells the measuring task which version runs.
+//! Starts a component's task of `groundswell_measuring`, and tells it what to measure: its [`Subject`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use groundswell_protocol::measure::Measurement;
 use groundswell_protocol::measure::traffic::Traffic;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
-use groundswell_release::definition::Ready;
+use groundswell_release::definition::{Definition, Ready};
 use groundswell_running::health::ProbeLog;
 use groundswell_running::service::{Overview, Supervisor};
 use tokio::sync::watch;
@@ -26,6 +26,7 @@ use crate::status::Statuses;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct MeasuringTask {
+    /// Counts the interruptions, so that a load from before one can be told apart.
     generation: u64,
     probes: ProbeLog,
     subject: watch::Sender<Option<Arc<Subject>>>,
@@ -33,7 +34,7 @@ pub(crate) struct MeasuringTask {
 }
 
 impl MeasuringTask {
-    /// Also returns the loads that it measures.
+    /// Spawns the task. Also returns the loads that it measures.
     pub(crate) fn start(
         installed: &Installation,
         supervisor: &Supervisor,
@@ -52,7 +53,7 @@ impl MeasuringTask {
             demand,
             overview: supervisor.overview(),
             probes: probes.clone(),
-            owner: Box::new(Measured { statuses, outbox: installed.outbox().clone() }),
+            owner: Box::new(MeasuredComponent { statuses, outbox: installed.outbox().clone() }),
             load,
         }));
         (Self { generation: 0, probes, subject, task }, loads)
@@ -72,18 +73,20 @@ impl MeasuringTask {
         self.subject.send_replace(None);
     }
 
+    /// Ends the task, and gives it a moment to save.
     pub(crate) async fn close(self) {
         drop(self.subject);
         // A disk that hangs must not hold the agent.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.task).await;
     }
 
-    /// `planned` are the plan's probes for the current version.
+    /// Tells the task what runs now, if that has changed. `planned` are the plan's probes for the current version.
     pub(crate) fn publish_subject(&mut self, site: &Site<'_>, drivers: &Drivers, planned: &[Probe]) {
         let old_tree = self.subject.borrow().as_ref().map(|subject| subject.tree);
         if old_tree.is_some() && old_tree != site.installed().current() {
             self.interrupt();
         }
+
         let subject = self.subject_of(site, drivers, planned);
         if self.subject.borrow().as_deref() != subject.as_ref() {
             let subject = subject.map(Arc::new);
@@ -99,12 +102,9 @@ impl MeasuringTask {
             // Other processes still serve in its place.
             return None;
         }
+
         let definition = &version.definition;
-        let ready = if let Ready::Probe { probe, .. } = &definition.ready { Some(probe) } else { None };
-        let probed_ports = ready.into_iter().chain(&definition.live).chain(planned).filter_map(|probe| {
-            if let ProbeAction::Http { port, .. } = probe.action { Some(port) } else { None }
-        });
-        let subject = Subject {
+        let mut subject = Subject {
             generation: self.generation,
             tree: version.tree,
             version: version.name.clone(),
@@ -117,22 +117,36 @@ impl MeasuringTask {
             container: None,
             ports: supervisor.ports(),
             own_ports: supervisor.own_ports(),
-            probed_ports: probed_ports.collect(),
+            probed_ports: probed_http_ports(definition, planned).collect(),
             state_folders: version.state_folders_or_default(),
             reader: None,
         };
-        let mut own = drivers.iter().filter(|driver| driver.handles(definition));
-        own.try_fold(subject, |subject, driver| driver.measure(site, version, subject))
+        for driver in drivers.iter().filter(|driver| driver.handles(definition)) {
+            subject = driver.measure(site, version, subject)?;
+        }
+        Some(subject)
     }
 }
 
+fn probed_http_ports<'a>(definition: &'a Definition, planned: &'a [Probe]) -> impl Iterator<Item = u16> {
+    let ready = match &definition.ready {
+        Ready::Probe { probe, .. } => Some(probe),
+        _ => None,
+    };
+    let probes = ready.into_iter().chain(&definition.live).chain(planned);
+    probes.filter_map(|probe| match probe.action {
+        ProbeAction::Http { port, .. } => Some(port),
+        _ => None,
+    })
+}
+
 /// The component, as the measuring task reaches it.
-struct Measured {
+struct MeasuredComponent {
     statuses: Statuses,
     outbox: Outbox,
 }
 
-impl Owner for Measured {
+impl Owner for MeasuredComponent {
     fn overview_of(&self, reader: &ComponentName) -> Option<watch::Receiver<Overview>> {
         self.statuses.get(reader)?.borrow().overview.clone()
     }

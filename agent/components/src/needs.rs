@@ -1,11 +1,12 @@
-//! Starts a component after those that it needs.
+//! Waits for the components that a version needs, so that it starts after them. Whether they have the right versions
+//! was checked earlier, in `dependencies`.
 
 use std::time::Duration;
 
 use groundswell_release::definition::Need;
 use tokio::time::{Instant, sleep};
 
-use crate::status::Statuses;
+use crate::status::{ComponentStatus, Statuses};
 
 /// After this an optional need is passed over, and a required one is reported and waited for again.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -14,20 +15,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub(crate) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result<(), String> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for need in needs {
-        loop {
-            let status = statuses.get(&need.component).map(|status| status.borrow().clone());
-            if status.as_ref().is_some_and(crate::status::ComponentStatus::is_up) {
-                break;
-            }
-            let is_coming = status.is_some_and(|status| {
-                !status.is_open || status.version.is_some() && status.stopped.is_none() && !status.is_removed
-            });
-            match is_coming && Instant::now() < deadline {
-                true => sleep(POLL_INTERVAL).await,
-                false if need.optional => break,
-                false => return Err(format!("it needs {}, which does not run", need.component)),
-            }
+        let is_up = wait_for(need, statuses, deadline).await;
+        if !is_up && !need.optional {
+            return Err(format!("it needs {}, which does not run", need.component));
         }
     }
     Ok(())
+}
+
+/// Waits for as long as the needed component may still come up. Returns whether it has.
+async fn wait_for(need: &Need, statuses: &Statuses, deadline: Instant) -> bool {
+    loop {
+        let Some(receiver) = statuses.get(&need.component) else { return false };
+        let status = receiver.borrow().clone();
+        if status.is_up() {
+            return true;
+        }
+        if !may_come_up(&status) || Instant::now() >= deadline {
+            return false;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn may_come_up(status: &ComponentStatus) -> bool {
+    let is_meant_to_run = status.version.is_some() && status.stopped.is_none() && !status.is_removed;
+    !status.is_open || is_meant_to_run
 }

@@ -1,4 +1,6 @@
-//! What passes between settings and the services that read them. Plain data.
+//! The data that passes between a component of settings and its readers, the services that name it in `config`.
+//!
+//! The settings' driver makes an [`Offer`], and sends it to each reader in a [`Handover`]. `reload` answers that.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,7 +26,7 @@ pub(crate) struct Offer {
     /// The name of its folders.
     pub(crate) id: String,
     pub(crate) files: PathBuf,
-    /// Of all files but that of the flags, which need no reload.
+    /// The digest of all files but that of the flags, which need no reload.
     pub(crate) files_digest: Digest,
     pub(crate) secrets_folder: Option<PathBuf>,
     pub(crate) secrets: BTreeMap<String, OfferedSecret>,
@@ -36,14 +38,19 @@ pub(crate) struct Offer {
 pub(crate) struct OfferedSecret {
     pub(crate) digest: Digest,
     pub(crate) about: About,
+    /// Its value is filled into one of the settings' files.
     pub(crate) is_in_files: bool,
 }
 
 impl Offer {
-    /// Why a release for `audience` must not start with these settings, which were released for `own`.
-    pub(crate) fn label_mismatch(&self, own: Option<&Select>, audience: &Select) -> Option<String> {
-        let differs = self.has_overlays || own.is_some_and(|own| !own.covers(audience));
-        (differs && !audience.matches(&self.labels)).then(|| self.describe_old_labels())
+    /// Says why code for `audience` must not start with these settings, if they were made for other labels.
+    pub(crate) fn label_mismatch(&self, released_for: Option<&Select>, audience: &Select) -> Option<String> {
+        let depends_on_labels =
+            self.has_overlays || released_for.is_some_and(|select| !select.covers(audience));
+        if depends_on_labels && !audience.matches(&self.labels) {
+            return Some(self.describe_old_labels());
+        }
+        None
     }
 
     pub(crate) fn describe_old_labels(&self) -> String {
@@ -53,12 +60,14 @@ impl Offer {
     }
 
     pub(crate) fn secret_path(&self, name: &str) -> Option<PathBuf> {
-        let folder = self.secrets_folder.as_ref().filter(|_| self.secrets.contains_key(name))?;
-        Some(folder.join(name))
+        if !self.secrets.contains_key(name) {
+            return None;
+        }
+        Some(self.secrets_folder.as_ref()?.join(name))
     }
 }
 
-/// Digests of secrets stay out of logs.
+/// Shows only name and version, so that digests of secrets stay out of logs.
 impl std::fmt::Debug for Offer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.component, self.version)
@@ -71,7 +80,7 @@ pub(crate) type KeptOffers = Vec<(KeptSettings, Arc<Offer>)>;
 /// What settings must know of a reader.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reading {
-    /// Of its current version.
+    /// How many trials its current version has had.
     pub(crate) trials: u32,
     pub(crate) has_shared_links: bool,
     /// The versions that it can go back to.
@@ -87,10 +96,11 @@ pub struct Handover {
 
 #[derive(Clone)]
 pub(crate) enum HandoverStep {
-    /// Nothing is in place yet.
+    /// The reader checks the settings, which are not in place yet.
     Check,
+    /// The settings are in place, and the reader reloads or restarts.
     Take {
-        /// What a reader has that an earlier agent started.
+        /// The settings before these. A reader that an earlier agent started is taken to have them.
         before: Option<Arc<Offer>>,
         is_revert: bool,
     },

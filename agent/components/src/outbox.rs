@@ -1,4 +1,5 @@
-//! A component's way out: its status, which others read, and its reports to the event loop.
+//! The two ways in which a component tells others about itself: its status, which they read, and its reports to the
+//! daemon.
 
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{mpsc, watch};
@@ -34,7 +35,12 @@ impl Outbox {
 
     /// Sets one field of the status. Readers are woken only if it changes.
     pub(crate) fn show<T: PartialEq>(&self, field: fn(&mut ComponentStatus) -> &mut T, value: T) {
-        self.status.send_if_modified(|status| std::mem::replace(field(status), value) != *field(status));
+        self.status.send_if_modified(|status| {
+            let field = field(status);
+            let has_changed = *field != value;
+            *field = value;
+            has_changed
+        });
     }
 
     /// Changes several fields at once.
@@ -51,18 +57,20 @@ impl Outbox {
         self.show(|status| &mut status.listing, listing);
     }
 
-    /// Returns whether those who watch need time to turn elsewhere.
+    /// Takes the component out of the answers to lookups. Returns whether those who watch need time to turn
+    /// elsewhere.
     pub(crate) fn withdraw(&self) -> bool {
-        let was_ready = self.status().listing == Listing::Ready;
-        if was_ready {
-            self.set_listing(Listing::Leaving);
+        if self.status().listing != Listing::Ready {
+            return false;
         }
-        was_ready && self.status().interest.is_recent()
+        self.set_listing(Listing::Leaving);
+        self.status().interest.is_recent()
     }
 
-    /// Logs the reason unless it is unchanged.
+    /// Shows why the component cannot run or switch, and logs a reason that is new.
     pub(crate) fn set_blocked(&self, why: Option<String>) {
-        if let Some(why) = why.as_ref().filter(|_| self.status.borrow().blocked_by != why) {
+        let has_changed = self.status().blocked_by != why;
+        if has_changed && let Some(why) = &why {
             tracing::warn!(component = %self.name, "The component waits: {why}. It is tried again.");
         }
         self.show(|status| &mut status.blocked_by, why);

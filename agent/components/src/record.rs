@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 use crate::error::WorkError;
 
 const HISTORY_MAX: usize = 200;
-/// Remembered versions whose slots are gone.
+/// How many of the latest entries of a full history stay, even if they are routine.
+const RECENT_HISTORY: usize = 20;
+/// How many versions are remembered after their slots are gone.
 const GONE_VERSIONS_MAX: usize = 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,18 +27,18 @@ const GONE_VERSIONS_MAX: usize = 20;
 pub struct ComponentRecord {
     /// Versions that were switched to here, the latest last. Their slots may be gone.
     pub versions: Vec<VersionRecord>,
-    /// The rule in effect.
+    /// The rule in effect for which old versions stay on disk.
     pub keep: Keep,
-    /// The latest last.
+    /// What has happened to the component, the latest last.
     pub history: Vec<HistoryEntry>,
     /// The latest switch, finished or not. The state belongs to its target.
     pub switch: Option<SwitchRecord>,
-    /// A restore that has begun. It is repeated after a crash, before anything starts.
+    /// The snapshot whose restore has begun. That is repeated after a crash, before anything starts.
     pub restoring: Option<u64>,
     pub stopped: Option<StoppedBy>,
-    /// Set by `swell component scale`.
+    /// The number of instances that `swell component scale` has set.
     pub instances: Option<u16>,
-    /// Set by `[scaling]`. An operator's number goes first.
+    /// The number of instances that `[scaling]` has chosen. An operator's number goes first.
     pub scaled_to: Option<u16>,
     pub healed: Option<Replacement>,
     /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
@@ -56,7 +58,7 @@ pub struct DriverRecords {
     pub boot: Option<BootRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drained: Option<Drained>,
-    /// Of settings: the readers that are not to have the current version.
+    /// In a component of settings, the readers that are not to have the current version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<KeptSettings>,
 }
@@ -66,7 +68,7 @@ pub struct DriverRecords {
 pub struct KeptSettings {
     pub reader: ComponentName,
     pub version: Digest,
-    /// As in its [`VersionRecord`]. A version that is released again gets the settings of that day.
+    /// The reader's [`VersionRecord::trials`]. A version that is released again gets the settings of that day.
     pub trials: u32,
     pub settings: Digest,
     pub under: Digest,
@@ -76,9 +78,9 @@ pub struct KeptSettings {
 pub struct BootRecord {
     pub tree: Digest,
     pub step: BootStep,
-    /// The kernel's, when the step began.
+    /// The kernel's boot id when the step began.
     pub boot_id: String,
-    /// Those that were healthy before.
+    /// The services that were healthy before.
     pub services: Vec<ComponentName>,
 }
 
@@ -86,9 +88,9 @@ pub struct BootRecord {
 #[serde(rename_all = "snake_case")]
 pub enum BootStep {
     Installing,
-    /// From the reboot until it is confirmed.
+    /// This lasts from the reboot until the version is confirmed.
     Trying,
-    /// A machine without a network can tell the fleet why only afterwards.
+    /// The version is taken back. The reason is kept, since a machine without a network can tell it only afterwards.
     Leaving {
         why: Option<String>,
     },
@@ -101,11 +103,12 @@ pub struct Drained {
     pub services: Vec<ComponentName>,
 }
 
+/// A switch and how far it has come, so that the next agent can finish it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchRecord {
     pub from: Option<Digest>,
     pub to: Digest,
-    /// Selects the hooks; `None` for none.
+    /// Selects the hooks. Without a direction, none runs.
     pub direction: Option<Direction>,
     /// The snapshot to bring back.
     pub restore: Option<u64>,
@@ -121,6 +124,7 @@ pub enum Direction {
     Back,
 }
 
+/// The steps of a switch, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SwitchStep {
@@ -161,7 +165,8 @@ pub struct VersionRecord {
     pub ran_unix_ms: u64,
     /// The snapshot of the state as this version left it.
     pub snapshot: Option<u64>,
-    /// The machine's when its trial began. They choose overlays, so that no census changes settings without waves.
+    /// The machine's labels when its trial began. They choose overlays, so that no census changes settings without
+    /// waves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<Labels>,
     /// What a model's drift is measured against; empty while it learns its own.
@@ -175,6 +180,7 @@ pub struct VersionRecord {
     pub trials: u32,
 }
 
+/// Parses a release's `component.toml`, if it has one.
 pub(crate) fn parse_definition(text: Option<&str>) -> Result<Option<Definition>, String> {
     text.map(Definition::parse).transpose().map_err(|mistakes| {
         let first = mistakes.first().map(ToString::to_string).unwrap_or_default();
@@ -183,18 +189,45 @@ pub(crate) fn parse_definition(text: Option<&str>) -> Result<Option<Definition>,
 }
 
 impl VersionRecord {
-    /// Becomes the record of this release of its files. Going back may come without the manifest.
-    pub(crate) fn adopt(&mut self, name: &str, manifest: Option<&Manifest>) {
-        let before = std::mem::replace(&mut self.version, name.to_owned());
-        let definition = match manifest {
-            Some(manifest) => Some(manifest.definition.clone()),
-            None => self.displaced.take_if(|(of, _)| of == name && before != name).map(|(_, text)| text),
-        };
-        self.bytes = manifest.map_or(self.bytes, |manifest| manifest.bytes);
-        if let Some(definition) = definition.filter(|new| *new != self.definition) {
-            let displaced = std::mem::replace(&mut self.definition, definition);
-            self.displaced = (!before.is_empty()).then_some((before, displaced));
+    /// Returns a record that has yet to [`adopt`](Self::adopt) a release.
+    fn new(tree: Digest, now_unix_ms: u64) -> Self {
+        Self {
+            tree,
+            version: String::new(),
+            bytes: 0,
+            definition: None,
+            confirmed: false,
+            ran_unix_ms: now_unix_ms,
+            snapshot: None,
+            labels: None,
+            baseline: None,
+            displaced: None,
+            trials: 0,
         }
+    }
+
+    /// Makes this the record of the release `name`. Several releases may have the same files, and so one record.
+    pub(crate) fn adopt(&mut self, name: &str, manifest: Option<&Manifest>) {
+        let old_name = std::mem::replace(&mut self.version, name.to_owned());
+        if let Some(manifest) = manifest {
+            self.bytes = manifest.bytes;
+            self.replace_definition(old_name, manifest.definition.clone());
+        } else if old_name != name {
+            // Going back may come without the manifest, but the definition was kept when it was displaced.
+            let displaced = self.displaced.take_if(|(displaced_name, _)| displaced_name == name);
+            if let Some((_, definition)) = displaced {
+                self.replace_definition(old_name, definition);
+            }
+        }
+    }
+
+    fn replace_definition(&mut self, old_name: String, definition: Option<String>) {
+        if definition == self.definition {
+            return;
+        }
+        let old_definition = std::mem::replace(&mut self.definition, definition);
+        let is_new_record = old_name.is_empty();
+        self.displaced = if is_new_record { None } else { Some((old_name, old_definition)) };
     }
 }
 
@@ -224,39 +257,39 @@ impl ComponentRecord {
         now_unix_ms: u64,
         on_disk: impl Fn(&Digest) -> bool,
     ) -> &mut VersionRecord {
-        let known = self.versions.extract_if(.., |version| version.tree == tree).next();
+        let latest = match self.versions.iter().position(|version| version.tree == tree) {
+            Some(index) => self.versions.remove(index),
+            None => VersionRecord::new(tree, now_unix_ms),
+        };
+        self.forget_oldest_gone_versions(on_disk);
+
+        let last = self.versions.len();
+        self.versions.push(latest);
+        &mut self.versions[last]
+    }
+
+    fn forget_oldest_gone_versions(&mut self, on_disk: impl Fn(&Digest) -> bool) {
         let gone = self.versions.iter().filter(|version| !on_disk(&version.tree)).count();
         let surplus = gone.saturating_sub(GONE_VERSIONS_MAX);
-        self.versions.extract_if(.., |version| !on_disk(&version.tree)).take(surplus).for_each(drop);
-        let last = self.versions.len();
-        self.versions.push(known.unwrap_or_else(|| VersionRecord {
-            tree,
-            version: String::new(),
-            bytes: 0,
-            definition: None,
-            confirmed: false,
-            ran_unix_ms: now_unix_ms,
-            snapshot: None,
-            labels: None,
-            baseline: None,
-            displaced: None,
-            trials: 0,
-        }));
-        &mut self.versions[last]
+        for _ in 0..surplus {
+            if let Some(oldest) = self.versions.iter().position(|version| !on_disk(&version.tree)) {
+                self.versions.remove(oldest);
+            }
+        }
     }
 
     pub(crate) fn add_to_history(&mut self, unix_ms: u64, step: ServiceStep, what: String) {
         self.history.push(HistoryEntry { unix_ms, step, what });
         if self.history.len() > HISTORY_MAX {
             // A crash loop or a changing load must not push everything else out.
-            let routine = self.history[..HISTORY_MAX - 20].iter().position(|entry| {
+            let routine = self.history[..HISTORY_MAX - RECENT_HISTORY].iter().position(|entry| {
                 matches!(entry.step, ServiceStep::HealRestart | ServiceStep::Scale | ServiceStep::Maintenance)
             });
             self.history.remove(routine.unwrap_or(0));
         }
     }
 
-    /// The definition that came with a version.
+    /// Returns the definition that came with a version.
     pub(crate) fn released(&self, tree: Digest) -> Option<Definition> {
         parse_definition(self.version(tree)?.definition.as_deref()).ok()?
     }
@@ -265,26 +298,28 @@ impl ComponentRecord {
         self.version(tree).map_or(0, |version| version.trials)
     }
 
-    /// The version that runs when the core asks for `tree`.
+    /// Returns the version that runs when the core asks for `tree`.
     pub(crate) fn replacement_for(&self, tree: Digest) -> Digest {
-        self.healed.filter(|healed| healed.failed == tree).map_or(tree, |healed| healed.instead)
+        match self.healed {
+            Some(healed) if healed.failed == tree => healed.instead,
+            _ => tree,
+        }
     }
 
-    /// Nothing may use the state while a restore is unfinished.
+    /// Fails while a restore is unfinished, since nothing may use the state then.
     pub(crate) fn check_restored(&self) -> Result<(), WorkError> {
-        self.restoring
-            .map_or(Ok(()), |id| Err(WorkError::Blocked(format!("snapshot {id} is only half restored"))))
+        match self.restoring {
+            Some(id) => Err(WorkError::Blocked(format!("snapshot {id} is only half restored"))),
+            None => Ok(()),
+        }
     }
 
-    /// Versions whose boot hooks are still due, and settings that a reader keeps.
+    /// Returns the versions whose boot hooks are still due, and the settings that a reader keeps.
     pub fn still_needed(&self) -> impl Iterator<Item = Digest> {
-        let hooks = self
-            .drivers
-            .boot
-            .iter()
-            .map(|boot| boot.tree)
-            .chain(self.drivers.drained.iter().map(|drained| drained.tree));
-        hooks.chain(self.drivers.kept.iter().map(|kept| kept.settings))
+        let booting = self.drivers.boot.iter().map(|boot| boot.tree);
+        let drained = self.drivers.drained.iter().map(|drained| drained.tree);
+        let kept = self.drivers.kept.iter().map(|kept| kept.settings);
+        booting.chain(drained).chain(kept)
     }
 
     pub(crate) fn bytes_of(&self, tree: Digest) -> u64 {
@@ -295,7 +330,7 @@ impl ComponentRecord {
         self.version(tree).map_or_else(|| tree.short(), |found| found.version.clone())
     }
 
-    /// Empty if there is no file.
+    /// Reads a component's record, which is empty if there is no file.
     pub fn read(data: &Path, component: &str) -> io::Result<Self> {
         match std::fs::read(Self::path(data, component)) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),

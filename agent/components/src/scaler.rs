@@ -1,4 +1,5 @@
-//! Decides how many instances a load calls for. No clock, no IO.
+//! Decides how many instances a load calls for. It has no clock and no IO: `autoscaler` feeds it, and acts on its
+//! advice.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,9 +23,9 @@ pub(crate) struct Advice {
 
 impl Advice {
     pub(crate) fn reason(&self) -> String {
-        let [total, target] = [self.total, self.target].map(|value| {
-            amount(value, if self.kind == LoadKind::Memory { Unit::Bytes } else { Unit::Plain })
-        });
+        let unit = if self.kind == LoadKind::Memory { Unit::Bytes } else { Unit::Plain };
+        let total = amount(self.total, unit);
+        let target = amount(self.target, unit);
         let load = match self.kind {
             LoadKind::Cpu => format!("it uses {total} cores"),
             LoadKind::Memory => format!("it uses {total} of memory"),
@@ -41,11 +42,13 @@ pub(crate) struct Scaler {
     last: Option<(Instant, u16)>,
     /// The run of loads that call for more, back to the last one before `up_after`.
     high: VecDeque<(Instant, u32)>,
+    /// Since when all loads have called for fewer instances.
     calm_since: Option<Instant>,
 }
 
 impl Scaler {
-    /// Advises another number than `running` once loads have called for one long enough. Knows no least or most.
+    /// Records a load, and advises another number than `running` once loads have called for one long enough. The
+    /// caller applies the definition's minimum and maximum.
     pub(crate) fn observe(
         &mut self,
         scaling: &Scaling,
@@ -53,42 +56,71 @@ impl Scaler {
         at: Instant,
         totals: &BTreeMap<LoadKind, Value>,
     ) -> Option<Advice> {
-        if self.last.is_none_or(|(last, ran)| ran != running || at - last > GAP_MAX) {
+        let continues_run = self.last.is_some_and(|(last, ran)| ran == running && at - last <= GAP_MAX);
+        if !continues_run {
             *self = Self::default();
         }
         self.last = Some((at, running));
-        let targets = scaling.targets();
-        let each: Vec<Advice> = targets
-            .iter()
-            .filter_map(|(kind, target)| Some(advise(*kind, *totals.get(kind)?, *target, running, scaling)))
-            .collect();
-        let advice = each.iter().copied().max_by_key(|one| one.instances);
+
+        let mut advice_by_load = Vec::new();
+        let mut knows_all_loads = true;
+        for (kind, target) in scaling.targets() {
+            match totals.get(&kind) {
+                Some(total) => advice_by_load.push(advise(kind, *total, target, running, scaling)),
+                None => knows_all_loads = false,
+            }
+        }
+
         let running = u32::from(running);
-        // The load that is not known may be the one that needs them all.
-        let is_calm = each.len() == targets.len() && advice.is_some_and(|advice| advice.instances < running);
-        self.calm_since = is_calm.then(|| self.calm_since.unwrap_or(at));
-        let Some(high) = advice.filter(|advice| advice.instances > running) else {
-            self.high.clear();
-            return advice
-                .filter(|_| self.calm_since.is_some_and(|since| at - since >= scaling.down_after()));
-        };
-        self.high.push_back((at, high.instances));
-        let is_old = |entry: &(Instant, u32)| at - entry.0 >= scaling.up_after();
+        match advice_by_load.into_iter().max_by_key(|advice| advice.instances) {
+            Some(advice) if advice.instances > running => self.observe_high(advice, at, scaling.up_after()),
+            // A load that is not known may be the one that needs all instances.
+            Some(advice) if advice.instances < running && knows_all_loads => {
+                self.observe_calm(advice, at, scaling.down_after())
+            }
+            _ => {
+                self.high.clear();
+                self.calm_since = None;
+                None
+            }
+        }
+    }
+
+    fn observe_high(&mut self, advice: Advice, now: Instant, up_after: Duration) -> Option<Advice> {
+        self.calm_since = None;
+        self.high.push_back((now, advice.instances));
+
+        let is_old = |(at, _): &(Instant, u32)| now - *at >= up_after;
         while self.high.get(1).is_some_and(is_old) {
             self.high.pop_front();
         }
+        let has_lasted = self.high.front().is_some_and(is_old);
+        if !has_lasted {
+            return None;
+        }
+
         // A peak within the run does not count.
         let instances = self.high.iter().map(|(_, instances)| *instances).min()?;
-        self.high.front().is_some_and(is_old).then_some(Advice { instances, ..high })
+        Some(Advice { instances, ..advice })
+    }
+
+    fn observe_calm(&mut self, advice: Advice, now: Instant, down_after: Duration) -> Option<Advice> {
+        self.high.clear();
+        let since = *self.calm_since.get_or_insert(now);
+        if now - since >= down_after { Some(advice) } else { None }
     }
 }
 
+/// Returns how many instances one kind of load needs. An excess within the tolerance calls for no more than run.
 fn advise(kind: LoadKind, total: Value, target: Value, running: u16, scaling: &Scaling) -> Advice {
     let load = u128::from(total.max(0).unsigned_abs());
-    let each = u128::from(target.max(1).unsigned_abs());
-    let [tolerated, one] = [ONE + scaling.tolerance(), ONE].map(|share| u128::from(share.unsigned_abs()));
-    let mut instances = u32::try_from(load.div_ceil(each)).unwrap_or(u32::MAX).max(1);
-    if load * one <= each * u128::from(running) * tolerated {
+    let per_instance = u128::from(target.max(1).unsigned_abs());
+    let mut instances = u32::try_from(load.div_ceil(per_instance)).unwrap_or(u32::MAX).max(1);
+
+    // The tolerance is a fixed-point number, in which `ONE` stands for 100 %.
+    let capacity = per_instance * u128::from(running);
+    let tolerated = capacity * u128::from((ONE + scaling.tolerance()).unsigned_abs());
+    if load * u128::from(ONE.unsigned_abs()) <= tolerated {
         instances = instances.min(running.into());
     }
     Advice { instances, kind, total, target }

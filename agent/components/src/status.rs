@@ -1,4 +1,5 @@
-//! What a component shows of itself, to operators and to the other components.
+//! What a component shows of itself, to operators and to the other components. Its task writes the status through its
+//! `Outbox`, and others find it in [`Statuses`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,13 +21,15 @@ use crate::listing::{Interest, Listing};
 use crate::offer::{KeptOffers, Offer, Reading};
 use crate::record::StoppedBy;
 
-/// Of all components of this machine. More may come while the agent runs.
+/// The statuses of all components of this machine. More may come while the agent runs.
 #[derive(Clone, Default)]
 pub struct Statuses(watch::Sender<BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>>);
 
 impl Statuses {
     pub fn add(&self, name: ComponentName, status: watch::Receiver<ComponentStatus>) {
-        self.0.send_modify(|all| drop(all.insert(name, status)));
+        self.0.send_modify(|statuses| {
+            statuses.insert(name, status);
+        });
     }
 
     pub fn get(&self, name: &ComponentName) -> Option<watch::Receiver<ComponentStatus>> {
@@ -41,7 +44,7 @@ impl Statuses {
         self.0.borrow().keys().cloned().collect()
     }
 
-    /// Changes whenever one is added.
+    /// Returns a receiver that wakes whenever a component is added.
     pub fn subscribe(&self) -> watch::Receiver<BTreeMap<ComponentName, watch::Receiver<ComponentStatus>>> {
         self.0.subscribe()
     }
@@ -56,8 +59,9 @@ pub struct ComponentStatus {
     pub is_switching: bool,
     /// How many other members should have its state.
     pub copies: u8,
-    /// As its definition names them.
+    /// Its state folders, as its definition names them.
     pub state_folders: Vec<PathBuf>,
+    /// Its state is saved at intervals, given that the fleet can hold copies.
     pub has_schedule: bool,
     /// What its current version takes of the machine, unless it has replicas.
     pub reservation: Resources,
@@ -66,10 +70,15 @@ pub struct ComponentStatus {
     pub history: Vec<HistoryEntry>,
     pub listing: Listing,
     pub interest: Interest,
+    /// Why the latest scheduled snapshot failed.
     pub snapshot_problem: Option<String>,
+    /// What cannot be measured, a sentence each.
     pub(crate) measuring: Vec<String>,
+    /// The scaling advice that could not be followed.
     pub(crate) recommendation: Option<String>,
+    /// Its task has read its record and slots.
     pub(crate) is_open: bool,
+    /// The tree and the name of its current version.
     pub(crate) version: Option<(Digest, String)>,
     pub needs: Vec<Need>,
     pub(crate) stopped: Option<StoppedBy>,
@@ -77,28 +86,31 @@ pub struct ComponentStatus {
     pub(crate) activity: Option<String>,
     /// Why the installed version does not run, or would be refused now.
     pub(crate) objection: Option<String>,
-    /// From the record.
+    /// A copy of the record's warning.
     pub(crate) warning: Option<String>,
     pub(crate) remarks: Remarks,
     pub overview: Option<watch::Receiver<Overview>>,
-    /// For settings that its service must take.
+    /// Its task's queue, through which settings ask its service to take them.
     pub jobs: Option<mpsc::WeakSender<Job>>,
     /// What the core wants of it.
     pub demand: Option<watch::Receiver<Demand>>,
     /// What the version that failed last had printed.
     pub last_lines: Vec<String>,
+    /// Its current version is a removal.
     pub(crate) is_removed: bool,
     /// The components whose files it reads.
     pub(crate) reads: Vec<ComponentName>,
     /// Its link `current` has been put right since the agent started.
     pub(crate) has_files: bool,
+    /// In a component of settings, the version that its readers get.
     pub(crate) offer: Option<Arc<Offer>>,
     /// What some readers have in place of `offer`.
     pub(crate) kept: KeptOffers,
     pub(crate) reading: Reading,
-    /// These three let the settings that it reads be judged by it.
+    /// What is measured of it. The settings that it reads are judged by this field and the next two.
     pub(crate) subject: Option<Arc<Subject>>,
     pub(crate) service_status: Option<watch::Receiver<ServiceStatus>>,
+    /// Why it is unhealthy.
     pub(crate) failing: Option<String>,
     /// Its probes have passed.
     pub(crate) is_healthy: bool,
@@ -107,16 +119,16 @@ pub struct ComponentStatus {
 /// What the drivers and the runner have to say.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Remarks {
-    /// Shown in place of the record's warning.
+    /// This is shown in place of the record's warning.
     pub(crate) fault: Option<String>,
-    /// Shown if there is nothing else to say.
+    /// This is shown if there is nothing else to say.
     pub(crate) hint: Option<String>,
-    /// Always shown, a sentence each.
+    /// These are always shown, a sentence each.
     pub(crate) details: Vec<String>,
 }
 
 impl ComponentStatus {
-    /// Its task has yet to say which version it has, or why it cannot.
+    /// Returns whether its task has yet to say which version it has, or why it cannot.
     pub(crate) fn is_opening(&self) -> bool {
         !self.is_open && self.blocked_by.is_none()
     }
@@ -129,20 +141,23 @@ impl ComponentStatus {
         self.demand.as_ref().is_some_and(|demand| demand.borrow().is_on_trial)
     }
 
-    /// Whether others can use it.
+    /// Returns whether others can use it.
     pub(crate) fn is_up(&self) -> bool {
-        self.version.is_some()
-            && !self.is_removed
-            && if self.has_process { self.service().state == ServiceState::Running } else { self.has_files }
+        if self.version.is_none() || self.is_removed {
+            return false;
+        }
+        if self.has_process { self.service().state == ServiceState::Running } else { self.has_files }
     }
 
-    /// Whether any flags that it has are served, or cannot be.
+    /// Returns whether any flags that it has are served, or cannot be.
     pub fn has_settled(&self) -> bool {
-        self.blocked_by.is_some()
-            || self.is_open && (self.has_process || self.has_files || self.version.is_none())
+        if self.blocked_by.is_some() {
+            return true;
+        }
+        self.is_open && (self.has_process || self.has_files || self.version.is_none())
     }
 
-    /// Why it does not run or switch.
+    /// Says why it does not run or switch.
     pub fn problem(&self, name: &ComponentName) -> Option<String> {
         let again = format!("`swell component start {name}` starts it");
         match &self.stopped {
@@ -150,36 +165,64 @@ impl ComponentStatus {
             Some(StoppedBy::Healing { why }) => return Some(format!("{why}; {again}")),
             None => {}
         }
+
         let service = self.service();
-        if service.state == ServiceState::Stopped
-            && self.overview.as_ref().is_some_and(|overview| !overview.borrow().instances.is_empty())
-        {
+        let has_instances =
+            self.overview.as_ref().is_some_and(|overview| !overview.borrow().instances.is_empty());
+        if service.state == ServiceState::Stopped && has_instances {
             return Some(format!("its unit was stopped; {again}"));
         }
-        let exit = service.last_exit.filter(|_| service.state != ServiceState::Running);
-        let ended = exit.map(|exit| format!("it ended ({exit}) and is started again"));
-        self.blocked_by.clone().or(ended.map(|why| WithOutput::new(why, &service.last_lines, 1).to_string()))
+        if let Some(why) = &self.blocked_by {
+            return Some(why.clone());
+        }
+        if service.state != ServiceState::Running
+            && let Some(exit) = &service.last_exit
+        {
+            let why = format!("it ended ({exit}) and is started again");
+            return Some(WithOutput::new(why, &service.last_lines, 1).to_string());
+        }
+        None
     }
 
+    fn most_important_note(&self) -> Option<String> {
+        let notes = [&self.activity, &self.objection, &self.remarks.fault, &self.warning, &self.remarks.hint];
+        notes.into_iter().find_map(Option::clone)
+    }
+
+    fn state(&self, overview: &Overview) -> ComponentState {
+        if self.is_switching {
+            return ComponentState::Switching;
+        }
+        match self.stopped {
+            Some(StoppedBy::Operator) => return ComponentState::Stopped,
+            Some(StoppedBy::Healing { .. }) => return ComponentState::Failed,
+            None => {}
+        }
+
+        let service = overview.status().state;
+        if service == ServiceState::Running {
+            ComponentState::Running
+        } else if service == ServiceState::Stopped && !overview.instances.is_empty() {
+            ComponentState::Stopped
+        } else if self.blocked_by.is_some() || !self.is_open {
+            ComponentState::Waiting
+        } else if self.version.is_none() || self.is_removed {
+            ComponentState::Empty
+        } else if self.has_process {
+            ComponentState::Waiting
+        } else {
+            ComponentState::Installed
+        }
+    }
+
+    /// Returns the status as the control API shows it.
     pub fn view(&self, name: &ComponentName) -> ComponentView {
         let overview = self.overview.as_ref().map(|overview| overview.borrow().clone()).unwrap_or_default();
-        let state = match (&self.stopped, overview.status().state) {
-            _ if self.is_switching => ComponentState::Switching,
-            (Some(StoppedBy::Operator), _) => ComponentState::Stopped,
-            (Some(StoppedBy::Healing { .. }), _) => ComponentState::Failed,
-            (_, ServiceState::Running) => ComponentState::Running,
-            (_, ServiceState::Stopped) if !overview.instances.is_empty() => ComponentState::Stopped,
-            _ if self.blocked_by.is_some() || !self.is_open => ComponentState::Waiting,
-            _ if self.version.is_none() || self.is_removed => ComponentState::Empty,
-            _ if self.has_process => ComponentState::Waiting,
-            _ => ComponentState::Installed,
-        };
-        let notes = [&self.activity, &self.objection, &self.remarks.fault, &self.warning, &self.remarks.hint];
         let (tree, version) = self.version.clone().unzip();
         ComponentView {
             component: name.clone(),
-            state,
-            note: self.problem(name).or_else(|| notes.into_iter().flatten().next().cloned()),
+            state: self.state(&overview),
+            note: self.problem(name).or_else(|| self.most_important_note()),
             version,
             tree,
             runner: overview.runner,

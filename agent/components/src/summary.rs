@@ -27,15 +27,21 @@ pub(crate) fn traits(definition: &Definition, config: &ComponentConfig) -> Trait
     }
 }
 
-/// Of restarts in a row only the first and the last, so that a crash loop does not hide what came before it.
+/// Returns the end of the history, without any program's output.
 pub(crate) fn latest_history(record: &ComponentRecord) -> Vec<HistoryEntry> {
-    let are_restarts =
-        |one: &HistoryEntry, next: &HistoryEntry| [one.step, next.step] == [ServiceStep::HealRestart; 2];
-    let runs = record.history.chunk_by(are_restarts).rev();
-    let ends = runs.flat_map(|run| run.last().into_iter().chain(run.first().filter(|_| run.len() > 1)));
-    let shown =
-        ends.take(ENTRIES_MAX).map(|entry| HistoryEntry { what: without_output(&entry.what), ..*entry });
-    let mut latest: Vec<HistoryEntry> = shown.collect();
-    latest.reverse();
-    latest
+    // Of restarts in a row only the first and the last stay, so that a crash loop does not hide what came before it.
+    let mut entries = Vec::new();
+    for run in record.history.chunk_by(|entry, next| is_restart(entry) && is_restart(next)) {
+        match run {
+            [first, .., last] => entries.extend([first, last]),
+            single => entries.extend(single),
+        }
+    }
+
+    let latest = &entries[entries.len().saturating_sub(ENTRIES_MAX)..];
+    latest.iter().map(|&entry| HistoryEntry { what: without_output(&entry.what), ..*entry }).collect()
+}
+
+fn is_restart(entry: &HistoryEntry) -> bool {
+    entry.step == ServiceStep::HealRestart
 }

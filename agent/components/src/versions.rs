@@ -7,7 +7,7 @@ use std::path::Path;
 use groundswell_api::versions::{Place, VersionView};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, SignedFact, Statement};
-use groundswell_protocol::node::record::Installed;
+use groundswell_protocol::node::record::{Installed, SlotRecord};
 use groundswell_protocol::wire::codec;
 use groundswell_release::nearest::nearest;
 use groundswell_storage::archive;
@@ -18,7 +18,8 @@ use crate::record::ComponentRecord;
 /// Shorter prefixes of a tree would be mistaken for versions.
 const PREFIX_MIN: usize = 4;
 
-/// Each tree once, the latest last.
+/// Returns each tree once, the latest last. It joins what the disk, the component's record and the core (`installed`)
+/// know.
 #[must_use]
 pub fn list(
     data: &Path,
@@ -26,44 +27,69 @@ pub fn list(
     record: &ComponentRecord,
     installed: &Installed,
 ) -> Vec<VersionView> {
-    let [active, previous, anchor] =
-        [slots.active(), slots.previous(), slots.anchor()].map(|slot| slot.map(|slot| slot.tree));
-    let fallbacks = [&installed.anchor, &installed.previous, &installed.active].into_iter().flatten();
-    let is_fallback =
-        |tree| [previous, anchor].contains(&Some(tree)) || fallbacks.clone().any(|slot| slot.tree == tree);
-    // The record lacks versions that an older agent installed.
-    let named = fallbacks.clone().chain(&installed.trial);
+    let active = slots.active().map(|slot| slot.tree);
+    let previous = slots.previous().map(|slot| slot.tree);
+    let anchor = slots.anchor().map(|slot| slot.tree);
+
+    // The record lacks versions that an older agent installed, but the core knows them.
+    let mut known_to_core: Vec<&SlotRecord> =
+        [&installed.anchor, &installed.previous, &installed.active].into_iter().flatten().collect();
+    let fallbacks: Vec<Digest> =
+        known_to_core.iter().map(|slot| slot.tree).chain(previous).chain(anchor).collect();
+    known_to_core.extend(&installed.trial);
+    // The archive is read only if a version has no other name.
+    let released = LazyCell::new(|| released_names(data, slots));
+
+    let mut views = Vec::new();
+    for tree in trees_in_order(&known_to_core, record, slots) {
+        let recorded = record.versions.iter().rfind(|version| version.tree == tree);
+        let name = if let Some(slot) = known_to_core.iter().rfind(|slot| slot.tree == tree) {
+            Some(&slot.version)
+        } else if let Some(recorded) = recorded {
+            Some(&recorded.version)
+        } else {
+            released.get(&tree)
+        };
+        let bytes_on_disk = slots.bytes(&tree);
+        let place = match bytes_on_disk {
+            None => Place::Gone,
+            Some(_) if active == Some(tree) => Place::Active,
+            Some(_) if fallbacks.contains(&tree) => Place::Fallback,
+            Some(_) => Place::OnDisk,
+        };
+        views.push(VersionView {
+            version: name.cloned(),
+            tree,
+            place,
+            bytes: bytes_on_disk.or(recorded.map(|version| version.bytes)).unwrap_or(0),
+            confirmed: anchor == Some(tree) || recorded.is_some_and(|version| version.confirmed),
+            ran_unix_ms: recorded.map(|version| version.ran_unix_ms),
+            snapshot: recorded.and_then(|version| version.snapshot),
+        });
+    }
+    views
+}
+
+/// Returns the core's trees, then the record's, then those that are only on disk.
+fn trees_in_order(known_to_core: &[&SlotRecord], record: &ComponentRecord, slots: &Component) -> Vec<Digest> {
+    let from_core = known_to_core.iter().map(|slot| slot.tree);
+    let from_record = record.versions.iter().map(|version| version.tree);
     let mut trees = Vec::new();
-    for tree in named.clone().map(|slot| slot.tree).chain(record.versions.iter().map(|one| one.tree)) {
+    for tree in from_core.chain(from_record) {
+        // A tree that is named twice takes the later place.
         trees.retain(|earlier| *earlier != tree);
         trees.push(tree);
     }
-    let mut unnamed: Vec<Digest> = slots.slots().iter().map(|slot| slot.tree).collect();
-    unnamed.retain(|tree| !trees.contains(tree));
-    let released = LazyCell::new(|| released_names(data, slots));
-    let view = |tree| {
-        let recorded = record.versions.iter().rfind(|one| one.tree == tree);
-        let name = named.clone().rfind(|slot| slot.tree == tree).map(|slot| &slot.version);
-        let bytes = slots.bytes(&tree);
-        VersionView {
-            version: name.or(recorded.map(|one| &one.version)).or_else(|| released.get(&tree)).cloned(),
-            tree,
-            place: match bytes {
-                None => Place::Gone,
-                Some(_) if active == Some(tree) => Place::Active,
-                Some(_) if is_fallback(tree) => Place::Fallback,
-                Some(_) => Place::OnDisk,
-            },
-            bytes: bytes.or(recorded.map(|one| one.bytes)).unwrap_or(0),
-            confirmed: anchor == Some(tree) || recorded.is_some_and(|one| one.confirmed),
-            ran_unix_ms: recorded.map(|one| one.ran_unix_ms),
-            snapshot: recorded.and_then(|one| one.snapshot),
+    for slot in slots.slots() {
+        if !trees.contains(&slot.tree) {
+            trees.push(slot.tree);
         }
-    };
-    trees.into_iter().chain(unnamed).map(view).collect()
+    }
+    trees
 }
 
-/// Only its manifest names a version that is built but not yet switched to.
+/// Reads the versions' names from the archived manifests. Nothing else names one that is built but not yet switched
+/// to.
 fn released_names(data: &Path, slots: &Component) -> BTreeMap<Digest, String> {
     let releases = archive::read(data, slots.name(), |_| false).unwrap_or_default();
     let names = releases.iter().filter_map(|release| {
@@ -74,22 +100,23 @@ fn released_names(data: &Path, slots: &Component) -> BTreeMap<Digest, String> {
     names.collect()
 }
 
-/// The version on disk that has this name, or else whose tree begins with it.
+/// Finds the version on disk that has this name, or else whose tree begins with it.
 pub fn find<'a>(versions: &'a [VersionView], wanted: &str) -> Result<&'a VersionView, String> {
-    let mut found: Vec<_> = versions.iter().filter(|one| one.version.as_deref() == Some(wanted)).collect();
+    let mut found: Vec<_> = versions.iter().filter(|view| view.version.as_deref() == Some(wanted)).collect();
     if found.is_empty() && wanted.len() >= PREFIX_MIN {
-        found.extend(versions.iter().filter(|one| one.tree.to_string().starts_with(wanted)));
+        found.extend(versions.iter().filter(|view| view.tree.to_string().starts_with(wanted)));
     }
+
     match found[..] {
-        [one] if one.place == Place::Gone => Err(format!("version {wanted} is no longer on this disk")),
-        [one] => Ok(one),
+        [view] if view.place == Place::Gone => Err(format!("version {wanted} is no longer on this disk")),
+        [view] => Ok(view),
         [] => {
-            let names: Vec<&str> = versions.iter().rev().filter_map(|one| one.version.as_deref()).collect();
+            let names: Vec<&str> = versions.iter().rev().filter_map(|view| view.version.as_deref()).collect();
             let hint = nearest(wanted, &names).map(|name| format!("; did you mean {name}?"));
             Err(format!("there is no version {wanted} here{}", hint.unwrap_or_default()))
         }
         _ => {
-            let trees: Vec<String> = found.iter().map(|one| one.tree.short()).collect();
+            let trees: Vec<String> = found.iter().map(|view| view.tree.short()).collect();
             Err(format!("{wanted} fits several trees; name one of them: {}", trees.join(", ")))
         }
     }
