@@ -24,6 +24,7 @@ mod autoscaler;
 mod backup;
 pub mod decryption;
 mod delivered_settings;
+mod dependencies;
 pub mod diff;
 mod drivers;
 mod error;
