@@ -1,4 +1,5 @@
-//! Performs an operator's commands on this machine.
+//! Performs an operator's commands on one component of this machine: start, stop, restart, scale, snapshot and
+//! restore. The task calls [`act`] for each `Job::Act`.
 
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_protocol::digest::Digest;
@@ -18,94 +19,108 @@ impl From<WorkError> for ActionError {
 }
 
 pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<ActionOutcome, ActionError> {
-    let name = component.installed().name().to_owned();
-    let current = component.installed().current();
-    if let (Action::Restore { snapshot }, None) = (&action, current) {
-        return restore_before_first_version(component, *snapshot).await;
-    }
-    let tree = current.ok_or_else(|| {
-        ActionError::Refused(format!(
+    let name = component.installed().name();
+    let Some(tree) = component.installed().current() else {
+        if let Action::Restore { snapshot } = action {
+            return restore_before_first_version(component, snapshot).await;
+        }
+        return Err(ActionError::Refused(format!(
             "{name} has no version here yet: it has no release or no replica for this machine, or `swell status` says what it waits for"
-        ))
-    })?;
-    let is_about_state = matches!(action, Action::Snapshot | Action::Restore { .. });
-    if !is_about_state && !component.installed().outbox().status().has_process {
+        )));
+    };
+    let needs_process = !matches!(action, Action::Snapshot | Action::Restore { .. });
+    if needs_process && !component.installed().outbox().status().has_process {
         return Err(ActionError::Refused(format!("{name} has only files, and no process")));
     }
-    let processes = component.processes();
-    if action == Action::Start && processes.is_running() && !processes.supervisor().has_ended_instance() {
-        return Ok(ActionOutcome {
-            what: format!("{name} runs already"),
-            snapshot: None,
-            snapshot_unix_ms: None,
-        });
-    }
+
     match action {
-        Action::Stop => {
-            component.stop_for_operator().await;
-            conclude(component, Ok("stopped".to_owned())).await
-        }
+        Action::Start => start(component, tree).await,
+        Action::Stop => stop(component).await,
+        Action::Restart => restart(component, tree, "restarted").await,
+        Action::Scale { instances } => scale(component, tree, instances).await,
+        Action::ScaleAuto => resume_autoscaling(component, tree).await,
         Action::Snapshot => snapshot(component, tree, None).await,
         Action::Restore { snapshot: id } => snapshot(component, tree, Some(id)).await,
-        Action::ScaleAuto => hand_back_to_scaling(component, tree).await,
-        Action::Scale { instances } => {
-            let version = component.installed().load(tree).await?;
-            let scaled =
-                scale(component, &version, instances).await.map(|()| format!("scaled to {instances}"));
-            let mut outcome = conclude(component, scaled).await?;
-            if component.processes().running().is_some_and(|version| version.definition.scaling.is_some()) {
-                outcome.what += &format!(", and stays there until `swell component scale {name} auto`");
-            }
-            Ok(outcome)
-        }
-        Action::Start | Action::Restart => {
-            let done = if action == Action::Restart { "restarted" } else { "started" };
-            let restarted = component.restart_for_operator(&component.installed().load(tree).await?).await;
-            conclude(component, restarted.map(|()| done.to_owned()).map_err(Into::into)).await
-        }
     }
 }
 
-/// Probes whatever runs now, and notes what was `done`.
-async fn conclude(
-    component: &mut Lifecycle,
-    done: Result<String, ActionError>,
-) -> Result<ActionOutcome, ActionError> {
+async fn start(component: &mut Lifecycle, tree: Digest) -> Result<ActionOutcome, ActionError> {
+    if component.processes().are_all_running() {
+        return Ok(plain_outcome(format!("{} runs already", component.installed().name())));
+    }
+    restart(component, tree, "started").await
+}
+
+async fn stop(component: &mut Lifecycle) -> Result<ActionOutcome, ActionError> {
+    component.stop_for_operator().await;
+    // This tells the core that it is stopped.
     component.start_probes().await;
-    let done = done?;
-    let installed = component.installed_mut();
-    installed.note(ServiceStep::Command, format!("{done} by an operator")).await;
-    Ok(ActionOutcome {
-        what: format!("{} was {done}", installed.name()),
-        snapshot: None,
-        snapshot_unix_ms: None,
-    })
+    Ok(note_success(component, "stopped").await)
 }
 
-async fn scale(component: &mut Lifecycle, version: &Version, instances: u16) -> Result<(), ActionError> {
-    let installed = component.installed_mut();
-    let Instances { min, max } = version.definition.instances;
-    if !(min..=max).contains(&instances) {
-        let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
-        let todo = if instances == 0 {
-            "use `swell component stop`"
-        } else {
-            "change `instances` there or in agent.toml"
-        };
-        return Err(ActionError::Refused(format!(
-            "the definition of {} allows {range}, not {instances}: {todo}",
-            installed.name()
-        )));
+async fn restart(component: &mut Lifecycle, tree: Digest, done: &str) -> Result<ActionOutcome, ActionError> {
+    let version = component.installed().load(tree).await?;
+    let restarted = component.restart_for_operator(&version).await;
+    // Whatever runs now is probed, even after a failure.
+    component.start_probes().await;
+    restarted?;
+    Ok(note_success(component, done).await)
+}
+
+async fn scale(
+    component: &mut Lifecycle,
+    tree: Digest,
+    instances: u16,
+) -> Result<ActionOutcome, ActionError> {
+    let version = component.installed().load(tree).await?;
+    let scaled = set_instances(component, &version, instances).await;
+    // Whatever runs now is probed, even after a failure.
+    component.start_probes().await;
+    scaled?;
+
+    let mut outcome = note_success(component, &format!("scaled to {instances}")).await;
+    if component.processes().running().is_some_and(|version| version.definition.scaling.is_some()) {
+        let name = component.installed().name();
+        outcome.what += &format!(", and stays there until `swell component scale {name} auto`");
     }
-    check_total(&version.definition, installed.record().bytes_of(version.tree), instances)
-        .map_err(ActionError::Refused)?;
+    Ok(outcome)
+}
+
+async fn set_instances(
+    component: &mut Lifecycle,
+    version: &Version,
+    instances: u16,
+) -> Result<(), ActionError> {
+    let installed = component.installed_mut();
+    check_range(installed.name(), version, instances).map_err(ActionError::Refused)?;
+    let release_bytes = installed.record().bytes_of(version.tree);
+    check_total(&version.definition, release_bytes, instances).map_err(ActionError::Refused)?;
+
     let before = installed.record().instances;
     installed.set_instances(Some(instances));
-    Ok(component.scale(version).await.inspect_err(|_| component.installed_mut().set_instances(before))?)
+    if let Err(error) = component.scale(version).await {
+        component.installed_mut().set_instances(before);
+        return Err(error.into());
+    }
+    Ok(())
 }
 
-/// Scaling goes on from the number that runs.
-async fn hand_back_to_scaling(component: &mut Lifecycle, tree: Digest) -> Result<ActionOutcome, ActionError> {
+fn check_range(component: &str, version: &Version, instances: u16) -> Result<(), String> {
+    let Instances { min, max } = version.definition.instances;
+    if (min..=max).contains(&instances) {
+        return Ok(());
+    }
+    let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
+    let hint = if instances == 0 {
+        "use `swell component stop`"
+    } else {
+        "change `instances` there or in agent.toml"
+    };
+    Err(format!("the definition of {component} allows {range}, not {instances}: {hint}"))
+}
+
+/// Drops the operator's number of instances. Autoscaling goes on from the number that runs.
+async fn resume_autoscaling(component: &mut Lifecycle, tree: Digest) -> Result<ActionOutcome, ActionError> {
     let installed = component.installed_mut();
     let version = &installed.load(tree).await?;
     if version.definition.scaling.as_ref().is_none_or(|scaling| scaling.targets().is_empty()) {
@@ -114,14 +129,11 @@ async fn hand_back_to_scaling(component: &mut Lifecycle, tree: Digest) -> Result
             installed.name()
         )));
     }
+
     installed.set_scaled_to(Some(installed.instance_count(version)));
     installed.set_instances(None);
     installed.note(ServiceStep::Command, "left to scale by its load by an operator".to_owned()).await;
-    Ok(ActionOutcome {
-        what: format!("{} scales by its load", installed.name()),
-        snapshot: None,
-        snapshot_unix_ms: None,
-    })
+    Ok(plain_outcome(format!("{} scales by its load", installed.name())))
 }
 
 /// Makes a snapshot, and then restores `restore`, if given.
@@ -140,10 +152,13 @@ async fn snapshot(
     if component.processes().is_running() {
         version.check_snapshot_permitted()?;
     }
+
     component.stop_probes();
-    let made = component.state().snapshot_by_hand(version, restore).await;
+    let saved = component.state().snapshot_for_operator(version, restore).await;
+    // The service must run again even if the snapshot has failed.
     let started = component.start_again().await;
-    let id = made?;
+    let id = saved?;
+
     let name = component.installed().name();
     let what = match restore {
         None => format!("saved the state of {name} as snapshot {id}"),
@@ -152,20 +167,35 @@ async fn snapshot(
         }
     };
     started.map_err(|error| ActionError::Failed(format!("{what}, but {error}")))?;
+
     let snapshots = component.installed().snapshots();
-    let made = blocking(move || snapshots.get(id)).await?.ok();
-    Ok(ActionOutcome { what, snapshot: Some(id), snapshot_unix_ms: made.map(|made| made.unix_ms) })
+    let snapshot = blocking(move || snapshots.get(id)).await?;
+    let snapshot_unix_ms = snapshot.ok().map(|snapshot| snapshot.unix_ms);
+    Ok(ActionOutcome { what, snapshot: Some(id), snapshot_unix_ms })
 }
 
+/// Restores a snapshot on a machine that has no version yet. What it replaces is saved first.
 async fn restore_before_first_version(
     component: &mut Lifecycle,
     id: u64,
 ) -> Result<ActionOutcome, ActionError> {
     let snapshots = component.installed().snapshots();
-    let made =
+    let replaced =
         blocking(move || snapshots.create(&snapshots.folders_of(id)?, "none", Reason::BeforeRestore)).await?;
-    let made = made.map_err(|error| ActionError::Failed(error.to_string()))?;
+    let replaced = replaced.map_err(|error| ActionError::Failed(error.to_string()))?;
+
     component.state().restore(id).await?;
     let what = format!("{} will start with the state of snapshot {id}", component.installed().name());
-    Ok(ActionOutcome { what, snapshot: Some(made.id), snapshot_unix_ms: Some(made.unix_ms) })
+    Ok(ActionOutcome { what, snapshot: Some(replaced.id), snapshot_unix_ms: Some(replaced.unix_ms) })
+}
+
+/// Adds what was `done`, such as "stopped", to the history, and returns the answer for the operator.
+async fn note_success(component: &mut Lifecycle, done: &str) -> ActionOutcome {
+    let installed = component.installed_mut();
+    installed.note(ServiceStep::Command, format!("{done} by an operator")).await;
+    plain_outcome(format!("{} was {done}", installed.name()))
+}
+
+fn plain_outcome(what: String) -> ActionOutcome {
+    ActionOutcome { what, snapshot: None, snapshot_unix_ms: None }
 }

@@ -1,9 +1,12 @@
-//! Follows the scaler's advice where that is allowed, and otherwise shows it as a recommendation.
+//! Changes a component's number of instances with its load.
+//!
+//! The loads come from the measuring task, and the [`Scaler`] turns them into advice. Advice that may not be followed
+//! is shown in the status as a recommendation.
 
 use std::time::Duration;
 
 use groundswell_measuring::{Demand, Load};
-use groundswell_protocol::measure::ONE;
+use groundswell_protocol::measure::{ONE, Value};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::placement::message::Usage;
 use groundswell_release::definition::{Definition, Instances, LoadKind, Scaling};
@@ -16,15 +19,16 @@ use crate::memory::{check_total, memory_mib};
 use crate::scaler::Scaler;
 use crate::version::Version;
 
-/// After instances failed to start.
+/// How long to wait after instances failed to start.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 pub(crate) struct Autoscaler {
     loads: watch::Receiver<Option<Load>>,
     demand: watch::Receiver<Demand>,
-    /// Of the loads that `scaler` has seen.
+    /// The measuring generation of the loads that `scaler` has seen.
     generation: u64,
     scaler: Scaler,
+    /// When scaling last failed, and why.
     failed: Option<(Instant, String)>,
 }
 
@@ -33,7 +37,7 @@ impl Autoscaler {
         Self { loads, demand, generation: 0, scaler: Scaler::default(), failed: None }
     }
 
-    /// `None` when the load is no longer known. Cancel-safe.
+    /// Waits for the next load, and returns `None` when it is no longer known. Cancel-safe.
     pub(crate) async fn next_load(&mut self) -> Option<Load> {
         if self.loads.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -41,56 +45,61 @@ impl Autoscaler {
         self.loads.borrow_and_update().clone()
     }
 
+    /// Reports a load and scales by it, unless it was measured before the latest start.
     pub(crate) async fn follow(&mut self, component: &mut Lifecycle, load: Option<Load>) {
-        let recommendation = match load.filter(|load| load.generation == component.measuring_generation()) {
-            Some(load) => {
-                let usage =
-                    component.processes().running().and_then(|version| usage_of(&version.definition, &load));
-                if let Some(usage) = usage {
-                    component.installed().outbox().report(Report::Usage(usage)).await;
-                }
-                self.scale_by(component, &load).await
+        let mut recommendation = None;
+        if let Some(load) = load
+            && load.generation == component.measuring_generation()
+        {
+            if let Some(version) = component.processes().running()
+                && let Some(usage) = usage_of(&version.definition, &load)
+            {
+                component.installed().outbox().report(Report::Usage(usage)).await;
             }
-            None => None,
-        };
+            recommendation = self.scale_by(component, &load).await;
+        }
         component.installed().outbox().show(|status| &mut status.recommendation, recommendation);
     }
 
-    /// Returns the advice that it could not follow.
+    /// Scales if the scaler advises it. Returns a recommendation if that advice could not be followed.
     async fn scale_by(&mut self, component: &mut Lifecycle, load: &Load) -> Option<String> {
         let installed = component.installed();
         let processes = component.processes();
-        let version = processes.running().filter(|_| installed.record().stopped.is_none())?.clone();
+        if installed.record().stopped.is_some() {
+            return None;
+        }
+        let version = processes.running()?.clone();
         let scaling = version.definition.scaling.as_ref()?;
         let running = installed.instance_count(&version);
+
         // The load of a service that is down says nothing.
-        if self.generation != load.generation
-            || !processes.is_running()
-            || processes.supervisor().has_ended_instance()
-        {
+        if self.generation != load.generation || !processes.are_all_running() {
             self.generation = load.generation;
             self.scaler = Scaler::default();
             self.failed = None;
             return None;
         }
+
         let advice = self.scaler.observe(scaling, running, load.at, &load.totals)?;
         let Instances { min, max } = version.definition.instances;
         let advised = advice.instances.max(min.into());
         if advised == u32::from(running) {
             return None;
         }
+
+        // It scales down by one instance at a time.
         let next = u16::try_from(advised).unwrap_or(u16::MAX).clamp(running - 1, max);
         let allowed = match self.obstacle(component, &version.definition, scaling) {
             Some(obstacle) => Err(obstacle),
             None if next == running => Err(format!("`instances` allows at most {max}")),
             None => fit_into_memory(&version.definition, load, running, next),
         };
-        let why_not = match allowed {
-            Ok(next) => {
-                self.change_instances(component, &version, running, next, &advice.reason()).await.err()?
-            }
-            Err(why) => why,
+        let scaled = match allowed {
+            Ok(next) => self.change_instances(component, &version, running, next, &advice.reason()).await,
+            Err(why) => Err(why),
         };
+
+        let Err(why_not) = scaled else { return None };
         let plural = if advised == 1 { "" } else { "s" };
         Some(format!(
             "{advised} instance{plural} instead of {running} would fit: {}; but {why_not}",
@@ -98,22 +107,29 @@ impl Autoscaler {
         ))
     }
 
+    /// Says why the number of instances may not change by itself now.
     fn obstacle(&self, component: &Lifecycle, definition: &Definition, scaling: &Scaling) -> Option<String> {
-        let is_switching =
-            self.demand.borrow().is_on_trial || component.processes().supervisor().previous().is_some();
-        Some(match &self.failed {
-            _ if definition.is_single() => "several instances need ports that the agent opens".to_owned(),
-            _ if !scaling.may_act() => "`scaling` has act = false".to_owned(),
-            _ if component.installed().record().instances.is_some() => {
-                format!(
-                    "an operator has set the number: `swell component scale {} auto` ends that",
-                    component.installed().name()
-                )
-            }
-            _ if is_switching => "a release is on trial".to_owned(),
-            Some((at, why)) if at.elapsed() < RETRY_PAUSE => why.clone(),
-            _ => return None,
-        })
+        if definition.is_single() {
+            return Some("several instances need ports that the agent opens".to_owned());
+        }
+        if !scaling.may_act() {
+            return Some("`scaling` has act = false".to_owned());
+        }
+        if component.installed().record().instances.is_some() {
+            let name = component.installed().name();
+            return Some(format!(
+                "an operator has set the number: `swell component scale {name} auto` ends that"
+            ));
+        }
+        if self.demand.borrow().is_on_trial || component.processes().supervisor().previous().is_some() {
+            return Some("a release is on trial".to_owned());
+        }
+        if let Some((failed_at, why)) = &self.failed
+            && failed_at.elapsed() < RETRY_PAUSE
+        {
+            return Some(why.clone());
+        }
+        None
     }
 
     async fn change_instances(
@@ -140,50 +156,67 @@ impl Autoscaler {
     }
 }
 
-/// What a replica reports to the grantors. `None` while it warms up.
+/// Returns what a replica reports to the machines that place replicas, or `None` while it warms up.
 fn usage_of(definition: &Definition, load: &Load) -> Option<Usage> {
-    let ratio = |kind: LoadKind, unit: i128| {
-        Some(
-            u32::try_from((i128::from(*load.totals.get(&kind)?) * 1000 / unit.max(1)).max(0))
-                .unwrap_or(u32::MAX),
-        )
+    if !definition.has_replicas() {
+        return None;
+    }
+    let cpu = *load.totals.get(&LoadKind::Cpu)?;
+    let memory = *load.totals.get(&LoadKind::Memory)?;
+    let mut usage = Usage {
+        cpu_milli: thousandths(cpu, ONE),
+        memory_mib: saturate(i128::from(memory / ONE) >> 20),
+        load: None,
+        shared_load: 0,
     };
+
+    // The highest load relative to its target counts, and none does unless all are known.
     let targets = definition.replica_targets().map(Scaling::targets).unwrap_or_default();
-    let each: Option<Vec<_>> =
-        targets.iter().map(|(kind, target)| Some((*kind, ratio(*kind, (*target).into())?))).collect();
-    let highest = |is_shared: bool| {
-        each.iter()
-            .flatten()
-            .filter(|(kind, _)| (*kind == LoadKind::Queue) == is_shared)
-            .map(|(_, load)| *load)
-            .max()
-    };
-    definition.has_replicas().then_some(Usage {
-        cpu_milli: ratio(LoadKind::Cpu, ONE.into())?,
-        memory_mib: ratio(LoadKind::Memory, (i128::from(ONE) * 1000) << 20)?,
-        load: each.as_ref().filter(|all| !all.is_empty()).map(|_| highest(false).unwrap_or(0)),
-        shared_load: highest(true).unwrap_or(0),
-    })
+    if targets.is_empty() || targets.iter().any(|(kind, _)| !load.totals.contains_key(kind)) {
+        return Some(usage);
+    }
+    let mut own_load = 0;
+    for (kind, target) in targets {
+        let relative = thousandths(load.totals[&kind], target);
+        if kind == LoadKind::Queue {
+            usage.shared_load = usage.shared_load.max(relative);
+        } else {
+            own_load = own_load.max(relative);
+        }
+    }
+    usage.load = Some(own_load);
+    Some(usage)
 }
 
-/// The most instances up to `next` that have room. A new one is taken to need what the others do.
+/// Returns `value` in thousandths of `unit`.
+fn thousandths(value: Value, unit: Value) -> u32 {
+    saturate(i128::from(value) * 1000 / i128::from(unit.max(1)))
+}
+
+fn saturate(number: i128) -> u32 {
+    u32::try_from(number.max(0)).unwrap_or(u32::MAX)
+}
+
+/// Returns the most instances up to `next` that have room. A new one is taken to need what the others do.
 fn fit_into_memory(definition: &Definition, load: &Load, running: u16, next: u16) -> Result<u16, String> {
     if next < running {
         return Ok(next);
     }
-    let used = load.totals.get(&LoadKind::Memory).map_or(0, |total| total.unsigned_abs() / 1_000_000);
-    let each_mib =
-        (used / u64::from(running)).max(definition.resources.memory.unwrap_or(0)).div_ceil(1 << 20);
+    let used_bytes = load.totals.get(&LoadKind::Memory).map_or(0, |total| (total / ONE).unsigned_abs());
+    let each_bytes = (used_bytes / u64::from(running)).max(definition.resources.memory.unwrap_or(0));
+    let each_mib = each_bytes.div_ceil(1 << 20);
     let free_mib = memory_mib("MemAvailable:").unwrap_or(u64::MAX);
-    let fits = |count: &u16| {
-        each_mib.saturating_mul((count - running).into()) <= free_mib
-            && check_total(definition, 0, *count).is_ok()
-    };
-    (running + 1..=next).rev().find(fits).ok_or_else(|| {
-        check_total(definition, 0, running + 1).err().unwrap_or_else(|| {
-            format!("another needs {each_mib} MiB of memory, and {free_mib} MiB are available")
-        })
-    })
+
+    for count in (running + 1..=next).rev() {
+        let added_mib = each_mib.saturating_mul((count - running).into());
+        if added_mib <= free_mib && check_total(definition, 0, count).is_ok() {
+            return Ok(count);
+        }
+    }
+
+    // Not even one more fits. If the machine as a whole is too small, that is the reason to give.
+    check_total(definition, 0, running + 1)?;
+    Err(format!("another needs {each_mib} MiB of memory, and {free_mib} MiB are available"))
 }
 
 #[cfg(test)]

@@ -13,29 +13,27 @@ use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::jobs::{BackupOutcome, BackupRequest};
 use crate::lifecycle::Lifecycle;
-use crate::version::{Version, snapshot_interval};
+use crate::version::{Copies, Version, snapshot_interval};
 
+/// How long after its start a component without any snapshot gets its first.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
 
-/// `is_on_trial`: the core is judging a release of it.
-pub(crate) async fn for_job(
-    component: &mut Lifecycle,
-    request: BackupRequest,
-    is_on_trial: bool,
-) -> BackupOutcome {
+/// Saves the state for a maintenance job, unless an old version still runs beside the new one for its trial.
+pub(crate) async fn for_job(component: &mut Lifecycle, request: BackupRequest) -> BackupOutcome {
     let processes = component.processes();
-    if is_on_trial || processes.has_shares() && processes.supervisor().previous().is_some() {
+    if processes.has_shares() && processes.supervisor().previous().is_some() {
         return BackupOutcome::OnTrial;
     }
     let Some(tree) = component.installed().current() else { return BackupOutcome::NoState };
-    let saved = match component.installed().load(tree).await {
-        Ok(version) if version.definition.state.is_none() && !request.is_named => {
-            return BackupOutcome::NoState;
-        }
-        Ok(version) => save_for_job(component, &version, &request).await,
-        Err(error) => Err(error),
+    let version = match component.installed().load(tree).await {
+        Ok(version) => version,
+        Err(error) => return BackupOutcome::Failed(error.to_string()),
     };
-    match saved {
+    if version.definition.state.is_none() && !request.is_named {
+        return BackupOutcome::NoState;
+    }
+
+    match save_for_job(component, &version, &request).await {
         Ok(snapshot) => {
             let what = format!("the job {} saved its state as snapshot {}", request.job, snapshot.id);
             component.installed_mut().note(ServiceStep::Maintenance, what).await;
@@ -45,7 +43,8 @@ pub(crate) async fn for_job(
     }
 }
 
-/// A service is stopped meanwhile, unless it runs and has a backup hook.
+/// Makes the job's snapshot and prunes its older ones. A service is stopped meanwhile, unless it runs and has a
+/// backup hook.
 async fn save_for_job(
     component: &mut Lifecycle,
     version: &Version,
@@ -53,6 +52,7 @@ async fn save_for_job(
 ) -> Result<Snapshot, WorkError> {
     component.installed().record().check_restored()?;
     version.check_snapshot_permitted()?;
+
     let has_process = version.definition.has_process();
     let uses_hook = version.has_hook(Hook::Backup) && (component.processes().is_running() || !has_process);
     let must_stop = has_process && !uses_hook && component.installed().record().stopped.is_none();
@@ -61,70 +61,112 @@ async fn save_for_job(
     } else if must_stop {
         component.pause().await;
     }
-    let snapshots = component.installed().snapshots();
-    let folders = version.state_folders_or_default();
-    let name = version.name.clone();
-    let job = request.job.clone();
-    let made = blocking(move || snapshots.create_for_job(&folders, &name, &job)).await;
+
+    let created = create_for_job(component.installed(), version, request).await;
+    // The service must run again even if the snapshot has failed.
     let started = if must_stop { component.start_again().await } else { Ok(()) };
-    let made = made?.map_err(|error| WorkError::Failed(format!("no snapshot could be made: {error}")))?;
-    let saved_but = |error: String| WorkError::Failed(format!("it has snapshot {}, but {error}", made.id));
+    let snapshot = created?;
+
     let snapshots = component.installed().snapshots();
     let job = request.job.clone();
     let keep = request.keep.into();
     let pruned = blocking(move || snapshots.prune_of_job(Some(&job), keep)).await?;
+
+    let saved_but =
+        |error: String| WorkError::Failed(format!("it has snapshot {}, but {error}", snapshot.id));
     started.map_err(|error| saved_but(error.to_string()))?;
     pruned.map_err(|error| saved_but(format!("older ones were not removed: {error}")))?;
-    Ok(made)
+    Ok(snapshot)
 }
 
+async fn create_for_job(
+    installed: &Installation,
+    version: &Version,
+    request: &BackupRequest,
+) -> Result<Snapshot, WorkError> {
+    let snapshots = installed.snapshots();
+    let folders = version.state_folders_or_default();
+    let name = version.name.clone();
+    let job = request.job.clone();
+    let created = blocking(move || snapshots.create_for_job(&folders, &name, &job)).await?;
+    created.map_err(|error| WorkError::Failed(format!("no snapshot could be made: {error}")))
+}
+
+/// Makes a component's snapshots at intervals.
 pub(crate) struct Schedule {
-    /// The fleet has a key for which other members can hold copies.
-    is_copied: bool,
+    copies: Copies,
     due: Option<Instant>,
 }
 
 impl Schedule {
-    pub(crate) fn new(is_copied: bool) -> Self {
-        Self { is_copied, due: None }
+    pub(crate) fn new(copies: Copies) -> Self {
+        Self { copies, due: None }
     }
 
     pub(crate) async fn snapshot_if_due(&mut self, component: &mut Lifecycle) {
         let processes = component.processes();
-        let is_up = |version: &&Version| processes.is_running() || !version.definition.has_process();
-        let Some(version) = processes.running().filter(is_up) else { return };
-        let Some(every) = snapshot_interval(&version.definition, self.is_copied) else { return };
-        let due = self.due.unwrap_or_else(|| Instant::now() + first_pause(component.installed(), every));
-        let due = *self.due.insert(due.min(Instant::now() + every));
-        let must_stop = !version.has_hook(Hook::Backup) && version.definition.has_process();
-        if Instant::now() < due || must_stop && processes.supervisor().previous().is_some() {
+        let Some(version) = processes.running() else { return };
+        if version.definition.has_process() && !processes.is_running() {
             return;
         }
+        let Some(interval) = snapshot_interval(&version.definition, self.copies) else { return };
+
+        let due = self.due.unwrap_or_else(|| Instant::now() + first_pause(component.installed(), interval));
+        // The interval may have become shorter since then.
+        let due = due.min(Instant::now() + interval);
+        self.due = Some(due);
+        if Instant::now() < due {
+            return;
+        }
+        let is_switching = processes.supervisor().previous().is_some();
+        if is_switching && stops_for_snapshot(version) {
+            return;
+        }
+
         let version = version.clone();
-        let must_stop = must_stop && version.base.forbidden.is_none();
-        if must_stop {
-            component.pause().await;
-        }
-        let problem = save_on_schedule(component, &version).await.err();
-        let problem = problem.map(|error| format!("the scheduled snapshot failed: {error}"));
-        if must_stop {
-            // A failure shows in the status, and is retried.
-            let _ = component.start_again().await;
-        }
-        problem.iter().for_each(|why| tracing::warn!(component = component.installed().name(), "{why}"));
-        component.installed().outbox().show(|status| &mut status.snapshot_problem, problem);
-        self.due = Some(Instant::now() + every);
+        take_scheduled_snapshot(component, &version).await;
+        self.due = Some(Instant::now() + interval);
     }
 }
 
-/// Restarts of the agent neither put snapshots off nor bring them forward.
-fn first_pause(installed: &Installation, every: Duration) -> Duration {
-    let all = installed.snapshots().list().unwrap_or_default();
-    let newest = all.into_iter().rfind(|snapshot| snapshot.reason != Reason::Fetched);
+/// Returns how long this agent waits for its first snapshot. It counts from the newest one, so that restarts of the
+/// agent neither put snapshots off nor bring them forward.
+fn first_pause(installed: &Installation, interval: Duration) -> Duration {
+    let snapshots = installed.snapshots().list().unwrap_or_default();
+    if let Some(newest) = snapshots.iter().rfind(|snapshot| snapshot.reason != Reason::Fetched) {
+        return interval.saturating_sub(time_since(newest.unix_ms));
+    }
     let current = installed.current().and_then(|tree| installed.record().version(tree));
-    let started = current.map_or(0, |version| version.ran_unix_ms);
-    let (since, pause) = newest.map_or((started, FIRST_AFTER), |snapshot| (snapshot.unix_ms, every));
-    pause.saturating_sub(Duration::from_millis(unix_ms().saturating_sub(since)))
+    let started_unix_ms = current.map_or(0, |version| version.ran_unix_ms);
+    FIRST_AFTER.saturating_sub(time_since(started_unix_ms))
+}
+
+fn time_since(then_unix_ms: u64) -> Duration {
+    Duration::from_millis(unix_ms().saturating_sub(then_unix_ms))
+}
+
+fn stops_for_snapshot(version: &Version) -> bool {
+    version.definition.has_process() && !version.has_hook(Hook::Backup)
+}
+
+/// Saves the state, with the service stopped if need be, and shows a failure in the status.
+async fn take_scheduled_snapshot(component: &mut Lifecycle, version: &Version) {
+    // A forbidden version could not start again, and its snapshot is refused anyway.
+    let must_stop = stops_for_snapshot(version) && version.base.forbidden.is_none();
+    if must_stop {
+        component.pause().await;
+    }
+    let saved = save_on_schedule(component, version).await;
+    if must_stop {
+        // A failure shows in the status, and is retried.
+        let _ = component.start_again().await;
+    }
+
+    let problem = saved.err().map(|error| format!("the scheduled snapshot failed: {error}"));
+    if let Some(why) = &problem {
+        tracing::warn!(component = component.installed().name(), "{why}");
+    }
+    component.installed().outbox().show(|status| &mut status.snapshot_problem, problem);
 }
 
 async fn save_on_schedule(component: &mut Lifecycle, version: &Version) -> Result<(), WorkError> {
@@ -133,8 +175,9 @@ async fn save_on_schedule(component: &mut Lifecycle, version: &Version) -> Resul
     let snapshots = component.installed().snapshots();
     let folders = version.state_folders();
     let name = version.name.clone();
-    let made = blocking(move || {
-        snapshots.create(&folders, &name, Reason::Scheduled).and_then(|_| snapshots.prune_scheduled())
+    let saved = blocking(move || {
+        snapshots.create(&folders, &name, Reason::Scheduled)?;
+        snapshots.prune_scheduled()
     });
-    made.await?.map_err(|error| WorkError::Failed(error.to_string()))
+    saved.await?.map_err(|error| WorkError::Failed(error.to_string()))
 }

@@ -1,4 +1,4 @@
-//! Why a component's job failed.
+//! The error of all work on a component, and a way to run disk work that fails with it.
 
 use groundswell_protocol::node::DriverError;
 use groundswell_running::service::ServiceError;
@@ -22,19 +22,31 @@ impl WorkError {
         Self::Failed("the rollout was stopped".to_owned())
     }
 
+    /// Returns whether the machine is at fault and not the release, so that a retry may succeed.
     pub(crate) fn is_blocked(&self) -> bool {
-        matches!(self, Self::Blocked(_)) || matches!(self, Self::Service(error) if error.is_local_problem())
+        match self {
+            Self::Blocked(_) => true,
+            Self::Service(error) => error.is_local_problem(),
+            Self::Slots(_) | Self::Failed(_) => false,
+        }
     }
 
+    /// Returns whether the work was cut short because the agent is ending.
     pub(crate) fn is_shutdown(&self) -> bool {
         matches!(self, Self::Service(ServiceError::Closed))
     }
 
+    /// Returns the last output of the program that failed, if the error has it.
     pub(crate) fn last_lines(&self) -> &[String] {
         if let Self::Service(error) = self { error.last_lines() } else { &[] }
     }
 
-    /// For the fleet, so without any program's output.
+    /// Returns a message that the whole fleet may read, so without any program's output.
+    pub(crate) fn redacted_message(&self) -> String {
+        self.to_driver_error().words().to_owned()
+    }
+
+    /// Converts it for the core, which tells the fleet, so without any program's output.
     pub(crate) fn to_driver_error(&self) -> DriverError {
         match self {
             Self::Service(error) => DriverError::Local(error.redacted_message()),
@@ -44,6 +56,7 @@ impl WorkError {
     }
 }
 
+/// Runs `work` on a thread that may block. Fails only if it does not run to its end.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, WorkError> {

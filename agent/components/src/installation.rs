@@ -26,26 +26,26 @@ use crate::keep::retained;
 use crate::links::{Reader, cannot_link};
 use crate::offer::Reading;
 use crate::outbox::Outbox;
-use crate::permission::{Permitted, Verdict, check_version};
+use crate::permission::{Commands, Permitted, Verdict, check_version};
 use crate::record::{
     ComponentRecord, Direction, DriverRecords, Replacement, StoppedBy, SwitchRecord, parse_definition,
 };
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
-use crate::version::{Version, snapshot_interval};
+use crate::version::{Copies, Version, snapshot_interval};
 
-/// For releases with a definition. Others keep no old versions unless `agent.toml` says so.
+/// Which old versions stay, for releases with a definition. Others keep none unless `agent.toml` says so.
 const DEFAULT_KEEP: Keep =
     Keep { versions: 3, age: Some(Duration::from_secs(30 * 86_400)), bytes: Some(2_000_000_000) };
 
-/// What all components of an agent are installed with.
+/// What all components of an agent share.
 #[derive(Clone)]
 pub struct Host {
     pub data: PathBuf,
     pub slots: Arc<Slots>,
     pub statuses: Statuses,
     pub keyring: Arc<Keyring>,
-    /// Of the newest policy.
+    /// What the fleet's newest policy allows releases to do.
     pub limits: watch::Receiver<ReleaseLimits>,
 }
 
@@ -55,16 +55,16 @@ pub(crate) struct Installation {
     outbox: Outbox,
     slots: Component,
     record: ComponentRecord,
-    /// As it is on the disk.
+    /// The record as it is on the disk.
     saved: ComponentRecord,
 }
 
-/// Reading.
+/// These methods leave the record as it is.
 impl Installation {
     pub(crate) async fn open(config: ComponentConfig, host: Host, outbox: Outbox) -> Result<Self, WorkError> {
-        let all = Arc::clone(&host.slots);
+        let all_slots = Arc::clone(&host.slots);
         let name = config.name.clone();
-        let slots = blocking(move || all.component(name.as_str())).await??;
+        let slots = blocking(move || all_slots.component(name.as_str())).await??;
         let name = config.name.as_str();
         let record = ComponentRecord::read(&host.data, name).map_err(|error| {
             WorkError::Blocked(format!(
@@ -86,12 +86,12 @@ impl Installation {
         &self.host.data
     }
 
-    /// Holds its slots, and what is made from them.
+    /// Returns the folder of its slots, and of what is made from them.
     pub(crate) fn folder(&self) -> PathBuf {
         self.data().join("components").join(self.name())
     }
 
-    /// Holds the agent's own files about it.
+    /// Returns the folder of the agent's own files about it.
     pub(crate) fn service_folder(&self) -> PathBuf {
         self.data().join("services").join(self.name())
     }
@@ -120,37 +120,51 @@ impl Installation {
         Snapshots::new(self.data(), self.name())
     }
 
+    /// Returns the component in its role as a reader of settings.
     pub(crate) fn as_reader(&self) -> Reader<'_> {
         Reader { config: &self.config, record: &self.record, statuses: self.statuses(), data: self.data() }
     }
 
-    /// The version that runs or should run.
+    /// Returns the version that runs or should run.
     pub(crate) fn current(&self) -> Option<Digest> {
-        self.record.switch.map(|switch| switch.to).or_else(|| self.slots.active().map(|slot| slot.tree))
+        match self.record.switch {
+            Some(switch) => Some(switch.to),
+            None => self.slots.active().map(|slot| slot.tree),
+        }
     }
 
-    /// The active version, and those to go back to.
+    /// Returns the active version, and those to go back to.
     pub(crate) fn linked_trees(&self) -> Vec<Digest> {
         let linked = [self.slots.active(), self.slots.previous(), self.slots.anchor()];
         linked.into_iter().flatten().map(|slot| slot.tree).collect()
     }
 
-    /// Never a version that the fleet has stopped, or has rolled back from.
+    /// Returns the version that `tree` has replaced, if it is still on disk. That is never one that the fleet has
+    /// stopped, or has rolled back from.
     pub(crate) fn version_before(&self, tree: Digest) -> Option<Digest> {
-        let switch = self.record.switch.filter(|switch| {
-            switch.to == tree && !switch.is_revert && switch.direction == Some(Direction::Forward)
-        })?;
+        let switch = self.record.switch?;
+        let went_forward = !switch.is_revert && switch.direction == Some(Direction::Forward);
+        if switch.to != tree || !went_forward {
+            return None;
+        }
         switch.from.filter(|from| self.slots.has(from))
     }
 
-    /// The version that this machine may run by itself in place of `tree`. It does so only once.
+    /// Returns the version that this machine may run by itself in place of `tree`. It does so only once.
     pub(crate) fn substitute_for(&self, tree: Digest) -> Option<Digest> {
-        self.version_before(tree).filter(|_| self.record.healed.is_none())
+        if self.record.healed.is_some() {
+            return None;
+        }
+        self.version_before(tree)
     }
 
+    /// Says why an older version runs in place of the installed one, if one does.
     pub(crate) fn describe_replacement(&self) -> Option<String> {
-        let Replacement { failed, instead, has_drifted } =
-            self.record.healed.filter(|healed| self.current() == Some(healed.instead))?;
+        let Replacement { failed, instead, has_drifted } = self.record.healed?;
+        if self.current() != Some(instead) {
+            return None;
+        }
+
         let failed = self.record.version_name(failed);
         let instead = self.record.version_name(instead);
         let what = if has_drifted { "drifted" } else { "kept failing" };
@@ -160,13 +174,16 @@ impl Installation {
         ))
     }
 
+    /// Returns how many instances should run: an operator's number, or else the autoscaler's, within the definition's
+    /// range.
     pub(crate) fn instance_count(&self, version: &Version) -> u16 {
         let Instances { min, max } = version.definition.instances;
-        let scaled_to = self.record.scaled_to.filter(|_| version.definition.scaling.is_some());
-        self.record.instances.or(scaled_to).unwrap_or(min).min(max).max(min)
+        let autoscaled = if version.definition.scaling.is_some() { self.record.scaled_to } else { None };
+        let wanted = self.record.instances.or(autoscaled).unwrap_or(min);
+        wanted.min(max).max(min)
     }
 
-    /// With this machine's overrides.
+    /// Returns a version's definition with this machine's overrides.
     pub(crate) fn definition_of(&self, tree: Digest) -> Definition {
         self.config.resolve(self.record.released(tree).as_ref())
     }
@@ -175,17 +192,19 @@ impl Installation {
         self.host.limits.borrow().clone()
     }
 
+    /// Checks that this machine may install the release.
     pub(crate) fn permit<'a>(&self, release: &'a Release) -> Result<Permitted<'a>, String> {
         Permitted::check(release, &self.record, &self.config, &self.limits())
     }
 
-    /// Decrypts its files and links its settings, if need be.
+    /// Loads a version from its slot. Decrypts its files and links its settings, if need be.
     pub(crate) async fn load(&self, tree: Digest) -> Result<Version, WorkError> {
         let slot = self.slots.slots().into_iter().find(|slot| slot.tree == tree);
         let slot = slot.ok_or_else(|| SlotError::NotHere { component: self.name().to_owned(), tree })?;
         let name = self.record.version_name(tree);
         let slot = decryption::decrypt(slot, &name, &self.folder(), self.keyring()).await?;
         self.as_reader().link(tree)?;
+
         let text = self.record.version(tree).and_then(|version| version.definition.as_deref());
         let released = parse_definition(text).map_err(WorkError::Failed)?;
         let verdict = Verdict::on(released, &self.config, &self.limits());
@@ -193,6 +212,7 @@ impl Installation {
         Version::load(slot, name, verdict, links, &self.config, self.data()).await
     }
 
+    /// Runs `work` on the component's slots, on a thread that may block.
     pub(crate) async fn on_slots<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Component) -> Result<T, SlotError> + Send + 'static,
@@ -201,20 +221,21 @@ impl Installation {
         Ok(blocking(move || work(&slots)).await??)
     }
 
-    /// The versions that may still run, or be gone back to.
+    /// Returns the versions that may still run, or be gone back to.
     pub(crate) fn trees_in_use(&self) -> Vec<Digest> {
         self.linked_trees().into_iter().chain(self.current()).collect()
     }
 }
 
-/// Changing the record.
+/// These methods change the record.
 impl Installation {
     pub(crate) fn configure(&mut self, config: ComponentConfig) {
         self.config = config;
     }
 
-    /// Releases with the same files share a record, so one that is refused must leave no trace in it.
+    /// Records the release's name and definition.
     pub(crate) fn learn(&mut self, release: &Release) {
+        // Releases with the same files share a record, so one that is refused must leave no trace in it.
         if release.is_trial && self.permit(release).is_err() {
             return;
         }
@@ -225,14 +246,15 @@ impl Installation {
         version.adopt(&release.version, release.manifest.as_deref());
     }
 
+    /// Counts a trial of this version, unless it is the current one already.
     pub(crate) fn count_trial(&mut self, tree: Digest) {
         let is_switch = self.current() != Some(tree);
-        if let Some(version) = self.record.version_mut(tree).filter(|_| is_switch) {
+        if is_switch && let Some(version) = self.record.version_mut(tree) {
             version.trials = version.trials.saturating_add(1);
         }
     }
 
-    /// `snapshot` has the state as the old version left it. Only a revert goes on without being on the disk.
+    /// Records a switch. `snapshot` has the state as the old version left it.
     pub(crate) async fn begin_switch(
         &mut self,
         switch: SwitchRecord,
@@ -248,10 +270,16 @@ impl Installation {
             }
         }
         self.record.switch = Some(switch);
+
+        // Only a revert goes on without being on the disk.
         if switch.is_revert {
             return Ok(());
         }
-        self.save().await.inspect_err(|_| self.record = before)
+        let saved = self.save().await;
+        if saved.is_err() {
+            self.record = before;
+        }
+        saved
     }
 
     pub(crate) fn set_switch(&mut self, switch: Option<SwitchRecord>) {
@@ -272,16 +300,20 @@ impl Installation {
 
     /// Ends a stop by healing, and a replacement for which `is_over` holds.
     pub(crate) fn end_healing(&mut self, is_over: impl FnOnce(&Replacement) -> bool) {
-        self.record.stopped.take_if(|by| *by != StoppedBy::Operator);
-        self.record.healed.take_if(|healed| is_over(healed));
+        if matches!(self.record.stopped, Some(StoppedBy::Healing { .. })) {
+            self.record.stopped = None;
+        }
+        if self.record.healed.as_ref().is_some_and(is_over) {
+            self.record.healed = None;
+        }
     }
 
-    /// An operator's number.
+    /// Sets the number of instances that an operator has chosen.
     pub(crate) fn set_instances(&mut self, count: Option<u16>) {
         self.record.instances = count;
     }
 
-    /// The number that `[scaling]` has chosen.
+    /// Sets the number of instances that `[scaling]` has chosen.
     pub(crate) fn set_scaled_to(&mut self, count: Option<u16>) {
         self.record.scaled_to = count;
     }
@@ -300,7 +332,8 @@ impl Installation {
         &mut self.record.drivers
     }
 
-    /// The fleet has completed the rollout of `tree`. Removes the slots that neither `keep` nor the rule holds.
+    /// Records that the fleet has completed the rollout of `tree`. Removes the slots that neither `keep` nor the
+    /// component's rule holds.
     pub(crate) async fn confirm(
         &mut self,
         tree: Digest,
@@ -310,8 +343,11 @@ impl Installation {
         if let Some(version) = self.record.version_mut(tree) {
             version.confirmed = true;
         }
-        self.record.healed.take_if(|healed| healed.failed != tree);
+        if self.record.healed.is_some_and(|healed| healed.failed != tree) {
+            self.record.healed = None;
+        }
         self.on_slots(move |slots| slots.set_anchor(&tree)).await?;
+
         keep.extend(self.record.still_needed());
         keep.extend(retained(&self.record, &self.linked_trees(), unix_ms()));
         self.on_slots(move |slots| slots.remove_unused(&keep, listed_at)).await?;
@@ -331,7 +367,7 @@ impl Installation {
         self.note(ServiceStep::Failure, what).await;
     }
 
-    /// In a revert a failed step is noted and passed over: the old version must serve again.
+    /// Turns the failure of a step into a warning if it is part of a revert, since the old version must serve again.
     pub(crate) async fn tolerate(
         &mut self,
         is_revert: bool,
@@ -347,44 +383,54 @@ impl Installation {
     }
 }
 
-/// Writing and showing it.
+/// These methods write the record, and show it in the status.
 impl Installation {
+    /// Publishes and writes the record, if it has changed.
     pub(crate) async fn save(&mut self) -> Result<(), WorkError> {
-        if self.saved != self.record {
-            self.publish();
-            let record = self.record.clone();
-            let data = self.data().to_owned();
-            let name = self.name().to_owned();
-            self.saved = blocking(move || record.write(&data, &name).map(|()| record))
-                .await?
-                .map_err(WorkError::Failed)?;
+        if self.saved == self.record {
+            return Ok(());
         }
+        self.publish();
+
+        let record = self.record.clone();
+        let data = self.data().to_owned();
+        let name = self.name().to_owned();
+        let written = blocking(move || record.write(&data, &name).map(|()| record)).await?;
+        self.saved = written.map_err(WorkError::Failed)?;
         Ok(())
     }
 
-    /// A full disk must not keep a service from running. The write is repeated.
+    /// Saves the record, and only shows a failure: a full disk must not keep a service from running. The next call
+    /// tries again.
     pub(crate) async fn save_or_warn(&mut self) {
         if let Err(error) = self.save().await {
             self.outbox.show_activity(error.to_string());
         }
     }
 
-    /// Shows in the status what follows from the record and the current definition.
+    /// Shows in the status what follows from the record and the current definition. Also updates the record's rule
+    /// for old versions.
     pub(crate) fn publish(&mut self) {
         let current = self.current();
         let released = current.and_then(|tree| self.record.released(tree));
         let definition = self.config.resolve(released.as_ref());
-        self.record.keep = self.config.keep.or(released.as_ref().map(|_| DEFAULT_KEEP)).unwrap_or_default();
-        let objection =
-            self.describe_replacement().or_else(|| current.and_then(|_| self.refusal(released.as_ref())));
-        let reading = current.map(|tree| Reading {
-            trials: self.record.trials_of(tree),
-            has_shared_links: self.as_reader().links(tree, &definition).are_shared(),
-            linked: self.linked_trees(),
-        });
+        let default_keep = if released.is_some() { DEFAULT_KEEP } else { Keep::default() };
+        self.record.keep = self.config.keep.unwrap_or(default_keep);
+
+        let mut objection = None;
+        let mut reading = Reading::default();
+        if let Some(tree) = current {
+            objection = self.describe_replacement().or_else(|| self.refusal(released.as_ref()));
+            reading = Reading {
+                trials: self.record.trials_of(tree),
+                has_shared_links: self.as_reader().links(tree, &definition).are_shared(),
+                linked: self.linked_trees(),
+            };
+        }
+
         self.outbox.update(|status| {
             status.is_open = true;
-            status.reading = reading.unwrap_or_default();
+            status.reading = reading;
             status.has_process = definition.has_process();
             status.is_removed = definition.is_removal();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
@@ -396,7 +442,7 @@ impl Installation {
             status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
             let reserves = current.is_some() && !definition.has_replicas();
             status.reservation = if reserves { definition.reservation() } else { Default::default() };
-            status.has_schedule = snapshot_interval(&definition, true).is_some();
+            status.has_schedule = snapshot_interval(&definition, Copies::Possible).is_some();
             status.stopped.clone_from(&self.record.stopped);
             status.warning.clone_from(&self.record.warning);
             status.activity = None;
@@ -404,9 +450,10 @@ impl Installation {
         });
     }
 
-    /// `agent.toml` or the policy's limits may have changed since the current version was installed.
+    /// Says why the current version would be refused now. `agent.toml` or the policy's limits may have changed since
+    /// it was installed.
     fn refusal(&self, released: Option<&Definition>) -> Option<String> {
-        if let Err(why) = check_version(released, false, &self.config, &self.limits()) {
+        if let Err(why) = check_version(released, Commands::Defined, &self.config, &self.limits()) {
             return Some(format!(
                 "this version would be refused now, and none of its programs is started again: {why}"
             ));
@@ -415,14 +462,15 @@ impl Installation {
         Some(format!("this version would be refused now: {why}"))
     }
 
-    /// A version without links of its own moves the shared ones, if they may lead to what another version keeps.
+    /// Points the shared links at the settings for a version that has no links of its own. They may lead to what
+    /// another version keeps.
     pub(crate) fn link_shared_settings(&mut self, version: &Version) -> Result<(), WorkError> {
         if !version.links.are_shared() || !version.definition.has_process() {
             return Ok(());
         }
         for name in &version.definition.config {
             let is_kept = self.statuses().get(name).is_some_and(|status| !status.borrow().kept.is_empty());
-            if let Some(offer) = self.as_reader().offer_for(version.tree, name).filter(|_| is_kept) {
+            if is_kept && let Some(offer) = self.as_reader().offer_for(version.tree, name) {
                 // The settings' driver follows the status, and must not move them back.
                 self.publish();
                 version.links.point_at(&offer).map_err(|error| cannot_link(name, &error))?;

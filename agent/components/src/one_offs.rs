@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
-use groundswell_running::service::runner::Program;
+use groundswell_running::service::runner::{Program, Runner};
 use groundswell_running::service::watcher::{Deadline, Watch};
 use groundswell_running::service::{Account, OWN_BINARY, image, own_copy};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -20,31 +20,67 @@ use crate::lifecycle::Lifecycle;
 use crate::version::Version;
 
 const TASK_TIMEOUT: Duration = Duration::from_secs(86_400);
-/// For a reader to take the output that is left when the command has ended.
+/// How long a reader gets to take the output that is left when the command has ended.
 const OUTPUT_WAIT: Duration = Duration::from_secs(10);
 
 type Answer = oneshot::Sender<Result<(), OneOffError>>;
 
-struct Prepared {
-    /// Such as "the task reindex". No two with one name run together.
+/// A migration or a task, with all that is needed to run it.
+struct Command {
+    /// What messages call it, such as "the task reindex". No two with one name run together.
     name: String,
     /// Its name for the runner.
     role: &'static str,
     version: Version,
     program: Program,
-    limit: Duration,
+    timeout: Duration,
     deadline: watch::Receiver<Deadline>,
     output: Option<mpsc::Sender<String>>,
-    /// Its release was stopped, and the next one must not wait for it.
+    /// This is cancelled when its release is stopped, since the next release must not wait for it.
     unwanted: CancellationToken,
 }
 
+impl Command {
+    /// Runs the command to its end, and returns how long it took. `watch` passes the deadline to it, and its output
+    /// back.
+    async fn run(
+        self,
+        runner: &dyn Runner,
+        watch: Watch,
+        stop: CancellationToken,
+    ) -> Result<Duration, WorkError> {
+        let began = Instant::now();
+        let user = self.program.account.as_ref().map_or(rustix::process::geteuid().as_raw(), Account::uid);
+        // A `JoinSet` aborts its task when it is dropped.
+        let mut serving = JoinSet::new();
+        serving.spawn(watch.serve(user, self.deadline, self.output));
+
+        let mut running = pin!(runner.run_until(self.role, self.program, self.timeout, stop.clone()));
+        let outcome = tokio::select! {
+            outcome = &mut running => outcome,
+            () = self.unwanted.cancelled() => {
+                stop.cancel();
+                running.await
+            }
+        };
+        let took = began.elapsed();
+
+        let _ = tokio::time::timeout(OUTPUT_WAIT, serving.join_next()).await;
+        match outcome {
+            Ok(()) => Ok(took),
+            Err(failure) => Err(failure.of_command(self.name).into()),
+        }
+    }
+}
+
+/// A command that has ended, and has yet to be reported.
 pub(crate) struct Ended {
     name: String,
     outcome: Result<Duration, WorkError>,
     answer: Answer,
 }
 
+/// The commands that run for one component.
 #[derive(Default)]
 pub(crate) struct OneOffs {
     names: Vec<String>,
@@ -53,33 +89,24 @@ pub(crate) struct OneOffs {
 }
 
 impl OneOffs {
-    /// Whoever waits for the answer may have gone.
+    /// Starts the command in the background, or answers at once why it cannot start.
     pub(crate) async fn start(&mut self, component: &mut Lifecycle, wanted: OneOff, answer: Answer) {
-        let (prepared, watch) = match self.prepare(component, wanted).await {
-            Ok(both) => both,
-            Err(error) => return drop(answer.send(Err(OneOffError::NotStarted(words(&error))))),
+        let (command, watch) = match self.prepare(component, wanted).await {
+            Ok(ready) => ready,
+            Err(error) => {
+                // Whoever waits for the answer may have gone.
+                let _ = answer.send(Err(OneOffError::NotStarted(error.redacted_message())));
+                return;
+            }
         };
-        let Prepared { name, role, version, program, limit, deadline, output, unwanted } = prepared;
-        let runner = component.processes().supervisor().runner(version.runner);
+
+        let name = command.name.clone();
+        let runner = component.processes().supervisor().runner(command.version.runner);
         let stop = self.stop.child_token();
-        let user = program.account.as_ref().map_or(rustix::process::geteuid().as_raw(), Account::uid);
         component.installed().outbox().show_activity(format!("{name} runs"));
         self.names.push(name.clone());
         self.running.spawn(async move {
-            let began = Instant::now();
-            let mut serving = JoinSet::new();
-            serving.spawn(watch.serve(user, deadline, output));
-            let mut running = pin!(runner.run_until(role, program, limit, stop.clone()));
-            let ran = tokio::select! {
-                ran = &mut running => ran,
-                () = unwanted.cancelled() => {
-                    stop.cancel();
-                    running.await
-                }
-            };
-            let outcome =
-                ran.map(|()| began.elapsed()).map_err(|failure| failure.of_command(name.clone()).into());
-            let _ = tokio::time::timeout(OUTPUT_WAIT, serving.join_next()).await;
+            let outcome = command.run(runner.as_ref(), watch, stop).await;
             Ended { name, outcome, answer }
         });
     }
@@ -88,28 +115,32 @@ impl OneOffs {
         &self,
         component: &mut Lifecycle,
         wanted: OneOff,
-    ) -> Result<(Prepared, Watch), WorkError> {
-        let mut prepared = match wanted {
-            OneOff::Migration { release, deadline } => migration(component, &release, deadline).await?,
-            OneOff::Task { name, output } => task(component.installed(), &name, output).await?,
+    ) -> Result<(Command, Watch), WorkError> {
+        let mut command = match wanted {
+            OneOff::Migration { release, deadline } => {
+                migration_command(component, &release, deadline).await?
+            }
+            OneOff::Task { name, output } => task_command(component.installed(), &name, output).await?,
         };
-        if self.names.contains(&prepared.name) {
-            return Err(WorkError::Blocked(format!("{} runs there already", prepared.name)));
+        if self.names.contains(&command.name) {
+            return Err(WorkError::Blocked(format!("{} runs there already", command.name)));
         }
-        if let Some(why) = prepared.program.forbidden.clone() {
+        if let Some(why) = command.program.forbidden.clone() {
             return Err(WorkError::Blocked(why));
         }
-        // Its secrets must be there.
-        prepared.version.service_program()?;
-        prepared.version.prepare_folders().await?;
+        // This fails unless its secrets are there.
+        command.version.service_program()?;
+        command.version.prepare_folders().await?;
+
+        // The command runs under a watcher, which ends it at its deadline even if the agent is gone.
         let watch = Watch::open().map_err(|error| WorkError::Blocked(error.to_string()))?;
         let swell = own_copy(Path::new(OWN_BINARY), component.installed().data()).await?;
-        prepared.program = image::on_machine(prepared.program);
-        prepared.program.command.splice(..0, watch.words(&swell));
-        Ok((prepared, watch))
+        command.program = image::on_machine(command.program);
+        command.program.command.splice(..0, watch.words(&swell));
+        Ok((command, watch))
     }
 
-    /// Never returns while none runs. Cancel-safe.
+    /// Waits for a command to end, which is for ever if none runs. Cancel-safe.
     pub(crate) async fn ended(&mut self) -> Ended {
         match self.running.join_next().await {
             Some(Ok(ended)) => ended,
@@ -117,6 +148,7 @@ impl OneOffs {
         }
     }
 
+    /// Notes a command's end in the history, and answers whoever asked for it.
     pub(crate) async fn report(
         &mut self,
         installed: &mut Installation,
@@ -133,41 +165,47 @@ impl OneOffs {
             }
         }
         installed.publish();
-        let _ = answer.send(outcome.map(drop).map_err(|error| OneOffError::Failed(words(&error))));
+
+        let outcome = match outcome {
+            Ok(_) => Ok(()),
+            Err(error) => Err(OneOffError::Failed(error.redacted_message())),
+        };
+        let _ = answer.send(outcome);
     }
 
-    /// Answers nobody, so a migration is repeated.
+    /// Stops all commands and answers nobody, so a migration is repeated.
     pub(crate) async fn close(&mut self) {
         self.stop.cancel();
         while self.running.join_next().await.is_some() {}
     }
 }
 
-fn words(error: &WorkError) -> String {
-    error.to_driver_error().words().to_owned()
-}
-
-async fn migration(
+async fn migration_command(
     component: &mut Lifecycle,
     release: &Release,
     deadline: watch::Receiver<Deadline>,
-) -> Result<Prepared, WorkError> {
+) -> Result<Command, WorkError> {
     let installed = component.installed_mut();
     installed.permit(release).map_err(WorkError::Blocked)?;
     installed.learn(release);
     // That gives it links of its own, which lead to the settings of its bundle.
     installed.count_trial(release.tree);
+
     let installed = component.installed();
-    component.processes().wait_for_needs(installed, &installed.load(release.tree).await?).await?;
     let version = installed.load(release.tree).await?;
+    component.processes().wait_for_needs(installed, &version).await?;
+    // Its secrets may have come meanwhile.
+    let version = installed.load(release.tree).await?;
+
     let from = installed.current().map(|tree| installed.record().version_name(tree)).unwrap_or_default();
-    let program = version.hook(Hook::Migrate, &from, &version.name);
-    Ok(Prepared {
+    let Some(program) = version.hook(Hook::Migrate, &from, &version.name) else {
+        return Err(WorkError::Failed("its definition has no `migrate` hook".to_owned()));
+    };
+    Ok(Command {
         name: format!("`migrate` of {}", version.name),
         role: Hook::Migrate.name(),
-        program: program
-            .ok_or_else(|| WorkError::Failed("its definition has no `migrate` hook".to_owned()))?,
-        limit: version.definition.hooks.migrate_timeout,
+        program,
+        timeout: version.definition.hooks.migrate_timeout,
         version,
         deadline,
         output: None,
@@ -175,24 +213,27 @@ async fn migration(
     })
 }
 
-async fn task(
+async fn task_command(
     installed: &Installation,
     name: &str,
     output: mpsc::Sender<String>,
-) -> Result<Prepared, WorkError> {
+) -> Result<Command, WorkError> {
     let tree = installed.current().ok_or_else(|| WorkError::Blocked("it has no version there".to_owned()))?;
     let version = installed.load(tree).await?;
     let Some(command) = version.definition.tasks.get(name) else {
-        let all: Vec<&str> = version.definition.tasks.keys().map(String::as_str).collect();
-        let others =
-            if all.is_empty() { "it has no [tasks]".to_owned() } else { format!("only {}", all.join(", ")) };
+        let names: Vec<&str> = version.definition.tasks.keys().map(String::as_str).collect();
+        let others = if names.is_empty() {
+            "it has no [tasks]".to_owned()
+        } else {
+            format!("only {}", names.join(", "))
+        };
         return Err(WorkError::Blocked(format!("version {} has no task {name:?}; {others}", version.name)));
     };
-    Ok(Prepared {
+    Ok(Command {
         name: format!("the task {name}"),
         role: "task",
         program: version.program(command),
-        limit: TASK_TIMEOUT,
+        timeout: TASK_TIMEOUT,
         version,
         deadline: watch::channel(Deadline::NEVER).1,
         output: Some(output),

@@ -1,7 +1,8 @@
-//! What a service's own probes and its exits add to the verdict of the plan's probes, in a trial and after it.
+//! Adds the results of a service's own `[ready]` and `[live]` probes to the verdict of the plan's probes, in a trial
+//! and after it. No IO: `probes` runs them all.
 
 use groundswell_protocol::facts::health::{Health, HealthReport};
-use groundswell_running::health::{ONLY_THE_PROCESS, note};
+use groundswell_running::health::note;
 
 /// Once a release is done nothing is undone for it, so a probe that allows more failures shows after this many.
 const FAILURES_SHOWN: u32 = 3;
@@ -13,56 +14,86 @@ pub(crate) struct OwnHealth {
     pub(crate) live: Option<HealthReport>,
 }
 
-/// Returns whether the verdict may have changed.
+/// What [`OwnHealth::judge`] must know beside the report.
+#[derive(Clone, Copy)]
+pub(crate) struct ReportContext {
+    /// The version's rollout is complete, and no trial is under way.
+    pub(crate) is_confirmed: bool,
+    /// The plan's probes check no more than that the process runs.
+    pub(crate) probes_only_the_process: bool,
+}
+
+/// Stores a probe's report as its `latest`. Returns whether the verdict may have changed.
 pub(crate) fn update(latest: &mut Option<HealthReport>, mut report: HealthReport) -> bool {
-    if report.numbers.passed == 0 && report.numbers.failed == 0 {
+    let has_tried = report.numbers.passed > 0 || report.numbers.failed > 0;
+    if !has_tried {
         return false;
     }
-    let state = |report: &HealthReport| (report.health, report.numbers.failed_in_a_row > 0);
+
     // A restart begins the count anew, but only a success shows that it has helped.
-    if report.numbers.failed_in_a_row > 0
-        && latest.as_ref().is_some_and(|old| old.health == Health::Unhealthy)
-    {
+    let was_unhealthy = latest.as_ref().is_some_and(|old| old.health == Health::Unhealthy);
+    if was_unhealthy && last_try_failed(&report) {
         report.health = Health::Unhealthy;
     }
-    let before = latest.as_ref().map(state);
-    Some(state(latest.insert(report))) != before
+
+    let has_changed = match latest {
+        Some(old) => old.health != report.health || last_try_failed(old) != last_try_failed(&report),
+        None => true,
+    };
+    *latest = Some(report);
+    has_changed
+}
+
+fn last_try_failed(report: &HealthReport) -> bool {
+    report.numbers.failed_in_a_row > 0
 }
 
 /// Makes the report no better than `health`.
 pub(crate) fn worsen(report: &mut HealthReport, health: Health, why: &str) {
-    if report.health == Health::Healthy || report.health == Health::Unknown && health == Health::Unhealthy {
+    if report.health == Health::Healthy || (report.health == Health::Unknown && health == Health::Unhealthy) {
         report.health = health;
         report.note = note(why);
     }
 }
 
 impl OwnHealth {
-    /// A probe that fails, but not yet often enough, leaves the health open.
-    pub(crate) fn judge(&self, report: &mut HealthReport, is_confirmed: bool) {
+    /// Adds these results to `report`, which is from the plan's probes. A probe that fails, but not yet often enough,
+    /// makes the health unknown.
+    pub(crate) fn judge(&self, report: &mut HealthReport, context: ReportContext) {
         let mut passing = Vec::new();
-        for (name, own) in [("[ready]", &self.ready), ("[live]", &self.live)] {
-            let Some(own) = own else { continue };
-            let failures = own.numbers.failed_in_a_row;
-            if failures == 0 && own.health != Health::Unhealthy {
+        for (name, latest) in [("[ready]", &self.ready), ("[live]", &self.live)] {
+            let Some(latest) = latest else { continue };
+            let failures = latest.numbers.failed_in_a_row;
+            if failures == 0 && latest.health != Health::Unhealthy {
                 passing.push(name);
                 continue;
             }
-            let has_failed = own.health == Health::Unhealthy || is_confirmed && failures >= FAILURES_SHOWN;
+
+            let has_failed =
+                latest.health == Health::Unhealthy || (context.is_confirmed && failures >= FAILURES_SHOWN);
             let health = if has_failed { Health::Unhealthy } else { Health::Unknown };
-            worsen(report, health, &format!("its {name} probe fails: {}", own.note));
-            report.numbers.failed = report.numbers.failed.saturating_add(own.numbers.failed);
+            worsen(report, health, &format!("its {name} probe fails: {}", latest.note));
+            report.numbers.failed = report.numbers.failed.saturating_add(latest.numbers.failed);
             report.numbers.failed_in_a_row = report.numbers.failed_in_a_row.max(failures);
         }
-        let own = match passing[..] {
-            [one] => format!("its {one} probe passes"),
-            [one, other] => format!("its {one} and {other} probes pass"),
-            _ => return,
-        };
+
         if report.health == Health::Healthy {
-            report.note =
-                if report.note == ONLY_THE_PROCESS { own } else { note(&format!("{}; {own}", report.note)) };
+            note_passing_probes(report, &passing, context);
         }
+    }
+}
+
+fn note_passing_probes(report: &mut HealthReport, names: &[&str], context: ReportContext) {
+    let passing = match names {
+        [name] => format!("its {name} probe passes"),
+        [first, second] => format!("its {first} and {second} probes pass"),
+        _ => return,
+    };
+    if context.probes_only_the_process && !last_try_failed(report) {
+        // The note so far claims that nothing but the process is probed, which is not true here.
+        report.note = passing;
+    } else {
+        report.note = note(&format!("{}; {passing}", report.note));
     }
 }
 
@@ -78,12 +109,26 @@ mod tests {
     }
 
     #[test]
+    fn passing_probes_replace_only_the_note_of_a_process_probe_that_passes() {
+        let own = OwnHealth { ready: None, live: Some(report(Health::Healthy, 0, "")) };
+        for (probes_only_the_process, failures, expected) in [
+            (true, 0, "its [live] probe passes"),
+            (true, 1, "plan; its [live] probe passes"),
+            (false, 0, "plan; its [live] probe passes"),
+        ] {
+            let mut judged = report(Health::Healthy, failures, "plan");
+            own.judge(&mut judged, ReportContext { is_confirmed: false, probes_only_the_process });
+            assert_eq!(judged.note, expected);
+        }
+    }
+
+    #[test]
     fn a_probe_that_fails_is_never_healthy_and_stays_failed_until_it_passes() {
         let mut own = OwnHealth::default();
         let mut after = |health, failures, is_confirmed| {
             update(&mut own.live, report(health, failures, "404"));
-            let mut all = report(Health::Healthy, 0, ONLY_THE_PROCESS);
-            own.judge(&mut all, is_confirmed);
+            let mut all = report(Health::Healthy, 0, "the process runs");
+            own.judge(&mut all, ReportContext { is_confirmed, probes_only_the_process: true });
             (all.health, all.note)
         };
         assert_eq!(after(Health::Healthy, 0, false), (Health::Healthy, "its [live] probe passes".to_owned()));

@@ -28,6 +28,15 @@ const MODEST_CAPABILITIES: [&str; 7] = [
     "CAP_BLOCK_SUSPEND",
 ];
 
+/// Which commands a version wants to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Commands {
+    /// It runs only those of its definition, which may be none.
+    Defined,
+    /// It may run others too, such as the probes and checks of a plan.
+    Any,
+}
+
 /// A release that this machine may install.
 #[derive(Clone, Copy)]
 pub(crate) struct Permitted<'a>(&'a Release);
@@ -41,7 +50,7 @@ impl<'a> Permitted<'a> {
     ) -> Result<Self, String> {
         match &release.manifest {
             Some(manifest) => check_release(manifest, config, limits)?,
-            None => check_version(record.released(release.tree).as_ref(), false, config, limits)?,
+            None => check_version(record.released(release.tree).as_ref(), Commands::Defined, config, limits)?,
         }
         Ok(Self(release))
     }
@@ -65,10 +74,11 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     pub(crate) fn on(released: Option<Definition>, config: &ComponentConfig, limits: &ReleaseLimits) -> Self {
-        let refusal = check_version(released.as_ref(), true, config, limits).err();
+        let refusal = check_version(released.as_ref(), Commands::Any, config, limits).err();
         Self { definition: config.resolve(released.as_ref()), released, refusal }
     }
 
+    /// Returns the definition as it was released, without this machine's overrides.
     pub(crate) fn released(&self) -> Option<&Definition> {
         self.released.as_ref()
     }
@@ -77,12 +87,13 @@ impl Verdict {
         &self.definition
     }
 
+    /// Returns why the version may run nothing, if that is so.
     pub(crate) fn refusal(&self) -> Option<&str> {
         self.refusal.as_deref()
     }
 }
 
-/// Whether a release may be installed.
+/// Checks that a release may be installed.
 pub(crate) fn check_release(
     manifest: &Manifest,
     config: &ComponentConfig,
@@ -92,47 +103,64 @@ pub(crate) fn check_release(
     let has_commands = plan_has_commands(&manifest.plan);
     // `kinds` limits what is released. An installed version does not fall under it.
     check_kinds(limits, released.as_ref(), has_commands || config.agent || config.has_process())?;
-    check_version(released.as_ref(), has_commands, config, limits)
+    let commands = if has_commands { Commands::Any } else { Commands::Defined };
+    check_version(released.as_ref(), commands, config, limits)
 }
 
-/// Whether a version may run what it defines, and with `runs_more` any other command.
+/// Checks that a version may run these commands.
 pub(crate) fn check_version(
     released: Option<&Definition>,
-    runs_more: bool,
+    commands: Commands,
     config: &ComponentConfig,
     limits: &ReleaseLimits,
 ) -> Result<(), String> {
+    let runs_more = commands == Commands::Any;
     config.check_permitted(released, runs_more)?;
-    let all = config.resolve(released);
-    if limits.users.is_empty() || !config.uses_account(&all, runs_more) {
+
+    let definition = config.resolve(released);
+    if limits.users.is_empty() || !config.uses_account(&definition, runs_more) {
         return Ok(());
     }
-    let refuse = |what: String, todo: &str| {
-        Err(format!("{what}, and the fleet's policy allows {}: {todo}", limits.users.join(", ")))
+    check_account(&definition, config, limits)
+}
+
+/// Checks that the programs run as one of the policy's `users`, and have no way around that.
+fn check_account(
+    definition: &Definition,
+    config: &ComponentConfig,
+    limits: &ReleaseLimits,
+) -> Result<(), String> {
+    let refuse = |what: String, hint: &str| {
+        Err(format!("{what}, and the fleet's policy allows {}: {hint}", limits.users.join(", ")))
     };
-    let user = all.user.clone().unwrap_or_else(own_user);
-    if !limits.allow_user(&user) && !find_user(&user).is_some_and(|found| limits.allow_user(&found.name)) {
+
+    let user = definition.user.clone().unwrap_or_else(own_user);
+    let is_allowed =
+        limits.allow_user(&user) || find_user(&user).is_some_and(|found| limits.allow_user(&found.name));
+    if !is_allowed {
         return refuse(format!("its programs run as {user}"), "change `user` of the component");
     }
     if limits.allow_user("root") {
         return Ok(());
     }
-    if let Some(group) = all.group.as_ref().filter(|_| config.group.is_none())
+
+    let release_chooses_group = config.group.is_none();
+    if release_chooses_group
+        && let Some(group) = &definition.group
         && !limits.allow_user(group)
         && !is_primary_group(group, &user)
     {
         return refuse(format!("its programs have the group {group}"), "take `group` out");
     }
-    match way_to_root(&all, config) {
-        Some(key) => refuse(format!("its `{key}` can act as root"), "take that out, or add root to `users`"),
-        None => Ok(()),
+    if let Some(key) = way_to_root(definition, config) {
+        return refuse(format!("its `{key}` can act as root"), "take that out, or add root to `users`");
     }
+    Ok(())
 }
 
-/// The key by which a release acts as root, whatever its `user`.
-fn way_to_root(all: &Definition, config: &ComponentConfig) -> Option<&'static str> {
-    let capabilities = config.asked_capabilities(all);
-    let of_kind = all.privileges().find_map(|privilege| match privilege {
+/// Returns the key by which a release acts as root, whatever its `user`.
+fn way_to_root(definition: &Definition, config: &ComponentConfig) -> Option<&'static str> {
+    let privileged_key = definition.privileges().find_map(|privilege| match privilege {
         Privilege::Packages => Some("packages"),
         Privilege::Unit(_) => Some("unit"),
         Privilege::Boot => Some("boot"),
@@ -141,21 +169,33 @@ fn way_to_root(all: &Definition, config: &ComponentConfig) -> Option<&'static st
         Privilege::Privileged | Privilege::HostNamespace(_) => Some("container.options"),
         Privilege::EngineSocket => Some("container.volumes"),
     });
-    let of_user = [
-        ("no_new_privileges", all.no_new_privileges == Some(false) && config.no_new_privileges.is_none()),
-        ("capabilities", capabilities.iter().any(|name| !MODEST_CAPABILITIES.contains(&name.as_str()))),
-    ];
-    of_kind.or(of_user.into_iter().find_map(|(key, applies)| applies.then_some(key)))
+    if privileged_key.is_some() {
+        return privileged_key;
+    }
+    if definition.no_new_privileges == Some(false) && config.no_new_privileges.is_none() {
+        return Some("no_new_privileges");
+    }
+    let capabilities = config.asked_capabilities(definition);
+    if capabilities.iter().any(|name| !MODEST_CAPABILITIES.contains(&name.as_str())) {
+        return Some("capabilities");
+    }
+    None
 }
 
 fn find_user(name_or_id: &str) -> Option<User> {
-    let by_id = || User::from_uid(Uid::from_raw(name_or_id.parse().ok()?)).ok()?;
-    User::from_name(name_or_id).ok()?.or_else(by_id)
+    if let Some(user) = User::from_name(name_or_id).ok()? {
+        return Some(user);
+    }
+    let id = name_or_id.parse().ok()?;
+    User::from_uid(Uid::from_raw(id)).ok()?
 }
 
 fn is_primary_group(group: &str, user: &str) -> bool {
-    let id = Group::from_name(group).ok().flatten().map(|found| found.gid.as_raw());
-    find_user(user).is_some_and(|user| id.or(group.parse().ok()) == Some(user.gid.as_raw()))
+    let group_id = match Group::from_name(group) {
+        Ok(Some(found)) => Some(found.gid.as_raw()),
+        _ => group.parse().ok(),
+    };
+    find_user(user).is_some_and(|user| group_id == Some(user.gid.as_raw()))
 }
 
 #[cfg(test)]
@@ -166,7 +206,8 @@ mod tests {
         let config = toml::from_str(&format!("name = 'web'\n{machine}")).unwrap();
         let users = users.iter().map(ToString::to_string).collect();
         let limits = ReleaseLimits { users, ..ReleaseLimits::default() };
-        check_version(parse_definition(definition).unwrap().as_ref(), runs_more, &config, &limits)
+        let commands = if runs_more { Commands::Any } else { Commands::Defined };
+        check_version(parse_definition(definition).unwrap().as_ref(), commands, &config, &limits)
     }
 
     #[test]

@@ -1,16 +1,18 @@
-//! Checks all that can be checked of a fetched release while the old version serves.
+//! Checks all that can be checked of a fetched release while the old version serves. This is the first step of a
+//! switch, and `Lifecycle` repeats it for a while on [`WorkError::Blocked`].
 
 use crate::admission::check_fits;
 use crate::drivers::Drivers;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::Release;
-use crate::memory;
+use crate::memory::{self, UsedMemory};
 use crate::permission::Permitted;
 use crate::processes::Processes;
 use crate::record::StoppedBy;
 use crate::version::Version;
 
+/// Records the release, loads its version, and checks that it can start here.
 pub(crate) async fn check<'a>(
     installed: &mut Installation,
     drivers: &mut Drivers,
@@ -21,12 +23,14 @@ pub(crate) async fn check<'a>(
     installed.learn(release);
     installed.count_trial(release.tree);
     let version = installed.load(release.tree).await?;
+
     let is_current = installed.current() == Some(release.tree);
     if is_current && processes.running().is_none() {
-        // A trial that an earlier agent began.
+        // An earlier agent began this trial, and has made the checks.
         processes.wait_for_needs(installed, &version).await?;
         return Ok((version, permitted));
     }
+
     if installed.record().stopped == Some(StoppedBy::Operator) && !version.definition.is_removal() {
         return Err(WorkError::Blocked("an operator stopped it here".to_owned()));
     }
@@ -44,13 +48,21 @@ pub(crate) async fn check<'a>(
         driver.check(&mut processes.site(installed), &version, permitted).await?;
     }
     if !is_current {
-        let replaces =
-            processes.supervisor().current().is_some() && !processes.can_overlap(drivers, &version).await;
-        let bytes = installed.record().bytes_of(version.tree);
-        let instances = installed.instance_count(&version);
-        memory::check_free(&version.definition, bytes, instances, replaces)
-            .await
-            .map_err(WorkError::Blocked)?;
+        check_memory(installed, drivers, processes, &version).await?;
     }
     Ok((version, permitted))
+}
+
+async fn check_memory(
+    installed: &Installation,
+    drivers: &Drivers,
+    processes: &Processes,
+    version: &Version,
+) -> Result<(), WorkError> {
+    let old_version_ends_first =
+        processes.supervisor().current().is_some() && !processes.can_overlap(drivers, version).await;
+    let used = if old_version_ends_first { UsedMemory::PartlyFreed } else { UsedMemory::StaysUsed };
+    let release_bytes = installed.record().bytes_of(version.tree);
+    let instances = installed.instance_count(version);
+    memory::check_free(&version.definition, release_bytes, instances, used).await.map_err(WorkError::Blocked)
 }

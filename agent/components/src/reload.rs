@@ -1,8 +1,12 @@
-//! A service takes changed settings: by signal, command or restart.
+//! Makes a service take changed settings: by signal, command or restart.
+//!
+//! This is the reader's side of a [`Handover`]. The settings' driver first asks it to [`check`] them, and then to
+//! [`take`] them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::probe::Probe;
@@ -23,44 +27,62 @@ use crate::record::StoppedBy;
 use crate::version::Version;
 
 const WATCH_PERIOD_MS: u32 = 100;
-/// Beyond `watch`, for a probe that has given no verdict yet.
+/// How long to wait beyond the definition's `watch` for a probe that has given no verdict yet.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The error is for the fleet, so it has no program's output. That is in this component's history.
+/// Does one step of a handover. The error is for the fleet, so it has no program's output. That is in this
+/// component's history.
 pub(crate) async fn answer(
     component: &mut Lifecycle,
     Handover { offer, step }: Handover,
 ) -> Result<(), String> {
-    let installed = component.installed();
-    let Some(tree) = installed.current().filter(|_| installed.record().stopped != Some(StoppedBy::Operator))
-    else {
+    let Some(tree) = component.installed().current() else { return Ok(()) };
+    if component.installed().record().stopped == Some(StoppedBy::Operator) {
         return Ok(());
-    };
-    let outcome = match (installed.load(tree).await, step) {
-        (Ok(version), HandoverStep::Check) => check(&mut component.site(), &version, &offer).await,
-        (Ok(version), HandoverStep::Take { before, is_revert }) => {
+    }
+
+    if let Err(error) = run_step(component, tree, &offer, step).await {
+        let what = format!("it did not take {offer:?}: {error}");
+        component.installed_mut().note(ServiceStep::Failure, what).await;
+        return Err(error.redacted_message());
+    }
+    Ok(())
+}
+
+async fn run_step(
+    component: &mut Lifecycle,
+    tree: Digest,
+    offer: &Arc<Offer>,
+    step: HandoverStep,
+) -> Result<(), WorkError> {
+    let installed = component.installed();
+    let version = installed.load(tree).await?;
+    match step {
+        HandoverStep::Check => check(&mut component.site(), &version, offer).await,
+        HandoverStep::Take { before, is_revert } => {
             installed.as_reader().keep_links_of(&installed.trees_in_use(), &offer.component);
             // Its version may have changed while this waited in the queue.
             let due = installed.as_reader().offer_for(tree, &offer.component);
-            take(component, &version, due.as_ref().unwrap_or(&offer), before, is_revert).await
+            take(component, &version, due.as_ref().unwrap_or(offer), before, is_revert).await
         }
-        (Err(error), _) => Err(error),
-    };
-    let Err(error) = outcome else { return Ok(()) };
-    component.installed_mut().note(ServiceStep::Failure, format!("it did not take {offer:?}: {error}")).await;
-    Err(error.to_driver_error().words().to_owned())
+    }
 }
 
+/// Checks that the service can read the settings and finds its secrets there, and runs its own check on them.
 async fn check(site: &mut Site<'_>, version: &Version, offer: &Offer) -> Result<(), WorkError> {
     check_readable(version, offer).map_err(WorkError::Failed)?;
     let mut program = version.program(version.definition.reload.check.as_deref().unwrap_or_default());
     for name in secrets_from(offer, version) {
-        let gone = || WorkError::Failed(format!("it uses the secret {name}, which {offer:?} lacks"));
-        program.secrets.insert(name.to_owned(), offer.secret_path(name).ok_or_else(gone)?);
+        let Some(path) = offer.secret_path(name) else {
+            return Err(WorkError::Failed(format!("it uses the secret {name}, which {offer:?} lacks")));
+        };
+        program.secrets.insert(name.to_owned(), path);
     }
     if version.definition.reload.check.is_none() {
         return Ok(());
     }
+
+    // The link still leads to the old settings, so the command gets the path of the new ones.
     let link = version.links.files(&offer.component).display().to_string();
     for text in program.command.iter_mut().chain(program.environment.values_mut()) {
         *text = text.replace(&link, &offer.files.to_string_lossy());
@@ -68,6 +90,7 @@ async fn check(site: &mut Site<'_>, version: &Version, offer: &Offer) -> Result<
     site.run_command(version, "reload_check", program, version.definition.hooks.timeout).await
 }
 
+/// Reloads or restarts the service if anything that it reads has changed, and then watches it.
 async fn take(
     component: &mut Lifecycle,
     version: &Version,
@@ -76,54 +99,75 @@ async fn take(
     is_revert: bool,
 ) -> Result<(), WorkError> {
     // Even a reload that fails may have changed something, so going back repeats it.
-    let had = component.record_settings(version.tree, offer).or(before);
-    let had = had.as_deref();
-    let secrets = changed_secrets(version, offer, had);
-    if secrets.is_empty() && had.is_some_and(|had| had.files_digest == offer.files_digest) {
+    let previous = component.record_settings(version.tree, offer).or(before);
+    let previous = previous.as_deref();
+    let secrets = changed_secrets(version, offer, previous);
+    let has_same_files = previous.is_some_and(|previous| previous.files_digest == offer.files_digest);
+    if has_same_files && secrets.is_empty() {
         return Ok(());
     }
-    // A process keeps the variables and the credentials that it was started with.
-    let is_in_variables = |text: &String| secret_names(text).any(|name| secrets.contains(&name));
-    let must_restart = !component.processes().is_running()
-        || component.installed().record().stopped.is_some()
-        || version.base.secret_variables.values().any(is_in_variables);
-    let reloaded_by = match &version.definition.reload.by {
-        ReloadBy::Command(words) if !must_restart => {
-            let program = with_previous_secrets(version, words, offer, had);
-            component
-                .site()
-                .run_command(version, "reload", program, version.definition.hooks.timeout)
-                .await?;
-            Some("its reload command".to_owned())
-        }
-        ReloadBy::Signal(name) if !must_restart && secrets.is_empty() => {
-            send(component.processes().supervisor(), name)?;
-            Some(format!("SIG{name}"))
-        }
-        ReloadBy::Nothing if !must_restart && secrets.is_empty() => Some("reading its files".to_owned()),
-        _ => None,
-    };
-    match reloaded_by {
-        Some(_) => note_secrets(component.installed_mut(), version, offer, had, &secrets).await,
-        None => component.restart_for_settings(version).await?,
+
+    let reloaded_by = reload_in_place(component, version, offer, previous, &secrets).await?;
+    if reloaded_by.is_some() {
+        note_secrets(component.installed_mut(), version, offer, previous, &secrets).await;
+    } else {
+        component.restart_for_settings(version).await?;
     }
+
     let watched = if is_revert { Ok(()) } else { watch(&component.site(), version).await };
     // What failed with the settings before says nothing about these.
     component.judge_afresh();
     watched?;
+
     let how = reloaded_by.as_deref().unwrap_or("a restart");
     component.installed_mut().note(ServiceStep::Reload, format!("took {offer:?} by {how}")).await;
     Ok(())
 }
 
-fn changed_secrets<'a>(version: &'a Version, offer: &Offer, had: Option<&Offer>) -> Vec<&'a str> {
+/// Has the running processes take the settings, and returns how, for the history. Returns `None` if it takes a restart.
+async fn reload_in_place(
+    component: &mut Lifecycle,
+    version: &Version,
+    offer: &Offer,
+    previous: Option<&Offer>,
+    changed_secrets: &[&str],
+) -> Result<Option<String>, WorkError> {
+    if !component.processes().is_running() || component.installed().record().stopped.is_some() {
+        return Ok(None);
+    }
+    // A process keeps the variables and the credentials that it was started with.
+    for value in version.base.secret_variables.values() {
+        if secret_names(value).any(|name| changed_secrets.contains(&name)) {
+            return Ok(None);
+        }
+    }
+
+    match &version.definition.reload.by {
+        ReloadBy::Command(words) => {
+            let program = with_previous_secrets(version, words, offer, previous);
+            let timeout = version.definition.hooks.timeout;
+            component.site().run_command(version, "reload", program, timeout).await?;
+            Ok(Some("its reload command".to_owned()))
+        }
+        ReloadBy::Signal(name) if changed_secrets.is_empty() => {
+            send_signal(component.processes().supervisor(), name)?;
+            Ok(Some(format!("SIG{name}")))
+        }
+        ReloadBy::Nothing if changed_secrets.is_empty() => Ok(Some("reading its files".to_owned())),
+        _ => Ok(None),
+    }
+}
+
+fn changed_secrets<'a>(version: &'a Version, offer: &Offer, previous: Option<&Offer>) -> Vec<&'a str> {
     let digest = |offer: &Offer, name: &str| offer.secrets.get(name).map(|secret| secret.digest);
     let mut secrets = secrets_from(offer, version);
-    secrets.retain(|name| had.is_none_or(|had| digest(had, name) != digest(offer, name)));
+    if let Some(previous) = previous {
+        secrets.retain(|name| digest(previous, name) != digest(offer, name));
+    }
     secrets
 }
 
-fn send(supervisor: &Supervisor, name: &str) -> Result<(), WorkError> {
+fn send_signal(supervisor: &Supervisor, name: &str) -> Result<(), WorkError> {
     let signal = match name {
         "USR1" => Signal::USR1,
         "USR2" => Signal::USR2,
@@ -134,14 +178,17 @@ fn send(supervisor: &Supervisor, name: &str) -> Result<(), WorkError> {
         _ => Signal::HUP,
     };
     let overview = supervisor.overview().borrow().clone();
-    for pid in overview.serving().filter_map(|one| Pid::from_raw(one.status.borrow().pid?.cast_signed())) {
+    for instance in overview.serving() {
+        let pid = instance.status.borrow().pid;
+        let Some(pid) = pid.and_then(|pid| Pid::from_raw(pid.cast_signed())) else { continue };
         kill_process(pid, signal)
             .map_err(|error| WorkError::Failed(format!("the signal cannot be sent: {error}")))?;
     }
     Ok(())
 }
 
-/// Fails if a process ends during `watch`, or its probe fails at the end of it.
+/// Watches the service for the time in the definition's `watch`. Fails if a process ends meanwhile, or if its probe
+/// fails at the end.
 async fn watch(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
     let probe = version.definition.own_probe().map(|probe| Probe {
         initial_delay_ms: 0,
@@ -150,36 +197,51 @@ async fn watch(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
         success_threshold: 1,
         ..probe.clone()
     });
+    // Without a probe, it is enough that no process ends.
     let mut verdict = if probe.is_some() { None } else { Some(Ok(())) };
     let mut probe = probe.map(|probe| ProbeRun::unmeasured(site, version, probe)).unwrap_or_default();
+
     let mut service = site.supervisor().status();
     let end = Instant::now() + version.definition.reload.watch;
     let restarts = service.borrow().restarts;
-    let has_ended = |now: &ServiceStatus| now.restarts > restarts || now.state != ServiceState::Running;
+    let has_ended =
+        |status: &ServiceStatus| status.restarts > restarts || status.state != ServiceState::Running;
     loop {
+        let deadline = if verdict.is_some() { end } else { end + VERDICT_TIMEOUT };
+        let ended = async { service.wait_for(has_ended).await.map(|status| status.last_exit.clone()) };
         tokio::select! {
             report = probe.next() => match report.health {
                 Health::Healthy => verdict = Some(Ok(())),
                 Health::Unhealthy => verdict = Some(Err(WorkError::Failed(report.note))),
                 Health::Unknown => {}
             },
-            Ok(exit) = async { service.wait_for(has_ended).await.map(|now| now.last_exit.clone()) } => {
-                return Err(WorkError::Failed(format!("it ended ({})", exit.as_deref().unwrap_or("it was stopped"))));
+            Ok(exit) = ended => {
+                let exit = exit.as_deref().unwrap_or("it was stopped");
+                return Err(WorkError::Failed(format!("it ended ({exit})")));
             }
-            () = sleep_until(if verdict.is_some() { end } else { end + VERDICT_TIMEOUT }) => {
+            () = sleep_until(deadline) => {
                 return verdict.unwrap_or_else(|| Err(WorkError::Failed("its probe gave no answer".to_owned())));
             }
         }
     }
 }
 
-/// A password is often changed by logging in with the one before.
-fn with_previous_secrets(version: &Version, words: &[String], offer: &Offer, had: Option<&Offer>) -> Program {
+/// Returns the reload command, which also gets each secret's old value as `NAME.previous`. A password is often
+/// changed by logging in with the one before.
+fn with_previous_secrets(
+    version: &Version,
+    words: &[String],
+    offer: &Offer,
+    previous: Option<&Offer>,
+) -> Program {
     let mut program = version.program(words);
     let link = version.links.secrets(&offer.component);
-    for (name, path) in program.secrets.clone().into_iter().filter(|(_, path)| path.starts_with(&link)) {
-        let previous = had.and_then(|had| had.secret_path(&name)).filter(|path| path.exists());
-        program.secrets.insert(format!("{name}.previous"), previous.unwrap_or(path));
+    for (name, path) in program.secrets.clone() {
+        if !path.starts_with(&link) {
+            continue;
+        }
+        let old_path = previous.and_then(|previous| previous.secret_path(&name)).filter(|path| path.exists());
+        program.secrets.insert(format!("{name}.previous"), old_path.unwrap_or(path));
     }
     program
 }

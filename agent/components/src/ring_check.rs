@@ -7,7 +7,7 @@ use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::trust::rings::CheckResult;
 use groundswell_running::service::connect_address;
-use groundswell_running::service::runner::Program;
+use groundswell_running::service::runner::{Program, Runner};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -15,27 +15,31 @@ use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::{CheckRequest, Report};
 use crate::processes::Processes;
-use crate::version::{Version, inside};
+use crate::version::{Version, in_serving_container};
 
-/// Between SIGTERM and SIGKILL.
+/// How long a check has between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_millis(500);
 
+/// A check that has ended, and has yet to be reported.
 pub(crate) struct Checked {
     rollout: RolloutId,
+    /// The whole fleet reads this, so it has none of the command's output.
     result: CheckResult,
-    /// For this machine alone.
+    /// The entry for this machine's history.
     what: String,
 }
 
 #[derive(Default)]
 pub(crate) struct RingChecks {
+    /// The rollout whose check runs, and the token that stops it.
     running: Option<(RolloutId, CancellationToken)>,
-    /// Also those that were stopped, until their processes are gone.
+    /// The checks' tasks. Those that were stopped stay here until their processes are gone.
     tasks: JoinSet<Checked>,
 }
 
 impl RingChecks {
-    /// The check ends when its version is left. Returns the result of one that cannot begin.
+    /// Starts a check in the background, in place of any other. It ends when its version is left. Returns the result
+    /// of one that cannot begin.
     pub(crate) async fn start(
         &mut self,
         installed: &Installation,
@@ -43,47 +47,37 @@ impl RingChecks {
         request: CheckRequest,
     ) -> Option<Checked> {
         let rollout = request.rollout;
-        if self.running.as_ref().is_some_and(|(of, _)| *of == rollout) {
+        if self.is_running(rollout) {
             return None;
         }
         let (version, program) = match prepare(installed, processes, &request).await {
             Ok(prepared) => prepared,
             Err(error) => {
-                let result = failure(&format!("it cannot run: {}", error.to_driver_error().words()));
-                return Some(Checked {
-                    rollout,
-                    result,
-                    what: format!("its ring's check cannot run: {error}"),
-                });
+                let result = failure(&format!("it cannot run: {}", error.redacted_message()));
+                let what = format!("its ring's check cannot run: {error}");
+                return Some(Checked { rollout, result, what });
             }
         };
+
         self.stop();
         let runner = processes.supervisor().runner(version.runner);
         let stop = processes.until_left();
         self.running = Some((rollout, stop.clone()));
-        self.tasks.spawn(async move {
-            let began = Instant::now();
-            let limit = Duration::from_secs(request.check.timeout_s.into());
-            let ran = runner.run_until("check", program, limit, stop).await;
-            let took = format!("{:.1} s", began.elapsed().as_secs_f64());
-            let (result, how) = match ran {
-                Ok(()) => (
-                    CheckResult { passed: true, note: format!("it took {took}") },
-                    format!("passed in {took}"),
-                ),
-                // The whole fleet reads the note, so it has no output.
-                Err(ended) => (failure(&ended.exit), format!("failed: {}", ended.describe())),
-            };
-            Checked { rollout, result, what: format!("the ring's check of {} {how}", version.name) }
-        });
+        self.tasks.spawn(async move { run(runner.as_ref(), &request, &version.name, program, stop).await });
         None
     }
 
-    fn stop(&self) {
-        self.running.iter().for_each(|(_, stop)| stop.cancel());
+    fn is_running(&self, rollout: RolloutId) -> bool {
+        self.running.as_ref().is_some_and(|(running, _)| *running == rollout)
     }
 
-    /// Never returns without a check. Cancel-safe.
+    fn stop(&self) {
+        if let Some((_, stop)) = &self.running {
+            stop.cancel();
+        }
+    }
+
+    /// Waits for a check to end, which is for ever if none runs. Cancel-safe.
     pub(crate) async fn ended(&mut self) -> Checked {
         match self.tasks.join_next().await {
             Some(Ok(checked)) => checked,
@@ -91,23 +85,28 @@ impl RingChecks {
         }
     }
 
+    /// Notes a check's result in the history, and tells the core.
     pub(crate) async fn report(
         &mut self,
         installed: &mut Installation,
         Checked { rollout, result, what }: Checked,
     ) {
-        self.running.take_if(|(of, _)| *of == rollout);
-        installed.note(if result.passed { ServiceStep::Hook } else { ServiceStep::Failure }, what).await;
+        if self.is_running(rollout) {
+            self.running = None;
+        }
+        let step = if result.passed { ServiceStep::Hook } else { ServiceStep::Failure };
+        installed.note(step, what).await;
         installed.outbox().report(Report::Checked { rollout, result }).await;
     }
 
-    /// Reports nothing, so the next agent runs it again.
+    /// Stops the check and reports nothing, so the next agent runs it again.
     pub(crate) async fn close(&mut self) {
         self.stop();
         while self.tasks.join_next().await.is_some() {}
     }
 }
 
+/// Loads the version, and builds the check's program with the addresses that reach it.
 async fn prepare(
     installed: &Installation,
     processes: &Processes,
@@ -118,17 +117,46 @@ async fn prepare(
     }
     let version = installed.load(request.tree).await?;
     version.prepare_folders().await?;
+
     let ports = processes.supervisor().own_ports();
     let mut environment = version.probe_program(&ports).environment;
-    if let Some(address) =
-        ports.first().map(|port| connect_address(port.address)).filter(|_| version.base.container.is_none())
+    if version.base.container.is_none()
+        && let Some(port) = ports.first()
     {
+        let address = connect_address(port.address);
         environment.insert("SWELL_PORT".to_owned(), address.port().to_string());
         environment.insert("SWELL_ADDRESS".to_owned(), address.to_string());
     }
     let command = version.command(&request.check.command, &environment);
-    let program = inside(Program { command, environment, grace: GRACE, ..version.base.clone() });
+    let program =
+        in_serving_container(Program { command, environment, grace: GRACE, ..version.base.clone() });
     Ok((version, program))
+}
+
+async fn run(
+    runner: &dyn Runner,
+    request: &CheckRequest,
+    version: &str,
+    program: Program,
+    stop: CancellationToken,
+) -> Checked {
+    let began = Instant::now();
+    let timeout = Duration::from_secs(request.check.timeout_s.into());
+    let outcome = runner.run_until("check", program, timeout, stop).await;
+    let took = format!("{:.1} s", began.elapsed().as_secs_f64());
+
+    match outcome {
+        Ok(()) => Checked {
+            rollout: request.rollout,
+            result: CheckResult { passed: true, note: format!("it took {took}") },
+            what: format!("the ring's check of {version} passed in {took}"),
+        },
+        Err(ended) => Checked {
+            rollout: request.rollout,
+            result: failure(&ended.exit),
+            what: format!("the ring's check of {version} failed: {}", ended.describe()),
+        },
+    }
 }
 
 pub(crate) fn failure(note: &str) -> CheckResult {

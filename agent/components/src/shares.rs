@@ -1,4 +1,5 @@
-//! The schedule by which a new version's share of traffic rises over its trial. No IO.
+//! The schedule by which a new version's share of traffic rises over its trial. It does no IO: `processes/traffic.rs`
+//! follows it.
 
 use std::time::Duration;
 
@@ -9,13 +10,17 @@ use tokio::time::Instant;
 
 /// The old version outlasts the trial by this much, so that a failure at its very end finds it running.
 const TRIAL_MARGIN: Duration = Duration::from_secs(1);
+/// How often to look whether the trial has ended, once the last share is over.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct Shares {
+    /// The shares, in rising order.
     percents: Vec<u8>,
     by: TrafficBy,
+    /// How long each share lasts.
     step: Duration,
+    /// How long the old version stays after the last share.
     keep_old: Duration,
     next_at: Instant,
     /// The old version stays for as long as the trial lasts, which its requests decide.
@@ -25,11 +30,16 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
+    /// Returns the plan's shares, if it has any.
     pub(crate) fn of(plan: &Plan) -> Option<Self> {
-        (!plan.traffic.is_empty()).then(|| Self::after_steps(plan, 0))
+        if plan.traffic.is_empty() {
+            return None;
+        }
+        Some(Self::after_steps(plan, 0))
     }
 
-    /// Keeps the old version without traffic, so that going back is a change of route. A rollback wants that one gone.
+    /// Returns a schedule that keeps the old version without traffic, so that going back is a change of route. A
+    /// rollback gets none, since it wants that version gone.
     pub(crate) fn keeping_spare(manifest: &Manifest) -> Option<Self> {
         if !manifest.plan.is_judged_by_old() || manifest.rolls_back {
             return None;
@@ -37,7 +47,8 @@ impl Shares {
         Some(Self { step: Duration::ZERO, is_spare: true, ..Self::after_steps(&manifest.plan, 0) })
     }
 
-    /// For a trial that has this many `steps` first. Without shares in the plan, all traffic moves at once.
+    /// Returns the schedule of a trial that begins with this many `steps` of a driver. Without shares in the plan,
+    /// all traffic then moves at once.
     pub(crate) fn after_steps(plan: &Plan, steps: usize) -> Self {
         let percents = if plan.traffic.is_empty() { vec![100] } else { plan.traffic.clone() };
         Self {
@@ -51,12 +62,12 @@ impl Shares {
         }
     }
 
-    /// Only keeps the old version, if that still runs.
+    /// Returns a schedule for a release that has passed its trial. It only keeps the old version, if that still runs.
     pub(crate) fn after_trial(plan: &Plan) -> Option<Self> {
         Some(Self { percents: vec![100], step: Duration::ZERO, ..Self::of(plan)? })
     }
 
-    /// How long each step and each share lasts.
+    /// Returns how long each step and each share lasts.
     pub(crate) fn step(&self) -> Duration {
         self.step
     }
@@ -65,10 +76,13 @@ impl Shares {
         self.is_spare
     }
 
-    /// Call when the last share is over and the trial is not. Returns whether the old version stays.
-    pub(crate) fn extend(&mut self, now: Instant) -> bool {
-        self.next_at = now + LOOK_AGAIN;
+    pub(crate) fn awaits_verdict(&self) -> bool {
         self.awaits_verdict
+    }
+
+    /// Makes the last share last a moment longer.
+    pub(crate) fn extend(&mut self, now: Instant) {
+        self.next_at = now + LOOK_AGAIN;
     }
 
     pub(crate) fn by(&self) -> TrafficBy {
@@ -79,7 +93,7 @@ impl Shares {
         self.next_at
     }
 
-    /// Begins the first share that is at least `least`. `None`: the shares are over.
+    /// Begins the first share that is at least `least`, and returns it. Returns `None` if the shares are over.
     pub(crate) fn advance(&mut self, least: u8, now: Instant) -> Option<u8> {
         let percent = *self.percents.iter().find(|percent| **percent >= least)?;
         let more = if percent == 100 { self.keep_old + TRIAL_MARGIN } else { Duration::ZERO };
@@ -87,6 +101,7 @@ impl Shares {
         Some(percent)
     }
 
+    /// Makes the next share due at once.
     pub(crate) fn begin_again(&mut self, now: Instant) {
         self.next_at = now;
     }

@@ -1,5 +1,8 @@
 //! The steps from one version to another, forward and back. They are the same for every kind of component.
 //!
+//! A switch has two halves. [`Switch::begin`] saves the state and records the switch. [`Switch::finish`] does the
+//! steps that the record says are left, and starts the version.
+//!
 //! Each step is recorded before it begins. After a crash the switch goes on from there, so the snapshot is made once,
 //! and a hook that was interrupted runs again.
 
@@ -21,13 +24,22 @@ use crate::shares::Shares;
 use crate::state::State;
 use crate::version::Version;
 
+/// Why a switch is made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// It tries a version, and ends at the first step that fails.
+    Attempt,
+    /// It undoes another switch, so a step that fails does not stop it.
+    Revert,
+}
+
 /// One switch while it is made. What must outlast it is in the [`SwitchRecord`].
 pub(crate) struct Switch<'a> {
     installed: &'a mut Installation,
     drivers: &'a mut Drivers,
     processes: &'a mut Processes,
     probes: &'a mut Probes,
-    /// Set on the way into a trial. Cancelled when the fleet stops its rollout.
+    /// On the way into a trial, the token that is cancelled when the fleet stops its rollout.
     trial: Option<CancellationToken>,
 }
 
@@ -51,27 +63,38 @@ impl<'a> Switch<'a> {
         self.installed.end_healing(|healed| healed.failed == release.tree);
         self.installed.set_warning(None);
         self.trial = Some(release.stopped.clone());
+
         let steps = self.drivers.steps(&self.processes.site(self.installed));
         let manifest = release.manifest.as_deref();
-        self.processes.set_shares(manifest.and_then(|manifest| match &steps {
+        let shares = manifest.and_then(|manifest| match &steps {
             Some(steps) => Some(Shares::after_steps(&manifest.plan, steps.left)),
             None => Shares::of(&manifest.plan).or_else(|| Shares::keeping_spare(manifest)),
-        }));
+        });
+        self.processes.set_shares(shares);
         if steps.is_some() {
             self.restart_version_before(version).await;
         }
+
         let rolls_back = manifest.is_some_and(|manifest| manifest.rolls_back);
-        self.make_or_undo(version, if rolls_back { Direction::Back } else { Direction::Forward }).await
+        let direction = if rolls_back { Direction::Back } else { Direction::Forward };
+        self.make_or_undo(version, direction).await
     }
 
-    /// If both versions have ended with the agent or the machine, the trial's steps need the old one again.
+    /// Starts the old version again if both have ended with the agent or the machine, since the trial's steps need
+    /// it.
     async fn restart_version_before(&mut self, version: &Version) {
         let is_interrupted =
             self.processes.supervisor().current().is_none() && version.definition.can_split_traffic();
-        let Some(old) = self.installed.version_before(version.tree).filter(|_| is_interrupted) else {
+        if !is_interrupted {
             return;
+        }
+        let Some(old) = self.installed.version_before(version.tree) else { return };
+
+        let started = match self.installed.load(old).await {
+            Ok(old) => self.start_processes(&old).await,
+            Err(error) => Err(error),
         };
-        if let Err(error) = async { self.start(&self.installed.load(old).await?).await }.await {
+        if let Err(error) = started {
             let what =
                 format!("version {} is tried without the old version beside it: {error}", version.name);
             self.installed.warn(what).await;
@@ -79,21 +102,17 @@ impl<'a> Switch<'a> {
         }
     }
 
-    /// If it fails, the old version serves again before this returns.
+    /// Switches to the version. If that fails, the old version serves again before this returns.
     pub(crate) async fn make_or_undo(
         &mut self,
         version: &Version,
         direction: Direction,
     ) -> Result<(), WorkError> {
         let before = self.installed.current();
-        let mut outcome = Ok(());
-        if before != Some(version.tree) {
-            outcome = self.begin(version, direction, false).await;
-        }
-        if outcome.is_ok() {
-            outcome = self.finish(version).await;
-        }
-        if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_shutdown()) {
+        let outcome = self.make(version, direction).await;
+        if let Err(error) = &outcome
+            && !error.is_shutdown()
+        {
             self.installed.warn(format!("the switch to {} failed: {error}", version.name)).await;
             if before != Some(version.tree) {
                 // If this fails too, it shows in the status and is repeated.
@@ -103,39 +122,57 @@ impl<'a> Switch<'a> {
         outcome
     }
 
+    async fn make(&mut self, version: &Version, direction: Direction) -> Result<(), WorkError> {
+        if self.installed.current() != Some(version.tree) {
+            self.begin(version, direction, Purpose::Attempt).await?;
+        }
+        self.finish(version).await
+    }
+
     /// Runs the installed version, as after a start of the agent.
     pub(crate) async fn resume(&mut self, release: &Release) -> Result<(), WorkError> {
         let to = self.installed.record().replacement_for(release.tree);
         if self.installed.current() != Some(to) {
             // The record is behind the journal, so it cannot say which hooks are due.
-            self.installed.set_switch(Some(plain_switch(to)));
+            self.installed.set_switch(Some(finished_switch(to)));
         }
-        self.processes.set_shares(release.manifest.as_ref().and_then(|one| Shares::after_trial(&one.plan)));
+        let shares = release.manifest.as_ref().and_then(|manifest| Shares::after_trial(&manifest.plan));
+        self.processes.set_shares(shares);
         self.start_current().await
     }
 
-    /// The older version is retried until it runs, as there is no alternative. `None` undoes the first release.
+    /// Goes back to `tree`, which is retried until it runs, as there is no alternative. `None` undoes the first
+    /// release.
     pub(crate) async fn go_back(&mut self, tree: Option<Digest>) -> Result<(), WorkError> {
         self.probes.stop();
         self.processes.begin_leaving();
         self.processes.set_shares(None);
         self.trial = None;
-        self.drivers.all().for_each(|driver| driver.end_steps());
+        for driver in self.drivers.all() {
+            driver.end_steps();
+        }
+
         let Some(tree) = tree else { return self.undo_first_release().await };
         if self.installed.current() != Some(tree) {
-            let version = self.installed.load(tree).await?;
-            if self.processes.supervisor().previous().is_some_and(|old| old.program.slot == version.base.slot)
-            {
-                // Before anything that waits for the disk.
-                self.processes.fall_back();
-            }
-            let last = self.installed.record().switch;
-            let undoes_rollback =
-                last.is_some_and(|last| last.direction == Some(Direction::Back) && last.from == Some(tree));
-            self.begin(&version, if undoes_rollback { Direction::Forward } else { Direction::Back }, true)
-                .await?;
+            self.begin_revert(tree).await?;
         }
         self.start_current().await
+    }
+
+    async fn begin_revert(&mut self, tree: Digest) -> Result<(), WorkError> {
+        let version = self.installed.load(tree).await?;
+        let still_runs =
+            self.processes.supervisor().previous().is_some_and(|old| old.program.slot == version.base.slot);
+        if still_runs {
+            // Move the traffic back before anything waits for the disk.
+            self.processes.fall_back();
+        }
+
+        let last = self.installed.record().switch;
+        let undoes_rollback =
+            last.is_some_and(|last| last.direction == Some(Direction::Back) && last.from == Some(tree));
+        let direction = if undoes_rollback { Direction::Forward } else { Direction::Back };
+        self.begin(&version, direction, Purpose::Revert).await
     }
 
     async fn undo_first_release(&mut self) -> Result<(), WorkError> {
@@ -151,6 +188,7 @@ impl<'a> Switch<'a> {
         self.deactivate().await
     }
 
+    /// Stops the component, and leaves no version active.
     pub(crate) async fn deactivate(&mut self) -> Result<(), WorkError> {
         self.processes.stop_and_forget().await;
         self.installed.set_switch(None);
@@ -164,26 +202,30 @@ impl<'a> Switch<'a> {
     /// Makes the current version run, finishing its switch if need be. A failure shows in the status, and is retried.
     pub(crate) async fn start_current(&mut self) -> Result<(), WorkError> {
         let Some(tree) = self.installed.current() else { return Ok(()) };
-        let outcome = async {
-            let mut version = self.installed.load(tree).await?;
-            let is_first_start =
-                self.processes.running().is_none() && self.processes.supervisor().current().is_none();
-            if is_first_start && self.installed.record().stopped.is_none() {
-                self.processes.wait_for_needs(self.installed, &version).await?;
-                // Its secrets may have come meanwhile.
-                version = self.installed.load(tree).await?;
-            }
-            self.finish(&version).await
-        };
-        let outcome = outcome.await;
+        let outcome = self.load_and_finish(tree).await;
         self.processes.set_must_start(outcome.is_err());
-        let is_shown_anyway = |error: &&WorkError| {
-            matches!(error, WorkError::Service(ServiceError::EndedEarly { .. }))
-                && self.processes.supervisor().previous().is_none()
+
+        let runs_alone = self.processes.supervisor().previous().is_none();
+        let problem = match &outcome {
+            Ok(()) => None,
+            // The status shows this exit anyway.
+            Err(WorkError::Service(ServiceError::EndedEarly { .. })) if runs_alone => None,
+            Err(error) => Some(error.to_string()),
         };
-        let problem = outcome.as_ref().err().filter(|error| !is_shown_anyway(error));
-        self.installed.outbox().set_blocked(problem.map(ToString::to_string));
+        self.installed.outbox().set_blocked(problem);
         outcome
+    }
+
+    async fn load_and_finish(&mut self, tree: Digest) -> Result<(), WorkError> {
+        let mut version = self.installed.load(tree).await?;
+        let is_first_start =
+            self.processes.running().is_none() && self.processes.supervisor().current().is_none();
+        if is_first_start && self.installed.record().stopped.is_none() {
+            self.processes.wait_for_needs(self.installed, &version).await?;
+            // Its secrets may have come meanwhile.
+            version = self.installed.load(tree).await?;
+        }
+        self.finish(&version).await
     }
 
     /// Stops the old version if the two cannot overlap, saves its state, and records the switch.
@@ -191,32 +233,50 @@ impl<'a> Switch<'a> {
         &mut self,
         version: &Version,
         direction: Direction,
-        is_revert: bool,
+        purpose: Purpose,
     ) -> Result<(), WorkError> {
+        let is_revert = purpose == Purpose::Revert;
         self.processes.begin_leaving();
         let from = self.installed.current();
-        let last = self.installed.record().switch;
-        if let Some(unfinished) = last.filter(|last| last.is_revert && last.next < SwitchStep::Start) {
-            // Otherwise the snapshot would hold what a failed migration left.
-            self.run_steps_before_start(&self.installed.load(unfinished.to).await?).await?;
-        }
+        self.catch_up_on_revert().await?;
+
         let restore = self.state().snapshot_to_restore(version, direction, is_revert).await;
-        let restore = self.tolerate_without_snapshot(is_revert, restore).await?;
+        let restore = self.tolerate_without_snapshot(purpose, restore).await?;
         if restore.is_some() || !self.processes.can_overlap(self.drivers, version).await {
             self.processes.pause_for_switch(self.installed).await;
         }
-        let snapshot = match from.filter(|_| !is_revert || restore.is_some()) {
-            Some(from) => self.state().snapshot_for_switch(from, version, restore).await,
-            None => Ok(None),
-        };
-        let snapshot = self.tolerate_without_snapshot(is_revert, snapshot).await?;
+
+        // A revert saves the state only if it is about to replace it.
+        let needs_snapshot = !is_revert || restore.is_some();
+        let mut snapshot = None;
+        if needs_snapshot && let Some(from) = from {
+            let saved = self.state().snapshot_for_switch(from, version, restore).await;
+            snapshot = self.tolerate_without_snapshot(purpose, saved).await?;
+        }
+
         self.processes.exits().start_afresh();
-        let to = version.tree;
-        let direction = Some(direction);
-        let next = SwitchStep::BeforeRollback;
-        self.installed
-            .begin_switch(SwitchRecord { from, to, direction, restore, is_revert, next }, snapshot)
-            .await
+        let switch = SwitchRecord {
+            from,
+            to: version.tree,
+            direction: Some(direction),
+            restore,
+            is_revert,
+            next: SwitchStep::BeforeRollback,
+        };
+        self.installed.begin_switch(switch, snapshot).await
+    }
+
+    /// Does the steps that an interrupted revert has left. Otherwise the next snapshot would hold what a failed
+    /// migration wrote.
+    async fn catch_up_on_revert(&mut self) -> Result<(), WorkError> {
+        if let Some(last) = self.installed.record().switch
+            && last.is_revert
+            && last.next < SwitchStep::Start
+        {
+            let version = self.installed.load(last.to).await?;
+            self.run_steps_before_start(&version).await?;
+        }
+        Ok(())
     }
 
     /// Does what the record says is left of the switch, and makes the version run.
@@ -224,40 +284,27 @@ impl<'a> Switch<'a> {
         self.installed.link_shared_settings(version)?;
         let switch = self.run_steps_before_start(version).await?;
         self.activate_slot(switch).await?;
+
         for driver in self.drivers.of(&version.definition) {
             driver.start(&mut self.processes.site(self.installed), version, switch).await?;
         }
-        self.start(version).await?;
+        self.start_processes(version).await?;
+
         if switch.next != SwitchStep::Done {
-            if let Some(stopped) =
-                self.trial.as_ref().filter(|_| switch.direction == Some(Direction::Forward))
-            {
-                for driver in self.drivers.of(&version.definition) {
-                    driver.ready(&mut self.processes.site(self.installed), version, stopped).await?;
-                }
-            }
-            let hooked = self.run_after_hooks(version, switch).await;
-            self.installed.tolerate(switch.is_revert, hooked).await?;
-            self.installed.set_switch(Some(SwitchRecord { next: SwitchStep::Done, ..switch }));
-            let from =
-                switch.from.map(|from| format!(" from {}", self.installed.record().version_name(from)));
-            let (step, what) = match switch.is_revert || switch.direction == Some(Direction::Back) {
-                true => (ServiceStep::Rollback, "went back"),
-                false => (ServiceStep::Switch, "switched"),
-            };
-            self.installed
-                .note(step, format!("{what}{} to {}", from.unwrap_or_default(), version.name))
-                .await;
+            self.run_steps_after_start(version, switch).await?;
         }
         self.processes.set_must_start(false);
         self.processes.begin_shares(self.installed, self.drivers).await;
         Ok(())
     }
 
+    /// Does what is left of the rollback hook, the restore, the installation and the `before_switch` hook. Returns
+    /// the switch as it then stands.
     async fn run_steps_before_start(&mut self, version: &Version) -> Result<SwitchRecord, WorkError> {
-        let mut switch = self.installed.record().switch.unwrap_or(plain_switch(version.tree));
-        if let Some(snapshot) =
-            self.installed.record().restoring.filter(|_| switch.next != SwitchStep::Restore)
+        let mut switch = self.installed.record().switch.unwrap_or(finished_switch(version.tree));
+        // An interrupted restore is repeated first, unless it is the next step anyway.
+        if switch.next != SwitchStep::Restore
+            && let Some(snapshot) = self.installed.record().restoring
         {
             self.state().restore(snapshot).await?;
         }
@@ -269,30 +316,41 @@ impl<'a> Switch<'a> {
             // A hook of an earlier agent may still run.
             self.processes.pause().await;
         }
+
         loop {
             // A step that has begun is finished: half a migration is worse than a whole one.
             if !switch.is_revert && self.trial.as_ref().is_some_and(CancellationToken::is_cancelled) {
                 return Err(WorkError::rollout_stopped());
             }
-            let (outcome, next) = match (switch.next, switch.restore) {
-                (SwitchStep::BeforeRollback, _) => {
-                    (self.run_rollback_hook(Hook::BeforeRollback, switch).await, SwitchStep::Restore)
-                }
-                (SwitchStep::Restore, Some(id)) => (self.state().restore(id).await, SwitchStep::Install),
-                (SwitchStep::Restore, None) => (Ok(()), SwitchStep::Install),
-                (SwitchStep::Install, _) => (self.install(version, switch).await, SwitchStep::BeforeSwitch),
-                (SwitchStep::BeforeSwitch, _) => {
-                    (self.run_switch_hook(version, Hook::BeforeSwitch, switch).await, SwitchStep::Start)
-                }
-                (SwitchStep::Start | SwitchStep::Done, _) => break,
+            let next = match switch.next {
+                SwitchStep::BeforeRollback => SwitchStep::Restore,
+                SwitchStep::Restore => SwitchStep::Install,
+                SwitchStep::Install => SwitchStep::BeforeSwitch,
+                SwitchStep::BeforeSwitch => SwitchStep::Start,
+                SwitchStep::Start | SwitchStep::Done => break,
             };
+            let outcome = self.run_due_step(version, switch).await;
             self.installed.tolerate(switch.is_revert, outcome).await?;
             switch.next = next;
             self.installed.set_switch(Some(switch));
         }
+
         // From here on the state may change, so no earlier step may be repeated.
         self.installed.save_or_warn().await;
         Ok(switch)
+    }
+
+    async fn run_due_step(&mut self, version: &Version, switch: SwitchRecord) -> Result<(), WorkError> {
+        match switch.next {
+            SwitchStep::BeforeRollback => self.run_rollback_hook(Hook::BeforeRollback, switch).await,
+            SwitchStep::Restore => match switch.restore {
+                Some(snapshot) => self.state().restore(snapshot).await,
+                None => Ok(()),
+            },
+            SwitchStep::Install => self.install(version, switch).await,
+            SwitchStep::BeforeSwitch => self.run_switch_hook(version, Hook::BeforeSwitch, switch).await,
+            SwitchStep::Start | SwitchStep::Done => Ok(()),
+        }
     }
 
     async fn install(&mut self, version: &Version, switch: SwitchRecord) -> Result<(), WorkError> {
@@ -302,6 +360,7 @@ impl<'a> Switch<'a> {
         Ok(())
     }
 
+    /// Makes the target's slot the active one, which also puts repaired files in place.
     async fn activate_slot(&mut self, switch: SwitchRecord) -> Result<(), WorkError> {
         let tree = switch.to;
         let slots = self.installed.slots();
@@ -312,14 +371,51 @@ impl<'a> Switch<'a> {
         } else if is_active {
             return Ok(());
         }
-        let goes_back = switch.is_revert && !is_active;
-        let link =
-            move |slots: &Component| if goes_back { slots.revert_to(&tree) } else { slots.activate(&tree) };
-        self.installed.on_slots(link).await.map(drop)
+
+        if switch.is_revert && !is_active {
+            self.installed.on_slots(move |slots| slots.revert_to(&tree)).await?;
+        } else {
+            self.installed.on_slots(move |slots| slots.activate(&tree)).await?;
+        }
+        Ok(())
     }
 
-    async fn start(&mut self, version: &Version) -> Result<(), WorkError> {
+    async fn start_processes(&mut self, version: &Version) -> Result<(), WorkError> {
         self.processes.start(self.installed, self.drivers, self.probes, version, Existing::Keep).await
+    }
+
+    /// Lets the drivers test a version on trial, runs the last hooks, and records the switch as done.
+    async fn run_steps_after_start(
+        &mut self,
+        version: &Version,
+        switch: SwitchRecord,
+    ) -> Result<(), WorkError> {
+        if switch.direction == Some(Direction::Forward)
+            && let Some(stopped) = &self.trial
+        {
+            for driver in self.drivers.of(&version.definition) {
+                driver.ready(&mut self.processes.site(self.installed), version, stopped).await?;
+            }
+        }
+
+        let outcome = self.run_after_hooks(version, switch).await;
+        self.installed.tolerate(switch.is_revert, outcome).await?;
+
+        self.installed.set_switch(Some(SwitchRecord { next: SwitchStep::Done, ..switch }));
+        self.note_done(version, switch).await;
+        Ok(())
+    }
+
+    async fn note_done(&mut self, version: &Version, switch: SwitchRecord) {
+        let versions = match switch.from {
+            Some(from) => format!("from {} to {}", self.installed.record().version_name(from), version.name),
+            None => format!("to {}", version.name),
+        };
+        if switch.is_revert || switch.direction == Some(Direction::Back) {
+            self.installed.note(ServiceStep::Rollback, format!("went back {versions}")).await;
+        } else {
+            self.installed.note(ServiceStep::Switch, format!("switched {versions}")).await;
+        }
     }
 
     async fn run_after_hooks(&mut self, version: &Version, switch: SwitchRecord) -> Result<(), WorkError> {
@@ -329,6 +425,7 @@ impl<'a> Switch<'a> {
         self.run_rollback_hook(Hook::AfterRollback, switch).await
     }
 
+    /// Runs a hook of the arriving version, if the switch goes forward.
     async fn run_switch_hook(
         &mut self,
         arriving: &Version,
@@ -341,15 +438,18 @@ impl<'a> Switch<'a> {
         self.processes.site(self.installed).run_hook(arriving, hook, switch.from, switch.to).await
     }
 
-    /// The leaving version's, since only that one knows its migrations.
+    /// Runs a hook of the leaving version, if the switch goes back. Only that version knows its migrations.
     async fn run_rollback_hook(&mut self, hook: Hook, switch: SwitchRecord) -> Result<(), WorkError> {
-        let has_hook = |tree: &Digest| {
-            self.installed.record().released(*tree).is_some_and(|one| one.hooks.commands.contains_key(&hook))
-        };
-        let (Some(Direction::Back), Some(leaving)) = (switch.direction, switch.from.filter(has_hook)) else {
+        if switch.direction != Some(Direction::Back) {
             return Ok(());
-        };
-        let leaving = self.installed.load(leaving).await?;
+        }
+        let Some(from) = switch.from else { return Ok(()) };
+        let released = self.installed.record().released(from);
+        if !released.is_some_and(|definition| definition.hooks.commands.contains_key(&hook)) {
+            return Ok(());
+        }
+
+        let leaving = self.installed.load(from).await?;
         self.processes.site(self.installed).run_hook(&leaving, hook, switch.from, switch.to).await
     }
 
@@ -357,19 +457,19 @@ impl<'a> Switch<'a> {
         State::new(self.installed, self.processes)
     }
 
-    /// A revert goes on without a snapshot that cannot be made or found.
+    /// Lets a revert go on without a snapshot that cannot be made or found.
     async fn tolerate_without_snapshot(
         &mut self,
-        is_revert: bool,
+        purpose: Purpose,
         snapshot: Result<Option<u64>, WorkError>,
     ) -> Result<Option<u64>, WorkError> {
-        match snapshot {
-            Ok(id) => Ok(id),
-            Err(error) => self.installed.tolerate(is_revert, Err(error)).await.map(|()| None),
-        }
+        let Err(error) = snapshot else { return snapshot };
+        self.installed.tolerate(purpose == Purpose::Revert, Err(error)).await?;
+        Ok(None)
     }
 }
 
-fn plain_switch(to: Digest) -> SwitchRecord {
+/// Returns a switch that has no steps left, and no hooks.
+fn finished_switch(to: Digest) -> SwitchRecord {
     SwitchRecord { from: None, to, direction: None, restore: None, is_revert: false, next: SwitchStep::Done }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_api::components::ActionError;
+use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_config::ComponentConfig;
 use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
@@ -14,7 +14,7 @@ use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -25,7 +25,7 @@ use crate::error::WorkError;
 use crate::flags::Flags;
 use crate::healer::Healer;
 use crate::installation::{Host, Installation};
-use crate::jobs::{BackupOutcome, CheckRequest, Job, OneOffError, Release, Report};
+use crate::jobs::{BackupOutcome, BackupRequest, CheckRequest, Job, OneOffError, Release, Report};
 use crate::lifecycle::Lifecycle;
 use crate::logs::{self, LogSources};
 use crate::measuring_task::MeasuringTask;
@@ -34,9 +34,10 @@ use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::processes::Processes;
 use crate::ring_check::{self, RingChecks};
+use crate::version::Copies;
 use crate::{actions, reload};
 
-/// Pause between attempts at whatever is blocked, and between looks at what runs.
+/// How long to wait between attempts at whatever is blocked, and between looks at what runs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What a component gets from the agent. Each part is given only what it needs of this.
@@ -45,9 +46,11 @@ pub struct Setup {
     pub host: Host,
     pub outbox: Outbox,
     pub shutdown: CancellationToken,
+    /// What the core wants of the component, such as whether it is on trial.
     pub demand: watch::Receiver<Demand>,
-    /// Set if this component is the agent, and a launcher has started it.
+    /// The channel to the launcher, if this component is the agent and a launcher has started it.
     pub launched: Option<Arc<Launched>>,
+    /// The fleet has a key for which other members can hold copies of snapshots.
     pub has_recovery_key: bool,
     pub machine: Arc<Machine>,
     pub flags: Arc<Flags>,
@@ -79,6 +82,7 @@ async fn open(setup: &Setup) -> Result<(Installation, Supervisor), WorkError> {
     Ok((installed, supervisor))
 }
 
+/// Answers a job with the reason why the component cannot be opened.
 async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
     let failed = |release: Option<Release>| Report::Activated {
         tree: release.map(|release| release.tree),
@@ -89,13 +93,13 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
         Job::Revert(release) => outbox.report(failed(release)).await,
         Job::EndReplica => outbox.report(failed(None)).await,
         Job::Check(CheckRequest { rollout, .. }) => {
-            let result = ring_check::failure(error.to_driver_error().words());
+            let result = ring_check::failure(&error.redacted_message());
             outbox.report(Report::Checked { rollout, result }).await;
         }
-        Job::Run(_, answer) => drop(answer.send(Err(OneOffError::NotStarted(error.to_string())))),
-        Job::Act(_, answer) => drop(answer.send(Err(ActionError::Failed(error.to_string())))),
-        Job::BackUp(_, answer) => drop(answer.send(BackupOutcome::Failed(error.to_string()))),
-        Job::Settings(_, answer) => drop(answer.send(Err(error.to_string()))),
+        Job::Run(_, answer) => reply(answer, Err(OneOffError::NotStarted(error.to_string()))),
+        Job::Act(_, answer) => reply(answer, Err(ActionError::Failed(error.to_string()))),
+        Job::BackUp(_, answer) => reply(answer, BackupOutcome::Failed(error.to_string())),
+        Job::Settings(_, answer) => reply(answer, Err(error.to_string())),
         Job::Confirm { .. }
         | Job::Probe { .. }
         | Job::Drain { .. }
@@ -104,11 +108,17 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
     }
 }
 
+fn reply<T>(answer: oneshot::Sender<T>, value: T) {
+    // Whoever waits for the answer may have gone.
+    let _ = answer.send(value);
+}
+
 fn log_sources(installed: &Installation) -> LogSources {
     let view = installed.outbox().status().view(&installed.config().name);
     LogSources::find(installed.data(), installed.config(), &view)
 }
 
+/// A component that is open, and the parts that decide when to act on it.
 struct Task {
     component: Lifecycle,
     healer: Healer,
@@ -141,16 +151,14 @@ impl Task {
         let (measuring, loads) =
             MeasuringTask::start(&installed, &supervisor, host.statuses, machine, demand.clone());
         let probes = Probes::new(measuring, demand.clone(), outbox.clone());
+        let processes = Processes::new(supervisor, outbox.clone(), shutdown);
+        let copies = if has_recovery_key { Copies::Possible } else { Copies::Impossible };
+
         Self {
-            component: Lifecycle::new(
-                installed,
-                drivers,
-                Processes::new(supervisor, outbox.clone(), shutdown),
-                probes,
-            ),
+            component: Lifecycle::new(installed, drivers, processes, probes),
             healer: Healer::default(),
             autoscaler: Autoscaler::new(loads, demand.clone()),
-            schedule: Schedule::new(has_recovery_key),
+            schedule: Schedule::new(copies),
             checks: RingChecks::default(),
             one_offs: OneOffs::default(),
             outbox,
@@ -159,6 +167,8 @@ impl Task {
         }
     }
 
+    /// Handles one job, event or timer at a time, until the agent ends. After each it updates the status and the
+    /// record.
     async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let mut service = self.component.processes().supervisor().status();
         let mut look_at = Instant::now();
@@ -171,10 +181,10 @@ impl Task {
                 job = queue.recv() => match job {
                     Some(Job::ShutDown { keep_running, done }) => {
                         self.shut_down(keep_running).await;
-                        let _ = done.send(());
+                        reply(done, ());
                         return;
                     }
-                    Some(job) => self.work(job, &queue).await,
+                    Some(job) => self.handle_job(job, &queue).await,
                     None => return,
                 },
                 Ok(()) = self.limits.changed() => self.apply_configuration().await,
@@ -206,8 +216,139 @@ impl Task {
         }
     }
 
-    /// Whoever waits for an answer may have gone.
-    async fn work(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
+    async fn handle_job(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
+        self.begin_job(&job);
+        match job {
+            Job::Activate { release } => self.activate(&release, queue).await,
+            Job::Revert(release) => self.revert(release.as_ref()).await,
+            Job::EndReplica => {
+                let outcome = self.component.end_replica().await;
+                self.report_activation(None, outcome).await;
+            }
+            Job::Act(action, answer) => reply(answer, self.act(action).await),
+            Job::BackUp(request, answer) => reply(answer, self.back_up(request).await),
+            Job::Settings(handover, answer) => {
+                let outcome = reload::answer(&mut self.component, handover).await;
+                self.end_job();
+                reply(answer, outcome);
+            }
+            Job::Confirm { tree, keep, listed_at } => {
+                if let Err(error) = self.component.confirm(tree, keep, listed_at).await {
+                    let name = self.component.installed().name();
+                    tracing::warn!(component = name, "Old versions were not cleaned up: {error}.");
+                }
+            }
+            Job::Probe { tree, probes } => self.component.probe(tree, probes).await,
+            Job::Check(request) => self.start_check(request).await,
+            Job::Run(wanted, answer) => self.one_offs.start(&mut self.component, wanted, answer).await,
+            Job::Configure(config) => {
+                self.component.installed_mut().configure(*config);
+                self.apply_configuration().await;
+            }
+            Job::Drain { stops, done } => {
+                if stops {
+                    self.component.drain().await;
+                } else {
+                    self.component.undrain();
+                }
+                reply(done, ());
+            }
+            // `run` handles this one, since it ends the task.
+            Job::ShutDown { .. } => {}
+        }
+    }
+
+    /// Tries a new release or resumes an installed one, and tells the core how that went.
+    async fn activate(&mut self, release: &Release, queue: &mpsc::Receiver<Job>) {
+        let starts_before = self.component.processes().fresh_starts();
+        let outcome = if release.is_trial {
+            // A new job ends any wait: it may be a revert.
+            let may_wait = || queue.is_empty();
+            self.component.try_release(release, &may_wait).await
+        } else {
+            self.component.resume(release).await
+        };
+
+        let last_lines = match &outcome {
+            Ok(()) => Vec::new(),
+            Err(error) => output_of_failure(self.component.installed(), error).await,
+        };
+        self.outbox.show(|status| &mut status.last_lines, last_lines);
+
+        let switch_has_begun = self.component.processes().fresh_starts() != starts_before
+            || self.component.installed().current() == Some(release.tree);
+        match outcome {
+            Err(error) if release.is_trial && !switch_has_begun && !error.is_shutdown() => {
+                self.report_refusal(release.tree, &error).await;
+            }
+            outcome => self.report_activation(Some(release.tree), outcome).await,
+        }
+    }
+
+    /// Goes back to a release, keeps the last output of the version that leaves, and tells the core.
+    async fn revert(&mut self, to: Option<&Release>) {
+        let tree = to.map(|release| release.tree);
+        let outcome = if self.component.installed().current() == tree {
+            self.component.revert(to).await
+        } else {
+            // The output is read meanwhile, since going back must not wait, and the older version soon prints too.
+            let reading = logs::last_lines(log_sources(self.component.installed()));
+            let (last_lines, outcome) = tokio::join!(reading, self.component.revert(to));
+            self.outbox.show(|status| &mut status.last_lines, last_lines);
+            outcome
+        };
+
+        if outcome.is_ok()
+            && let Some(reverted) = self.component.state().version_that_wrote_nothing().await
+        {
+            self.outbox.report(Report::WroteNothing { tree: reverted }).await;
+        }
+        self.report_activation(tree, outcome).await;
+    }
+
+    async fn act(&mut self, action: Action) -> Result<ActionOutcome, ActionError> {
+        let outcome = actions::act(&mut self.component, action).await;
+        self.component.installed_mut().save_or_warn().await;
+        self.end_job();
+        outcome
+    }
+
+    async fn back_up(&mut self, request: BackupRequest) -> BackupOutcome {
+        let is_on_trial = self.demand.borrow().is_being_judged();
+        let outcome = if is_on_trial {
+            BackupOutcome::OnTrial
+        } else {
+            backup::for_job(&mut self.component, request).await
+        };
+        self.end_job();
+        outcome
+    }
+
+    async fn start_check(&mut self, request: CheckRequest) {
+        let failed = self.checks.start(self.component.installed(), self.component.processes(), request).await;
+        if let Some(failed) = failed {
+            self.checks.report(self.component.installed_mut(), failed).await;
+        }
+    }
+
+    async fn report_activation(&mut self, tree: Option<Digest>, outcome: Result<(), WorkError>) {
+        self.end_job();
+        // If this agent ends, the next one answers the core.
+        if !outcome.as_ref().is_err_and(WorkError::is_shutdown) {
+            let outcome = outcome.map_err(|error| error.to_driver_error());
+            self.outbox.report(Report::Activated { tree, outcome }).await;
+        }
+    }
+
+    /// Reports that nothing of the release has run, so that the core may try it again whatever it does to data.
+    async fn report_refusal(&mut self, tree: Digest, error: &WorkError) {
+        self.end_job();
+        let outcome = Err(DriverError::Refused(error.redacted_message()));
+        self.outbox.report(Report::Activated { tree: Some(tree), outcome }).await;
+    }
+
+    /// Shows the component as switching during a job that may stop or start its service.
+    fn begin_job(&self, job: &Job) {
         let is_switching = matches!(
             job,
             Job::Activate { .. }
@@ -221,120 +362,16 @@ impl Task {
         if is_switching || matches!(job, Job::Configure(_)) {
             self.outbox.show(|status| &mut status.recommendation, None);
         }
-        let component = &mut self.component;
-        match job {
-            Job::Activate { release } => {
-                let switches = component.processes().fresh_starts();
-                let outcome = match release.is_trial {
-                    // A new job ends any wait: it may be a revert.
-                    true => component.try_release(&release, &|| queue.is_empty()).await,
-                    false => component.resume(&release).await,
-                };
-                let last_lines = match outcome.as_ref().map_err(WorkError::last_lines) {
-                    Ok(()) => Vec::new(),
-                    Err([]) if outcome.as_ref().is_err_and(WorkError::is_blocked) => Vec::new(),
-                    Err([]) => logs::last_lines(log_sources(component.installed())).await,
-                    Err(lines) => lines.to_vec(),
-                };
-                self.outbox.show(|status| &mut status.last_lines, last_lines);
-                let is_untouched = release.is_trial
-                    && component.processes().fresh_starts() == switches
-                    && component.installed().current() != Some(release.tree);
-                match outcome {
-                    Err(error) if is_untouched && !error.is_shutdown() => {
-                        self.report_refusal(release.tree, &error).await;
-                    }
-                    outcome => self.report_activation(Some(release.tree), outcome).await,
-                }
-            }
-            Job::Revert(release) => {
-                let leaves = component.installed().current() != release.as_ref().map(|release| release.tree);
-                let sources = leaves.then(|| log_sources(component.installed()));
-                // Meanwhile, since going back must not wait, and the older version soon prints too.
-                let reading = futures::future::OptionFuture::from(sources.map(logs::last_lines));
-                let (last_lines, outcome) = tokio::join!(reading, component.revert(release.as_ref()));
-                last_lines
-                    .into_iter()
-                    .for_each(|lines| self.outbox.show(|status| &mut status.last_lines, lines));
-                if outcome.is_ok()
-                    && let Some(tree) = component.state().version_that_wrote_nothing().await
-                {
-                    self.outbox.report(Report::WroteNothing { tree }).await;
-                }
-                self.report_activation(release.map(|release| release.tree), outcome).await;
-            }
-            Job::EndReplica => {
-                let outcome = component.end_replica().await;
-                self.report_activation(None, outcome).await;
-            }
-            Job::Act(action, answer) => {
-                let outcome = actions::act(component, action).await;
-                component.installed_mut().save_or_warn().await;
-                self.end_job();
-                let _ = answer.send(outcome);
-            }
-            Job::BackUp(request, answer) => {
-                let is_on_trial = self.demand.borrow().is_being_judged();
-                let outcome = backup::for_job(component, request, is_on_trial).await;
-                self.end_job();
-                let _ = answer.send(outcome);
-            }
-            Job::Settings(handover, answer) => {
-                let outcome = reload::answer(component, handover).await;
-                self.end_job();
-                let _ = answer.send(outcome);
-            }
-            Job::Confirm { tree, keep, listed_at } => {
-                if let Err(error) = component.confirm(tree, keep, listed_at).await {
-                    let name = component.installed().name();
-                    tracing::warn!(component = name, "Old versions were not cleaned up: {error}.");
-                }
-            }
-            Job::Probe { tree, probes } => component.probe(tree, probes).await,
-            Job::Check(request) => {
-                if let Some(failed) =
-                    self.checks.start(component.installed(), component.processes(), request).await
-                {
-                    self.checks.report(component.installed_mut(), failed).await;
-                }
-            }
-            Job::Run(wanted, answer) => self.one_offs.start(component, wanted, answer).await,
-            Job::Configure(config) => {
-                component.installed_mut().configure(*config);
-                self.apply_configuration().await;
-            }
-            Job::Drain { stops, done } => {
-                component.set_drained(stops).await;
-                let _ = done.send(());
-            }
-            Job::ShutDown { .. } => {}
-        }
     }
 
-    async fn report_activation(&mut self, tree: Option<Digest>, outcome: Result<(), WorkError>) {
-        self.end_job();
-        // If this agent ends, the next one answers the core.
-        if !outcome.as_ref().is_err_and(WorkError::is_shutdown) {
-            let outcome = outcome.map_err(|error| error.to_driver_error());
-            self.outbox.report(Report::Activated { tree, outcome }).await;
-        }
-    }
-
-    /// Nothing of the release has run, so the core may try it again whatever it does to data.
-    async fn report_refusal(&mut self, tree: Digest, error: &WorkError) {
-        self.end_job();
-        let outcome = Err(DriverError::Refused(error.to_driver_error().words().to_owned()));
-        self.outbox.report(Report::Activated { tree: Some(tree), outcome }).await;
-    }
-
-    /// Whoever gets the answer finds the status up to date.
+    /// Updates the status before a job is answered, so that whoever gets the answer finds it up to date.
     fn end_job(&mut self) {
         self.component.show_running();
         self.component.installed_mut().publish();
         self.outbox.show(|status| &mut status.is_switching, false);
     }
 
-    /// After a change of `agent.toml`, or of the policy's limits.
+    /// Applies a change of `agent.toml`, or of the policy's limits.
     async fn apply_configuration(&mut self) {
         self.component.mark_outdated();
         self.look().await;
@@ -356,4 +393,15 @@ impl Task {
         self.one_offs.close().await;
         self.component.shut_down(keep_running).await;
     }
+}
+
+/// Returns the last output of a version that failed: from the error, or else from its logs.
+async fn output_of_failure(installed: &Installation, error: &WorkError) -> Vec<String> {
+    if !error.last_lines().is_empty() {
+        return error.last_lines().to_vec();
+    }
+    if error.is_blocked() {
+        return Vec::new();
+    }
+    logs::last_lines(log_sources(installed)).await
 }

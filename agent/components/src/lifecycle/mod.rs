@@ -35,6 +35,7 @@ use crate::version::{Version, old_systemd_remark};
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 const BLOCKED_PAUSE: Duration = Duration::from_millis(500);
 
+/// One component: what it has installed, its drivers, its processes and their probes.
 pub(crate) struct Lifecycle {
     installed: Installation,
     drivers: Drivers,
@@ -42,7 +43,6 @@ pub(crate) struct Lifecycle {
     probes: Probes,
 }
 
-/// What the parts above may reach.
 impl Lifecycle {
     pub(crate) fn new(
         installed: Installation,
@@ -78,71 +78,97 @@ impl Lifecycle {
     }
 }
 
-/// What the core asks for.
+/// The core asks for these commands.
 impl Lifecycle {
-    /// A switch that an outage has spoilt says nothing about the release, and is made again while `may_wait`.
+    /// Checks a new release and switches to it, which begins its trial. A problem of this machine is waited out for a
+    /// while, as long as `may_wait` holds.
     pub(crate) async fn try_release(
         &mut self,
         release: &Release,
         may_wait: &(dyn Fn() -> bool + Sync),
     ) -> Result<(), WorkError> {
         let deadline = Instant::now() + ENGINE_WAIT;
-        'again: loop {
-            let since = SystemTime::now();
-            let outcome = self.try_once(release, may_wait).await;
-            let has_time = Instant::now() < deadline && may_wait() && !release.stopped.is_cancelled();
-            if has_time && outcome.as_ref().is_err_and(|error| !error.is_shutdown()) {
-                for driver in self.drivers.of(&self.installed.definition_of(release.tree)) {
-                    if driver.has_had_outage(since).await {
-                        tokio::time::sleep(BLOCKED_PAUSE).await;
-                        continue 'again;
-                    }
-                }
+        loop {
+            let began = SystemTime::now();
+            let Err(error) = self.try_once(release, may_wait).await else { return Ok(()) };
+            if error.is_shutdown() || !may_retry(release, deadline, may_wait) {
+                return Err(error);
             }
-            return outcome;
+            // Only a switch that an outage has spoilt is made again, since it says nothing about the release.
+            if !self.has_had_outage(release.tree, began).await {
+                return Err(error);
+            }
+            tokio::time::sleep(BLOCKED_PAUSE).await;
         }
     }
 
-    /// Waits for what the machine lacks before anything is touched.
+    async fn has_had_outage(&self, tree: Digest, since: SystemTime) -> bool {
+        let definition = self.installed.definition_of(tree);
+        for driver in self.drivers.iter() {
+            if driver.handles(&definition) && driver.has_had_outage(since).await {
+                return true;
+            }
+        }
+        false
+    }
+
     async fn try_once(
         &mut self,
         release: &Release,
         may_wait: &(dyn Fn() -> bool + Sync),
     ) -> Result<(), WorkError> {
         self.installed.learn(release);
+        let (version, permitted) = match self.preflight(release, may_wait).await {
+            Ok(checked) => checked,
+            Err(error) => return self.fail_before_switch(release, error).await,
+        };
+        match self.prepare(&version, permitted).await {
+            Ok(Flow::Continue) => self.switch().begin_trial(&version, release).await,
+            Ok(Flow::Done(outcome)) => outcome,
+            Err(error) => self.fail_before_switch(release, error).await,
+        }
+    }
+
+    /// Checks the release, and waits for what the machine lacks before anything is touched.
+    async fn preflight<'a>(
+        &mut self,
+        release: &'a Release,
+        may_wait: &(dyn Fn() -> bool + Sync),
+    ) -> Result<(Version, Permitted<'a>), WorkError> {
         let deadline = Instant::now() + BLOCKED_TIMEOUT;
-        let has_time = || Instant::now() < deadline && may_wait() && !release.stopped.is_cancelled();
-        let checked = loop {
-            match preflight::check(&mut self.installed, &mut self.drivers, &mut self.processes, release).await
-            {
-                Err(error) if error.is_blocked() && has_time() => {
+        loop {
+            let checked =
+                preflight::check(&mut self.installed, &mut self.drivers, &mut self.processes, release).await;
+            match checked {
+                Err(error) if error.is_blocked() && may_retry(release, deadline, may_wait) => {
                     self.installed.outbox().set_blocked(Some(error.to_string()));
                     tokio::time::sleep(BLOCKED_PAUSE).await;
                 }
-                checked => break checked,
+                checked => {
+                    self.installed.outbox().set_blocked(None);
+                    return checked;
+                }
             }
-        };
-        self.installed.outbox().set_blocked(None);
-        let error = match checked {
-            Ok((version, permitted)) => match self.prepare(&version, permitted).await {
-                Ok(Flow::Continue) => return self.switch().begin_trial(&version, release).await,
-                Ok(Flow::Done(outcome)) => return outcome,
-                Err(error) => error,
-            },
-            Err(error) => error,
-        };
+        }
+    }
+
+    /// Warns that the release was not started, and returns the error.
+    async fn fail_before_switch(&mut self, release: &Release, error: WorkError) -> Result<(), WorkError> {
         if !error.is_shutdown() {
             self.installed.warn(format!("version {} was not started: {error}", release.version)).await;
         }
         Err(error)
     }
 
+    /// Lets the version's drivers prepare the switch. One of them may deal with the whole job.
     async fn prepare(&mut self, version: &Version, release: Permitted<'_>) -> Result<Flow, WorkError> {
-        self.drivers.all().for_each(|driver| driver.end_steps());
+        for driver in self.drivers.all() {
+            driver.end_steps();
+        }
         let site = &mut self.processes.site(&mut self.installed);
         for driver in self.drivers.of(&version.definition) {
-            if let done @ Flow::Done(_) = driver.prepare(site, version, release).await? {
-                return Ok(done);
+            if let Flow::Done(outcome) = driver.prepare(site, version, release).await? {
+                return Ok(Flow::Done(outcome));
             }
         }
         Ok(Flow::Continue)
@@ -152,19 +178,19 @@ impl Lifecycle {
     pub(crate) async fn resume(&mut self, release: &Release) -> Result<(), WorkError> {
         self.installed.learn(release);
         for driver in self.drivers.of(&self.installed.definition_of(release.tree)) {
-            if let Flow::Done(outcome) =
-                driver.resume(&mut self.processes.site(&mut self.installed), release).await
-            {
+            let site = &mut self.processes.site(&mut self.installed);
+            if let Flow::Done(outcome) = driver.resume(site, release).await {
                 return outcome;
             }
         }
         self.switch().resume(release).await
     }
 
-    /// `None` undoes the first release.
+    /// Goes back to an older release. `None` undoes the first release.
     pub(crate) async fn revert(&mut self, to: Option<&Release>) -> Result<(), WorkError> {
-        to.into_iter().for_each(|release| self.installed.learn(release));
-        let tree = to.map(|release| release.tree);
+        if let Some(release) = to {
+            self.installed.learn(release);
+        }
         let why = self.probes.last_failure();
         self.probes.stop();
         for driver in self.drivers.all() {
@@ -173,16 +199,21 @@ impl Lifecycle {
                 return outcome;
             }
         }
+
+        let tree = to.map(|release| release.tree);
         self.installed.end_healing(|healed| Some(healed.instead) == tree);
         let tree = tree.map(|tree| self.installed.record().replacement_for(tree));
         self.switch().go_back(tree).await
     }
 
-    /// Stops it and leaves no version active. Its files and its state stay, and nothing of it holds a later replica back.
+    /// Stops it and leaves no version active. Its files and its state stay, and nothing of it holds a later replica
+    /// back.
     pub(crate) async fn end_replica(&mut self) -> Result<(), WorkError> {
         self.probes.stop();
         self.processes.begin_leaving();
-        self.drivers.all().for_each(|driver| driver.end_steps());
+        for driver in self.drivers.all() {
+            driver.end_steps();
+        }
         let outcome = self.switch().deactivate().await;
         self.installed.set_stopped(None);
         self.installed.set_healed(None);
@@ -191,7 +222,7 @@ impl Lifecycle {
         outcome
     }
 
-    /// The fleet has completed the rollout of `tree`, so what is older may go.
+    /// Removes what is older than `tree`, whose rollout the fleet has completed.
     pub(crate) async fn confirm(
         &mut self,
         tree: Digest,
@@ -199,9 +230,8 @@ impl Lifecycle {
         listed_at: std::time::Instant,
     ) -> Result<(), WorkError> {
         for driver in self.drivers.of(&self.installed.definition_of(tree)) {
-            if let Flow::Done(outcome) =
-                driver.confirm(&mut self.processes.site(&mut self.installed), tree).await
-            {
+            let site = &mut self.processes.site(&mut self.installed);
+            if let Flow::Done(outcome) = driver.confirm(site, tree).await {
                 return outcome;
             }
         }
@@ -212,13 +242,14 @@ impl Lifecycle {
         Ok(())
     }
 
+    /// Starts the plan's probes for the version that the core has installed.
     pub(crate) async fn probe(&mut self, tree: Digest, probes: Vec<Probe>) {
         self.probes.set_plan(tree, probes);
         self.start_probes().await;
     }
 }
 
-/// What this machine does by itself, or for an operator.
+/// This machine gives these commands by itself, or for an operator.
 impl Lifecycle {
     /// Starts the current version and its probes. A failure shows in the status, and is retried.
     pub(crate) async fn start_again(&mut self) -> Result<(), WorkError> {
@@ -242,22 +273,29 @@ impl Lifecycle {
         self.processes.stop().await;
     }
 
-    /// Also undoes what healing did.
+    /// Starts or restarts the service, and undoes what healing did.
     pub(crate) async fn restart_for_operator(&mut self, version: &Version) -> Result<(), WorkError> {
         self.processes.wait_for_needs(&self.installed, version).await?;
         let site = &mut self.processes.site(&mut self.installed);
-        self.drivers.all().for_each(|driver| driver.accept_findings(site));
+        for driver in self.drivers.all() {
+            driver.accept_findings(site);
+        }
         self.start_afresh();
         self.installed.set_warning(None);
-        // After a rollback to this version, the one that failed is not wanted any more.
-        let healed =
-            self.installed.record().healed.filter(|_| self.probes.planned_tree() != Some(version.tree));
-        if let Some(healed) = healed.filter(|healed| healed.instead == version.tree) {
+
+        // If this version stands in for one that failed, that one is tried again. But after a rollback to this version,
+        // it is not wanted any more.
+        let core_wants_this_version = self.probes.planned_tree() == Some(version.tree);
+        if !core_wants_this_version
+            && let Some(healed) = self.installed.record().healed
+            && healed.instead == version.tree
+        {
             let failed = self.installed.load(healed.failed).await?;
             self.switch().make_or_undo(&failed, Direction::Forward).await?;
             self.installed.set_healed(None);
             return Ok(());
         }
+
         if self.processes.supervisor().share() == Some(100) {
             self.processes.set_shares(None);
         }
@@ -283,12 +321,14 @@ impl Lifecycle {
         self.processes.exits().start_afresh();
     }
 
-    /// If the new ones fail, the old ones go on where they can.
+    /// Starts new processes of the version. If they fail, the old ones go on where they can.
     async fn replace_processes(&mut self, version: &Version) -> Result<(), WorkError> {
-        self.start(version, Existing::Replace).await.inspect_err(|_| {
+        let outcome = self.start(version, Existing::Replace).await;
+        if outcome.is_err() {
             self.processes.fall_back();
             self.processes.set_must_start(true);
-        })
+        }
+        outcome
     }
 
     /// Makes as many instances run as the record says.
@@ -310,26 +350,30 @@ impl Lifecycle {
         self.start_probes().await;
     }
 
-    /// Stops the service for another component's reboot, or lets it start again.
-    pub(crate) async fn set_drained(&mut self, is_drained: bool) {
-        if is_drained {
-            self.probes.stop();
-        }
-        self.processes.set_drained(&self.installed, is_drained).await;
+    /// Stops the service for another component's reboot.
+    pub(crate) async fn drain(&mut self) {
+        self.probes.stop();
+        self.processes.drain().await;
     }
 
-    /// Its runner would restart it.
+    /// Lets the service start again after [`Self::drain`].
+    pub(crate) fn undrain(&mut self) {
+        self.processes.undrain();
+    }
+
+    /// Stops a forbidden version whose process has ended, since its runner would restart it.
     pub(crate) async fn stop_if_forbidden_and_ended(&mut self) {
         let is_forbidden = self.processes.running().is_some_and(|version| version.base.forbidden.is_some());
         let supervisor = self.processes.supervisor();
         let has_ended = supervisor.overview().borrow().status().state != ServiceState::Running;
         if is_forbidden && has_ended && supervisor.current().is_some() {
             self.processes.stop().await;
+            // This is refused, and so puts the reason into the status.
             let _ = self.start_again().await;
         }
     }
 
-    /// After a change of `agent.toml` or of the policy's limits, the next [`Self::retry`] applies it.
+    /// Makes the next [`Self::retry`] apply a change of `agent.toml` or of the policy's limits.
     pub(crate) fn mark_outdated(&mut self) {
         if self.processes.running().is_some() {
             self.processes.set_must_start(true);
@@ -342,6 +386,7 @@ impl Lifecycle {
             let held = self.processes.hold_ports(&self.installed.config().resolve(None)).await;
             self.installed.outbox().set_blocked(held.err().map(|error| error.to_string()));
         } else if self.processes.is_start_due() {
+            // A failure shows in the status, and is retried.
             let _ = self.start_again().await;
         }
     }
@@ -357,7 +402,7 @@ impl Lifecycle {
     }
 }
 
-/// Watching.
+/// These methods watch the running version.
 impl Lifecycle {
     pub(crate) async fn start_probes(&mut self) {
         self.probes.start(&self.processes.site(&mut self.installed), &mut self.drivers).await;
@@ -367,13 +412,14 @@ impl Lifecycle {
         self.probes.stop();
     }
 
-    /// Cancel-safe.
+    /// Waits for the next report of any probe. Cancel-safe.
     pub(crate) async fn next_probe_event(&mut self) -> ProbeEvent {
         self.probes.next().await
     }
 
     pub(crate) async fn handle_probe_event(&mut self, event: ProbeEvent) {
-        if self.probes.take_in(&self.processes.site(&mut self.installed), event) {
+        let has_news = self.probes.handle_event(&self.processes.site(&mut self.installed), event);
+        if has_news {
             self.report_health().await;
         }
     }
@@ -387,17 +433,21 @@ impl Lifecycle {
     /// Has traffic, health and probes follow the service's status. Returns whether it has exited since the last call.
     pub(crate) async fn follow_service(&mut self, status: &ServiceStatus) -> bool {
         let has_exited = self.processes.exits().observe(status.restarts);
-        if has_exited {
-            if self.processes.withdraw_share(&mut self.installed).await {
-                self.probes.doubt_health();
-            }
-            self.report_health().await;
+        if !has_exited {
+            self.probes.follow_service(&self.processes.site(&mut self.installed));
+            return false;
         }
-        self.probes.follow_liveness(&self.processes.site(&mut self.installed), has_exited);
-        has_exited
+
+        let had_share = self.processes.withdraw_share(&mut self.installed).await;
+        if had_share {
+            self.probes.doubt_health();
+        }
+        self.report_health().await;
+        self.probes.follow_restart(&self.processes.site(&mut self.installed));
+        true
     }
 
-    /// The exits so far no longer count against the version.
+    /// Stops counting the exits so far against the version.
     pub(crate) fn forget_crashes(&mut self) {
         self.processes.exits().forget_crashes();
     }
@@ -408,18 +458,19 @@ impl Lifecycle {
         self.probes.ask_readiness_afresh(&self.processes.site(&mut self.installed));
     }
 
-    /// Shares rise only while the new version is known to be healthy.
+    /// Returns when the new version's share of traffic rises. It does so only while that is known to be healthy.
     pub(crate) fn next_share_at(&mut self) -> Option<Instant> {
         let at = self.processes.next_share_at()?;
         let is_held = self.drivers.hold_traffic(&self.processes.site(&mut self.installed));
-        (self.probes.is_healthy() && self.processes.is_running() && !is_held).then_some(at)
+        let may_rise = self.probes.is_healthy() && self.processes.is_running() && !is_held;
+        may_rise.then_some(at)
     }
 
     pub(crate) async fn raise_share(&mut self) {
         self.processes.raise_share(&mut self.installed).await;
     }
 
-    /// When a driver wants its next look, if before the regular one.
+    /// Returns when a driver wants its next look, if before the regular one.
     pub(crate) fn next_look_at(&mut self) -> Option<Instant> {
         let site = self.processes.site(&mut self.installed);
         self.drivers.iter().filter_map(|driver| driver.next_look_at(&site)).min()
@@ -442,7 +493,7 @@ impl Lifecycle {
         }
     }
 
-    /// Loads of an earlier generation were measured before the latest start.
+    /// Returns the current generation of measuring. Loads of an earlier one were measured before the latest start.
     pub(crate) fn measuring_generation(&mut self) -> u64 {
         self.probes.measuring().generation()
     }
@@ -451,12 +502,29 @@ impl Lifecycle {
     pub(crate) fn show_running(&mut self) {
         let site = self.processes.site(&mut self.installed);
         self.probes.publish_subject(&site, &self.drivers);
+
         let mut remarks = self.drivers.remarks(&site);
-        let own = site.supervisor().current().filter(|service| service.runner == RunnerKind::Agent);
-        remarks.hint = remarks
-            .hint
-            .or_else(|| old_systemd_remark(site.installed().config(), site.running()?))
-            .or_else(|| sandbox::unenforced(&own?.program));
+        if remarks.hint.is_none() {
+            remarks.hint = runner_hint(&site);
+        }
         site.installed().outbox().show(|status| &mut status.remarks, remarks);
     }
+}
+
+fn may_retry(release: &Release, deadline: Instant, may_wait: &(dyn Fn() -> bool + Sync)) -> bool {
+    Instant::now() < deadline && may_wait() && !release.stopped.is_cancelled()
+}
+
+/// Says why the service does not run under systemd, or else what of its sandbox is not enforced without that.
+fn runner_hint(site: &Site<'_>) -> Option<String> {
+    if let Some(version) = site.running()
+        && let Some(remark) = old_systemd_remark(site.installed().config(), version)
+    {
+        return Some(remark);
+    }
+    let service = site.supervisor().current()?;
+    if service.runner != RunnerKind::Agent {
+        return None;
+    }
+    sandbox::unenforced(&service.program)
 }

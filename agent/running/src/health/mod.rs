@@ -26,7 +26,6 @@ pub use counts::{ProbeCounts, ProbeLog};
 pub use exec::read_output;
 pub use monitor::{Monitor, ProbeTarget};
 pub use note::note;
-pub use tally::ONLY_THE_PROCESS;
 
 #[cfg(test)]
 mod tests;

@@ -46,6 +46,7 @@ pub struct ProbeTarget {
 /// Probes one version. Dropping it stops the probes and kills their commands.
 #[derive(Debug)]
 pub struct Monitor {
+    probes_only_the_process: bool,
     _stop: DropGuard,
 }
 
@@ -78,6 +79,7 @@ impl Monitor {
     ) -> Result<Self, ProbeFault> {
         check_probes(&probes)?;
         let probes = if probes.is_empty() { implicit_probes(&subject) } else { probes };
+        let probes_only_the_process = probes.len() == 1 && probes[0].action == ProbeAction::Process;
         let stop = CancellationToken::new();
         let (tries, gathered) = mpsc::channel(QUEUED_ATTEMPTS_MAX);
         let aggregator = Aggregator::new(&probes, &subject, reports, log);
@@ -87,7 +89,12 @@ impl Monitor {
             let prober = Prober::new(probe, Arc::clone(&subject), stop.clone());
             tokio::spawn(prober.run(index, tries.clone()));
         }
-        Ok(Self { _stop: stop.drop_guard() })
+        Ok(Self { probes_only_the_process, _stop: stop.drop_guard() })
+    }
+
+    /// Returns whether all that it checks is that the process runs.
+    pub fn probes_only_the_process(&self) -> bool {
+        self.probes_only_the_process
     }
 }
 

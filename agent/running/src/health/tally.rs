@@ -3,9 +3,6 @@
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
-/// The note of a healthy service that is asked nothing.
-pub const ONLY_THE_PROCESS: &str = "the process runs, and nothing else is probed";
-
 /// One probe's results so far.
 #[derive(Clone, Debug)]
 pub(super) struct Tally {
@@ -93,7 +90,7 @@ pub(super) fn explanation(tallies: &[Tally]) -> String {
     let passing = tallies.iter().filter(|tally| tally.health == Health::Healthy).count();
     let summary = match (passing, tallies.len()) {
         (_, 0) => "there is nothing to probe".to_owned(),
-        (1, 1) if tallies[0].is_of_process => ONLY_THE_PROCESS.to_owned(),
+        (1, 1) if tallies[0].is_of_process => "the process runs, and nothing else is probed".to_owned(),
         (1, 1) => "the probe passes".to_owned(),
         (passing, all) => format!("{passing} of {all} probes pass"),
     };

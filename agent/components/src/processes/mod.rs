@@ -1,0 +1,437 @@
+//! Starts and stops a component's processes. `readiness` waits until a version is ready, and `traffic` moves the
+//! connections to it.
+//!
+//! This is the only owner of the [`Supervisor`]. Everybody else sees it read-only.
+
+mod readiness;
+mod traffic;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_release::definition::{Definition, Hook, Ready};
+use groundswell_running::service::runner::{Program, RunnerKind};
+use groundswell_running::service::{
+    Folders, RunAs, Service, ServiceError, ServiceState, Sockets, Supervisor, share_version,
+};
+use groundswell_storage::access::let_workers_in;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::decryption::plain_files;
+use crate::delivered_settings::DeliveredSettings;
+use crate::drivers::{Drivers, Site};
+use crate::error::{WorkError, blocking};
+use crate::exits::Exits;
+use crate::installation::Installation;
+use crate::listing::{Listing, WITHDRAWAL_TIME};
+use crate::needs::wait_until_up;
+use crate::offer::Offer;
+use crate::outbox::Outbox;
+use crate::probes::Probes;
+use crate::record::SwitchStep;
+use crate::shares::Shares;
+use crate::version::Version;
+
+/// How long shutdown waits for a version to become ready.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+const STOPPED_FOR_REBOOT: &str = "it is stopped for a reboot";
+
+/// What a start does with processes that already run the version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Existing {
+    Keep,
+    Replace,
+}
+
+pub(crate) struct Processes {
+    supervisor: Supervisor,
+    /// The version that was last started, or found running.
+    running: Option<Version>,
+    /// A start failed, and is repeated.
+    must_start: bool,
+    /// Another component has stopped it for its reboot. Unlike an operator's stop, this ends with the agent.
+    is_drained: bool,
+    /// The schedule of the new version's traffic, while there is one.
+    shares: Option<Shares>,
+    exits: Exits,
+    settings: DeliveredSettings,
+    outbox: Outbox,
+    /// This is cancelled when the current version is left.
+    leaving: CancellationToken,
+    shutdown: CancellationToken,
+}
+
+impl Processes {
+    pub(crate) fn new(supervisor: Supervisor, outbox: Outbox, shutdown: CancellationToken) -> Self {
+        Self {
+            supervisor,
+            running: None,
+            must_start: false,
+            is_drained: false,
+            shares: None,
+            exits: Exits::default(),
+            settings: DeliveredSettings::default(),
+            outbox,
+            leaving: CancellationToken::new(),
+            shutdown,
+        }
+    }
+
+    /// Returns the view of the component that drivers and probes get.
+    pub(crate) fn site<'a>(&'a self, installed: &'a mut Installation) -> Site<'a> {
+        Site::new(installed, &self.supervisor, self.running.as_ref())
+    }
+
+    pub(crate) fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
+    }
+
+    pub(crate) fn running(&self) -> Option<&Version> {
+        self.running.as_ref()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.supervisor.status().borrow().state == ServiceState::Running
+    }
+
+    /// Returns whether the service runs, and none of its instances has ended.
+    pub(crate) fn are_all_running(&self) -> bool {
+        self.is_running() && !self.supervisor.has_ended_instance()
+    }
+
+    /// Returns whether a start should be retried. What follows an instance's last restart is up to healing.
+    pub(crate) fn is_start_due(&self) -> bool {
+        self.must_start && !self.supervisor.has_ended_instance()
+    }
+
+    pub(crate) fn exits(&mut self) -> &mut Exits {
+        &mut self.exits
+    }
+
+    /// Returns a number that changes with each switch and each deliberate restart.
+    pub(crate) fn fresh_starts(&self) -> u32 {
+        self.exits.fresh_starts()
+    }
+
+    /// Returns a token that is cancelled when the current version is left.
+    pub(crate) fn until_left(&self) -> CancellationToken {
+        self.leaving.child_token()
+    }
+
+    /// Returns whether this version can start while the current one still runs.
+    pub(crate) async fn can_overlap(&self, drivers: &Drivers, version: &Version) -> bool {
+        match drivers.service(version).await {
+            Ok(Some(service)) => self.supervisor.can_overlap(&service),
+            Ok(None) | Err(_) => false,
+        }
+    }
+
+    /// Waits until the components that this version needs are up.
+    pub(crate) async fn wait_for_needs(
+        &self,
+        installed: &Installation,
+        version: &Version,
+    ) -> Result<(), WorkError> {
+        let needs = version.definition.all_needs();
+        self.until_shutdown(wait_until_up(&needs, installed.statuses())).await?.map_err(WorkError::Blocked)
+    }
+
+    /// Awaits `work`, but gives up soon after the agent begins to shut down.
+    async fn until_shutdown<T>(&self, work: impl Future<Output = T>) -> Result<T, ServiceError> {
+        let ended = async {
+            self.shutdown.cancelled().await;
+            sleep(SHUTDOWN_TIMEOUT).await;
+        };
+        tokio::select! {
+            done = work => Ok(done),
+            () = ended => Err(ServiceError::Closed),
+        }
+    }
+}
+
+/// These methods start a version.
+impl Processes {
+    pub(crate) fn set_must_start(&mut self, must_start: bool) {
+        self.must_start = must_start;
+    }
+
+    pub(crate) async fn check_ports(&mut self, service: &Service) -> Result<(), ServiceError> {
+        self.supervisor.check_ports(service).await
+    }
+
+    /// Reserves the ports and looks up the user that `agent.toml` names, so that a problem shows before the first
+    /// release meets it.
+    pub(crate) async fn hold_ports(&mut self, configured: &Definition) -> Result<(), ServiceError> {
+        if let Some(wanted) = RunAs::of(configured) {
+            wanted.look_up().await?;
+        }
+        self.supervisor.reserve(&configured.ports)
+    }
+
+    /// Makes the version's processes run, and returns once they are ready. A version that it replaces keeps running,
+    /// if they overlap.
+    ///
+    /// If the version has no process, or the record says that it is stopped, this stops whatever runs.
+    pub(crate) async fn start(
+        &mut self,
+        installed: &mut Installation,
+        drivers: &Drivers,
+        probes: &mut Probes,
+        version: &Version,
+        existing: Existing,
+    ) -> Result<(), WorkError> {
+        if self.is_drained {
+            // The core retries a service that had not come up, which must not start it under the shutdown.
+            return Err(WorkError::Blocked(STOPPED_FOR_REBOOT.to_owned()));
+        }
+        installed.record().check_restored()?;
+        let should_run = version.definition.has_process() && installed.record().stopped.is_none();
+        if should_run && let Some(why) = &version.base.forbidden {
+            let runs_as_wanted = self.keep_forbidden(installed, drivers, probes, version).await?;
+            if runs_as_wanted && existing == Existing::Keep {
+                return Ok(());
+            }
+            return Err(WorkError::Blocked(format!("version {} is not started: {why}", version.name)));
+        }
+
+        let is_first_start = self.running.is_none();
+        self.running = Some(version.clone());
+        if is_first_start {
+            take_back_versions(installed, version).await;
+        }
+
+        let service = if should_run { self.service(drivers, version).await? } else { None };
+        let Some(service) = service else {
+            self.stop().await;
+            return Ok(());
+        };
+        self.launch(installed, probes, version, &service, existing).await?;
+        self.await_readiness(installed, version).await
+    }
+
+    /// Hands the service to the supervisor, after preparing what new processes need.
+    async fn launch(
+        &mut self,
+        installed: &mut Installation,
+        probes: &mut Probes,
+        version: &Version,
+        service: &Service,
+        existing: Existing,
+    ) -> Result<(), WorkError> {
+        let count = installed.instance_count(version);
+        let sockets = self.sockets_for(installed, version);
+        let must_replace = existing == Existing::Replace || self.supervisor.has_ended_instance();
+        if must_replace || self.supervisor.current() != Some(service) {
+            probes.measuring().interrupt();
+            version.check_program()?;
+            self.supervisor.check_ports(service).await?;
+            warn_of_lost_state(installed, version).await;
+            version.prepare_folders().await?;
+            self.settings.record_start(installed, version).await?;
+        }
+
+        if must_replace {
+            self.supervisor.replace(service, count, sockets).await?;
+        } else {
+            self.supervisor.start(service, count, sockets).await?;
+        }
+        Ok(())
+    }
+
+    async fn await_readiness(
+        &mut self,
+        installed: &mut Installation,
+        version: &Version,
+    ) -> Result<(), WorkError> {
+        if self.supervisor.is_ready() {
+            return Ok(());
+        }
+        let ready = self.until_shutdown(readiness::wait_until_ready(&self.site(installed), version)).await?;
+        if let Err(error) = ready {
+            // A start that is retried does not log each attempt.
+            if !self.must_start {
+                tracing::warn!(component = installed.name(), %error, "a service process did not come up");
+            }
+            return Err(error.into());
+        }
+
+        let folders = Folders::of(installed.data(), installed.name());
+        for (_, folder) in folders.variables() {
+            let_workers_in(folder);
+        }
+        self.supervisor.mark_ready();
+        self.exits.forget_restarts();
+        Ok(())
+    }
+
+    /// Lets a forbidden version's processes go on if they run already, and stops any others. Returns whether they are
+    /// as the version wants them.
+    async fn keep_forbidden(
+        &mut self,
+        installed: &Installation,
+        drivers: &Drivers,
+        probes: &mut Probes,
+        version: &Version,
+    ) -> Result<bool, WorkError> {
+        let runs_already =
+            self.supervisor.current().is_some_and(|current| current.program.slot == version.base.slot);
+        if !runs_already {
+            self.stop().await;
+            self.running = None;
+            probes.stop();
+            return Ok(false);
+        }
+
+        self.running = Some(version.clone());
+        let wanted = self.service(drivers, version).await?;
+        let count = self.supervisor.overview().borrow().serving().count();
+        Ok(self.supervisor.current() == wanted.as_ref()
+            && count == usize::from(installed.instance_count(version)))
+    }
+
+    /// Returns what the supervisor is to run, or `None` for a version without a process.
+    async fn service(&self, drivers: &Drivers, version: &Version) -> Result<Option<Service>, WorkError> {
+        let Some(wanted) = drivers.service(version).await? else { return Ok(None) };
+        let Some(current) = self.supervisor.current() else { return Ok(Some(wanted)) };
+
+        // The same files and settings under another version's name need no restart.
+        let mut relabelled = wanted.clone();
+        relabelled.program.version.clone_from(&current.program.version);
+        // An earlier agent's runner keeps to the limit. Healing starts a service again that has reached it.
+        relabelled.program.restarts_for_ever &= current.program.restarts_for_ever;
+        Ok(Some(if relabelled == *current { relabelled } else { wanted }))
+    }
+
+    /// Chooses whether the version gets listening sockets of its own, or shares those of the old one.
+    fn sockets_for(&self, installed: &Installation, version: &Version) -> Sockets {
+        // On a shared socket the old version would answer the new one's probe or hook.
+        let is_tested =
+            matches!(version.definition.ready, Ready::Probe { .. }) || version.has_hook(Hook::AfterSwitch);
+        // A revert does not wait for sockets, unless the start is so slow that the other version must serve meanwhile.
+        let switch = installed.record().switch;
+        let is_revert = switch.is_some_and(|switch| switch.is_revert && switch.next != SwitchStep::Done);
+        let may_wait = !is_revert || version.definition.runs.loads_release();
+
+        if self.has_planned_shares() || (is_tested && may_wait) {
+            Sockets::Separate
+        } else if self.shares.is_some() {
+            Sockets::SeparateIfPossible
+        } else {
+            Sockets::Shared
+        }
+    }
+
+    /// Records that the processes of `tree` have these settings now. Returns what they had.
+    pub(crate) fn record_settings(&mut self, tree: Digest, offer: &Arc<Offer>) -> Option<Arc<Offer>> {
+        self.settings.replace(tree, offer)
+    }
+}
+
+/// These methods stop it.
+impl Processes {
+    /// Ends what runs beside the current version, without waiting for it.
+    pub(crate) fn begin_leaving(&mut self) {
+        std::mem::take(&mut self.leaving).cancel();
+    }
+
+    /// Leaves the answers to lookups, and gives clients time to turn elsewhere.
+    async fn withdraw(&self) {
+        let has_watchers = self.outbox.withdraw();
+        if has_watchers {
+            // An agent that ends has withdrawn all its components at once, so it does not wait for each.
+            self.shutdown.run_until_cancelled(sleep(WITHDRAWAL_TIME)).await;
+        }
+    }
+
+    /// Stops the processes but keeps the ports open, so that connections queue for the next version.
+    pub(crate) async fn pause(&mut self) {
+        self.withdraw().await;
+        self.supervisor.pause().await;
+    }
+
+    /// Pauses, and warns if the version had to be killed.
+    pub(crate) async fn pause_for_switch(&mut self, installed: &mut Installation) {
+        self.withdraw().await;
+        let old = self.supervisor.current().map(|old| old.program.clone());
+        let began = Instant::now();
+        self.pause().await;
+
+        if let Some(Program { version, grace, .. }) = old
+            && began.elapsed() >= grace
+        {
+            let what = format!("version {version} did not end within its grace of {grace:?}, and was killed");
+            installed.warn(what).await;
+        }
+    }
+
+    /// Stops the processes, and closes the ports.
+    pub(crate) async fn stop(&mut self) {
+        self.withdraw().await;
+        self.outbox.set_listing(Listing::Unlisted);
+        self.supervisor.stop().await;
+    }
+
+    /// Stops the processes for good: afterwards no version counts as running, or is started again by itself.
+    pub(crate) async fn stop_and_forget(&mut self) {
+        self.running = None;
+        self.must_start = false;
+        self.shares = None;
+        self.stop().await;
+    }
+
+    /// Stops the service for another component's reboot.
+    pub(crate) async fn drain(&mut self) {
+        self.is_drained = true;
+        self.stop_and_forget().await;
+        self.outbox.show(|status| &mut status.blocked_by, Some(STOPPED_FOR_REBOOT.to_owned()));
+    }
+
+    /// Lets the service start again after [`Self::drain`].
+    pub(crate) fn undrain(&mut self) {
+        self.is_drained = false;
+        self.must_start = true;
+    }
+
+    /// Makes the previous version serve again, if it still runs.
+    pub(crate) fn fall_back(&mut self) {
+        self.supervisor.fall_back();
+    }
+
+    /// Stops the processes as the agent ends, unless they are to keep running. Units of systemd always do.
+    pub(crate) async fn shut_down(&mut self, keep_running: bool) {
+        let is_unit = self.supervisor.current().is_some_and(|service| service.runner == RunnerKind::Systemd);
+        if keep_running || is_unit {
+            self.supervisor.wait_for_retired().await;
+        } else {
+            self.stop().await;
+        }
+    }
+}
+
+async fn warn_of_lost_state(installed: &mut Installation, version: &Version) {
+    let ran_before = installed.record().switch.is_some_and(|switch| switch.next == SwitchStep::Done);
+    if ran_before
+        && version.definition.state.is_some()
+        && !Folders::of(installed.data(), installed.name()).state.exists()
+    {
+        let what = "its state folder was gone, so it starts with an empty one: see `swell snapshot list`";
+        installed.warn(what.to_owned()).await;
+    }
+}
+
+/// Takes the files of all versions away from the service's user. Earlier agents gave a version's private files to
+/// that user, whose process may still run.
+async fn take_back_versions(installed: &Installation, version: &Version) {
+    let Some(account) = version.base.account.clone() else { return };
+    let slots = installed.slots().slots();
+    let _ = blocking(move || {
+        for slot in slots.iter().filter_map(plain_files) {
+            if let Err(error) = share_version(&slot, &account) {
+                tracing::warn!("{} may still be changed by {}: {error}.", slot.display(), account.name());
+            }
+        }
+    })
+    .await;
+}
