@@ -1,20 +1,85 @@
-//! The components on this machine. The core decides which version of each runs; a [`task`] for each makes it so.
+//! Runs the components of this machine: services, settings, packages, models and the other kinds.
+//!
+//! The core (`groundswell_protocol`) decides which version of each component runs, and one [`task`] for each makes it
+//! so. The daemon spawns [`task::run`], sends it [`jobs::Job`]s, gets [`jobs::Report`]s back, and reads its [`status`].
+//! This crate fetches no release, and leaves the processes themselves to `groundswell_running`.
+//!
+//! # From a job to a started process
+//!
+//! By now [`admission::admit`] has accepted the release's manifest, and its files are in a slot. When its wave opens,
+//! the core returns `Effect::Activate`, and the daemon queues [`jobs::Job::Activate`]. Below, each function calls
+//! those that are indented under it, in that order.
+//!
+//! ```text
+//! task.rs            Task::handle_job, activate          takes the job from the queue
+//! lifecycle/mod.rs     Lifecycle::try_release, try_once  retries while the machine is at fault
+//! preflight.rs           check                           permission, ports, needs, Driver::check, memory
+//! installation.rs          Installation::load            turns the slot and its definition into a Version
+//! lifecycle/mod.rs       Lifecycle::prepare              Driver::prepare
+//! switch.rs              Switch::begin_trial, make_or_undo, make
+//!                          begin                         stops the old version unless the two can overlap
+//! state.rs                   State::snapshot_for_switch  saves the state
+//! installation.rs            Installation::begin_switch  records the switch; after a crash it goes on from here
+//! switch.rs                finish
+//!                            run_steps_before_start      Driver::install, the before_switch hook
+//!                            activate_slot               makes the new slot the active one; Driver::start follows
+//!                            start_processes
+//! processes/mod.rs             Processes::start
+//!                                service                 Driver::program builds the command line
+//!                                launch                  STARTS THE PROCESS, by Supervisor::start
+//!                                await_readiness         waits for [ready]
+//! switch.rs                  run_steps_after_start       Driver::ready, the after_switch hook
+//! processes/traffic.rs       Processes::begin_shares     sets the first share of traffic, or retires the old version
+//! task.rs              Task::report_activation           answers with Report::Activated
+//! ```
+//!
+//! `Supervisor::start` is in `agent/running/src/service/supervisor/mod.rs`. It opens the ports and calls
+//! `Runner::start` for each instance, which makes a unit of systemd or a child of a keeper.
+//!
+//! If a step of the switch fails, `Switch::make_or_undo` calls `Switch::go_back` at once. Otherwise the trial has
+//! begun: `Job::Probe` starts the probes, and `Probes::report` in `probes.rs` sends each verdict to the core. The
+//! core ends with `Job::Confirm` once the fleet has completed the rollout, or with `Job::Revert`, which leads to
+//! `Switch::go_back` too.
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | tree | the digest of a version's files, which identifies the version |
+//! | slot | the folder that holds those files |
+//! | definition | a release's `component.toml`, to which this machine's `agent.toml` adds overrides |
+//! | trial | the time after a switch in which the core judges the new version |
+//! | revert | this machine undoes a switch; a *rollback* is a release of an older version |
+//! | share | the percentage of new connections that a new version gets while the old one still runs |
+//! | reader | a service that reads a component of settings; an *offer* is one version of those |
+//! | forbidden | installed, but not permitted to start any program |
+//!
+//! # Modules
 //!
 //! Each layer uses only those below it:
 //!
-//! | layer | module | job |
+//! | layer | modules | job |
 //! |---|---|---|
 //! | the task | [`task`] | hands each job, event and timer to a part |
-//! | when to act | `healing`, `scaling`, `backup`, `reload`, `actions`, `ring_check`, `one_offs` | restarts that do not help; load; routine snapshots; new settings; operators; a ring's check; migrations and tasks |
+//! | when to act | `actions` | an operator's commands |
+//! | | `healer` | what follows when restarts do not help |
+//! | | `autoscaler`, `scaler` | the number of instances, by load |
+//! | | `backup` | routine snapshots |
+//! | | `reload` | takes new settings |
+//! | | `ring_check`, `one_offs` | runs a ring's check, migrations and tasks beside the service |
 //! | commands | `lifecycle` | try a release, go back, start, stop, restart |
-//! | the switch | `preflight`, `switch`, `state` | checks before it; its recorded steps; snapshots and restores |
-//! | what runs | `processes`, `probes`, `measuring` | starts a version and moves traffic; judges its health; has it measured |
+//! | the switch | [`admission`], `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
+//! | | `switch`, `state` | the recorded steps; snapshots and restores |
+//! | what runs | `processes`, `needs`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
+//! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
-//! | what is there | [`installation`], `version`, `permission` | slots and record; a version's programs; what it may do |
-//! | data | [`jobs`], [`status`], [`record`], `offer` | what is asked and answered, shown, remembered, and given to readers of settings |
+//! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
+//! | | `version`, `permission` | a version's programs, and what they may do |
+//! | data | [`jobs`], [`outbox`], `error` | what is asked and answered |
+//! | | [`status`], `summary`, [`listing`] | what is shown |
+//! | | [`record`], `offer`, `shares` | what is remembered; what readers get; the schedule of traffic |
 //!
-//! [`admission`] refuses a release before it is fetched. [`versions`], [`keep`], [`diff`], [`logs`] and [`flags`] answer
-//! questions without the task.
+//! [`versions`], [`keep`], [`diff`], [`logs`] and [`flags`] answer questions without the task.
 
 #![cfg(target_os = "linux")]
 
