@@ -1,8 +1,8 @@
-//! What a component shows to those that read it: its offer of settings, if it has one, and the flags in that.
+//! Publishes what others read of a component: its settings to the services, and its flags to the flag server.
 
 use std::sync::Arc;
 
-use crate::flags::Flags;
+use crate::flags::{Flags, VersionedFlags};
 use crate::installation::Installation;
 use crate::offer::{KeptOffers, Offer};
 
@@ -19,12 +19,22 @@ impl Exports {
         self.flags.listen().is_some()
     }
 
-    /// Call once the link `current` is right.
+    /// Publishes `offer`, and announces that the files are in place. Call it once the link `current` is right.
     pub(super) fn set(&self, installed: &Installation, offer: Option<Arc<Offer>>, kept: KeptOffers) {
-        let flags = offer.as_ref().and_then(|offer| Some((offer.version.clone(), offer.flags.clone()?)));
-        self.flags.set(&installed.config().name, flags);
-        installed
-            .outbox()
-            .update(|status| (status.offer, status.kept, status.has_files) = (offer, kept, true));
+        let component = &installed.config().name;
+        if let Some(offer) = &offer
+            && let Some(set) = &offer.flags
+        {
+            self.flags
+                .insert(component, VersionedFlags { version: offer.version.clone(), set: Arc::clone(set) });
+        } else {
+            self.flags.remove(component);
+        }
+
+        installed.outbox().update(|status| {
+            status.offer = offer;
+            status.kept = kept;
+            status.has_files = true;
+        });
     }
 }

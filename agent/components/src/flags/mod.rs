@@ -1,5 +1,7 @@
-//! The feature flags that this machine answers for: those of its components, under the fleet's kills.
+//! The feature flags that this machine answers for: those in its components' settings, and the fleet's kills, which
+//! override them. The settings' driver and the event loop write them here, and [`server`] answers from them.
 
+mod ofrep;
 pub mod server;
 
 use std::collections::BTreeMap;
@@ -11,11 +13,18 @@ use groundswell_protocol::trust::kill::Kill;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_settings::flags::FlagSet;
 
+/// The flags of one component.
+#[derive(Clone)]
+pub(crate) struct VersionedFlags {
+    pub(crate) version: String,
+    pub(crate) set: Arc<FlagSet>,
+}
+
+/// A snapshot of all flags. It is copied on write, so a request holds no lock while it evaluates them.
 #[derive(Clone, Default)]
 struct State {
-    /// Each with its version's name.
-    sets: BTreeMap<ComponentName, (String, Arc<FlagSet>)>,
-    /// Those in force, by flag.
+    components: BTreeMap<ComponentName, VersionedFlags>,
+    /// The kills that are in force, by flag.
     kills: BTreeMap<String, Kill>,
 }
 
@@ -27,13 +36,14 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// `None` until a server has started.
+    /// Returns the server's address, or `None` until it has started.
     pub fn listen(&self) -> Option<SocketAddr> {
         self.listen.get().copied()
     }
 
+    /// Waits until some component has had flags.
     async fn until_any(&self) {
-        // The sender is this very value.
+        // This cannot fail, since `self` holds the sender.
         let _ = self.has_flags.subscribe().wait_for(|has_flags| *has_flags).await;
     }
 
@@ -42,16 +52,20 @@ impl Flags {
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        change(Arc::make_mut(&mut self.state.write().unwrap_or_else(PoisonError::into_inner)));
+        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        change(Arc::make_mut(&mut state));
     }
 
-    pub fn set(&self, component: &ComponentName, set: Option<(String, Arc<FlagSet>)>) {
-        if set.is_some() {
-            self.has_flags.send_replace(true);
-        }
-        self.change(|state| match set {
-            Some(set) => drop(state.sets.insert(component.clone(), set)),
-            None => drop(state.sets.remove(component)),
+    pub(crate) fn insert(&self, component: &ComponentName, flags: VersionedFlags) {
+        self.has_flags.send_replace(true);
+        self.change(|state| {
+            state.components.insert(component.clone(), flags);
+        });
+    }
+
+    pub(crate) fn remove(&self, component: &ComponentName) {
+        self.change(|state| {
+            state.components.remove(component);
         });
     }
 
@@ -62,7 +76,7 @@ impl Flags {
 
     pub fn list(&self) -> FlagList {
         let state = self.state();
-        let views = state.sets.iter().flat_map(|(component, (version, set))| {
+        let views = state.components.iter().flat_map(|(component, VersionedFlags { version, set })| {
             set.flags.iter().map(|(key, flag)| FlagView {
                 flag: key.clone(),
                 component: component.clone(),
