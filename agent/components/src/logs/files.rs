@@ -1,4 +1,7 @@
-//! Reads and follows the files of `service::output`: one for each process start, rotated by truncation.
+//! Reads and follows the output files of the agent's own runner (`service::output`), one for each start of a process.
+//!
+//! A file is rotated by saving its tail as `NAME.log.earlier` and truncating it. A reader notices that because the last
+//! bytes that it has read, its *mark*, are no longer in their place. It then looks for the mark in the saved tail.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -12,7 +15,7 @@ use groundswell_api::logs::LogLine;
 use groundswell_running::service::stamps;
 use groundswell_units::clock::unix_ms;
 
-use super::{LINE_BYTES_MAX, LogStream, Wanted, split};
+use super::{LINE_BYTES_MAX, LogStream, Query, masked_lines};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A line without an end is shown after this many polls without more output.
@@ -22,26 +25,38 @@ const READ_MAX: u64 = 1 << 20;
 const MARK_BYTES: usize = 256;
 /// A line without an end that is this old will get none.
 const ABANDONED_AFTER_MS: u64 = 5_000;
-pub(super) const SKIPPED: &str =
-    "swell: lines are missing here, because they came faster than they could be read";
+const SKIPPED: &str = "swell: lines are missing here, because they came faster than they could be read";
 
-/// The first batch has the past lines.
-pub(super) fn read(folder: PathBuf, wanted: Wanted) -> LogStream {
+/// Streams the lines of all files in `folder`. The first batch has the past lines.
+pub(super) fn read(folder: PathBuf, query: Query) -> LogStream {
     let reader = Reader { folder, files: BTreeMap::new() };
-    let follow = wanted.follow;
-    let batches = stream::try_unfold((reader, Some(wanted)), move |(mut reader, past)| async move {
-        match (&past, follow) {
-            (Some(_), _) => {}
-            (None, true) => tokio::time::sleep(POLL_INTERVAL).await,
-            (None, false) => return Ok(None),
+    stream::try_unfold(Batches { reader, query, is_first: true }, Batches::next).boxed()
+}
+
+/// The state of the stream between two batches.
+struct Batches {
+    reader: Reader,
+    query: Query,
+    is_first: bool,
+}
+
+impl Batches {
+    async fn next(mut self) -> io::Result<Option<(Vec<LogLine>, Self)>> {
+        if !self.is_first {
+            if !self.query.follow {
+                return Ok(None);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        tokio::task::spawn_blocking(move || {
-            let lines = if let Some(wanted) = past { reader.tail(&wanted)? } else { reader.poll()? };
-            Ok(Some((lines, (reader, None))))
-        })
-        .await?
-    });
-    batches.boxed()
+
+        let reading = tokio::task::spawn_blocking(move || {
+            let lines =
+                if self.is_first { self.reader.tail(&self.query)? } else { self.reader.poll(&self.query)? };
+            self.is_first = false;
+            Ok(Some((lines, self)))
+        });
+        reading.await?
+    }
 }
 
 struct Reader {
@@ -50,52 +65,56 @@ struct Reader {
 }
 
 impl Reader {
-    /// The last lines of all processes, by time. Lines without one count as written when their file last was.
-    fn tail(&mut self, wanted: &Wanted) -> io::Result<Vec<LogLine>> {
+    /// Returns the last lines of all processes, by time. Lines without a time count as written when their file last was.
+    fn tail(&mut self, query: &Query) -> io::Result<Vec<LogLine>> {
         self.open_new()?;
         let mut lines = Vec::new();
-        for (path, file) in &mut self.files {
-            file.offset = file.file.metadata()?.len().saturating_sub(READ_MAX);
-            file.is_within_line = file.offset > 0;
-            if file.offset == 0 {
-                file.read_rotated();
+        for (path, log) in &mut self.files {
+            log.read_tail()?;
+            let written_at = modified_unix_ms(path).unwrap_or(u64::MAX);
+            let is_abandoned = unix_ms().saturating_sub(written_at) > ABANDONED_AFTER_MS;
+            let unfinished = if query.follow && !is_abandoned { Unfinished::Keep } else { Unfinished::Take };
+            for line in log.take_lines(unfinished) {
+                let time = line.unix_ms.unwrap_or(written_at);
+                if time >= query.since_unix_ms && query.matches(&line) {
+                    lines.push((time, line));
+                }
             }
-            file.read_more()?;
-            let written = modified(path).and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-            let written = written.and_then(|time| time.as_millis().try_into().ok()).unwrap_or(u64::MAX);
-            let timed = file
-                .take_lines(!wanted.follow || unix_ms().saturating_sub(written) > ABANDONED_AFTER_MS)
-                .into_iter()
-                .map(|line| (line.unix_ms.unwrap_or(written), line));
-            lines.extend(timed.filter(|(time, line)| *time >= wanted.since_unix_ms && wanted.matches(line)));
+
             lines.sort_by_key(|(time, _)| *time);
-            lines.drain(..lines.len().saturating_sub(wanted.lines));
-            if wanted.lines == 0 {
-                file.is_within_line |= !file.pending.is_empty();
-                file.pending.clear();
+            let surplus = lines.len().saturating_sub(query.lines);
+            lines.drain(..surplus);
+            if query.lines == 0 {
+                log.discard_pending();
             }
         }
         Ok(lines.into_iter().map(|(_, line)| line).collect())
     }
 
-    /// The lines since the last call.
-    fn poll(&mut self) -> io::Result<Vec<LogLine>> {
+    /// Returns the matching lines since the last call. A note that lines are missing is returned whatever the query.
+    fn poll(&mut self, query: &Query) -> io::Result<Vec<LogLine>> {
         self.open_new()?;
         let mut lines = Vec::new();
-        for (path, mut file) in std::mem::take(&mut self.files) {
-            let metadata = file.file.metadata()?;
-            if file.was_rotated(metadata.len()) && file.read_rotated() {
-                lines.push(LogLine {
-                    source: file.source.clone(),
-                    unix_ms: file.unix_ms,
-                    text: SKIPPED.to_owned(),
-                });
+        for (path, mut log) in std::mem::take(&mut self.files) {
+            let metadata = log.file.metadata()?;
+            if log.was_rotated(metadata.len()) {
+                let has_lost_lines = log.read_rotated();
+                if has_lost_lines {
+                    lines.push(LogLine {
+                        source: log.source.clone(),
+                        unix_ms: log.unix_ms,
+                        text: SKIPPED.to_owned(),
+                    });
+                }
             }
-            file.read_more()?;
+            log.read_more()?;
+
             let is_deleted = metadata.nlink() == 0;
-            lines.extend(file.take_lines(is_deleted || file.idle_polls >= IDLE_POLLS_MAX));
+            let is_idle = log.idle_polls >= IDLE_POLLS_MAX;
+            let unfinished = if is_deleted || is_idle { Unfinished::Take } else { Unfinished::Keep };
+            lines.extend(log.take_lines(unfinished).into_iter().filter(|line| query.matches(line)));
             if !is_deleted {
-                self.files.insert(path, file);
+                self.files.insert(path, log);
             }
         }
         lines.sort_by_key(|line| line.unix_ms);
@@ -103,21 +122,37 @@ impl Reader {
     }
 
     fn open_new(&mut self) -> io::Result<()> {
-        for entry in unless_missing(fs::read_dir(&self.folder))?.into_iter().flatten() {
+        let Some(entries) = unless_missing(fs::read_dir(&self.folder))? else { return Ok(()) };
+        for entry in entries {
             let entry = entry?;
             let path = entry.path();
-            if path.extension().is_some_and(|end| end == "log")
-                && entry.file_type().is_ok_and(|kind| kind.is_file())
-                && !self.files.contains_key(&path)
-                && let Some(file) = unless_missing(OpenLog::open(&path))?
-            {
-                self.files.insert(path, file);
+            let is_log = path.extension().is_some_and(|extension| extension == "log")
+                && entry.file_type().is_ok_and(|kind| kind.is_file());
+            if !is_log || self.files.contains_key(&path) {
+                continue;
+            }
+            if let Some(log) = unless_missing(OpenLog::open(&path))? {
+                self.files.insert(path, log);
             }
         }
         Ok(())
     }
 }
 
+/// What to do with a last line that has no end yet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unfinished {
+    Keep,
+    Take,
+}
+
+/// Lines that a program has written at the same time.
+struct Chunk {
+    unix_ms: Option<u64>,
+    bytes: Vec<u8>,
+}
+
+/// One output file, and how far it has been read.
 struct OpenLog {
     file: File,
     source: String,
@@ -127,12 +162,12 @@ struct OpenLog {
     offset: u64,
     /// The bytes before `offset`. They reveal a truncation even after the file has grown again.
     mark: Vec<u8>,
-    /// Read, but not yet returned.
+    /// The bytes that were read, but not yet returned as lines.
     pending: Vec<u8>,
     /// Whether `pending` lacks the start of its first line.
     is_within_line: bool,
     idle_polls: u32,
-    /// Of the last line that had a time. The rest of a line, and the keeper's own words, have none.
+    /// The time of the last line that had one. The rest of a line, and the keeper's own words, have none.
     unix_ms: Option<u64>,
 }
 
@@ -153,15 +188,33 @@ impl OpenLog {
         })
     }
 
+    /// Reads the end of the file. If that is all of it, the saved tail is read first.
+    fn read_tail(&mut self) -> io::Result<()> {
+        self.offset = self.file.metadata()?.len().saturating_sub(READ_MAX);
+        self.is_within_line = self.offset > 0;
+        if self.offset == 0 {
+            self.read_rotated();
+        }
+        self.read_more()
+    }
+
+    fn discard_pending(&mut self) {
+        if !self.pending.is_empty() {
+            self.is_within_line = true;
+            self.pending.clear();
+        }
+    }
+
     fn was_rotated(&self, length: u64) -> bool {
         if self.mark.is_empty() {
             // The copy is made first: a file that is longer than it may not have been truncated yet.
             let copy = fs::metadata(&self.rotated);
             return copy.is_ok_and(|copy| copy.modified().ok() != self.rotated_at && length < copy.len());
         }
+
+        let mark_offset = self.offset - self.mark.len() as u64;
         let mut found = vec![0; self.mark.len()];
-        self.file.read_exact_at(&mut found, self.offset - self.mark.len() as u64).is_err()
-            || found != self.mark
+        self.file.read_exact_at(&mut found, mark_offset).is_err() || found != self.mark
     }
 
     /// Takes what is new in the saved tail, if there is one, and goes to the start of the file. Returns whether lines
@@ -169,15 +222,20 @@ impl OpenLog {
     fn read_rotated(&mut self) -> bool {
         let mark = std::mem::take(&mut self.mark);
         let mut saved = Vec::new();
-        if std::mem::replace(&mut self.rotated_at, modified(&self.rotated)) != self.rotated_at {
+        let rotated_at = modified(&self.rotated);
+        if rotated_at != self.rotated_at {
+            self.rotated_at = rotated_at;
             let _ = File::open(&self.rotated).and_then(|file| file.take(READ_MAX).read_to_end(&mut saved));
         }
+
         let found = saved.windows(mark.len().max(1)).rposition(|window| window == mark);
         let start = match found {
             Some(at) => at + mark.len(),
             None => {
                 // There is a gap, and the copy begins in the middle of a line.
-                self.pending.extend(self.pending.last().map(|_| b'\n'));
+                if !self.pending.is_empty() {
+                    self.pending.push(b'\n');
+                }
                 saved.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1)
             }
         };
@@ -191,37 +249,62 @@ impl OpenLog {
         let read = (&self.file).take(READ_MAX).read_to_end(&mut self.pending)?;
         self.offset += read as u64;
         self.idle_polls = if read == 0 { self.idle_polls.saturating_add(1) } else { 0 };
-        self.mark.extend(&self.pending[self.pending.len() - read.min(MARK_BYTES)..]);
-        self.mark.drain(..self.mark.len().saturating_sub(MARK_BYTES));
+
+        let newest = &self.pending[self.pending.len() - read.min(MARK_BYTES)..];
+        self.mark.extend(newest);
+        let surplus = self.mark.len().saturating_sub(MARK_BYTES);
+        self.mark.drain(..surplus);
         Ok(())
     }
 
-    /// With `unfinished`, also a last line that has no end yet.
-    fn take_lines(&mut self, unfinished: bool) -> Vec<LogLine> {
+    /// Turns the pending bytes into lines. An unfinished line that is too long is never kept.
+    fn take_lines(&mut self, unfinished: Unfinished) -> Vec<LogLine> {
         let mut bytes = std::mem::take(&mut self.pending);
-        let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        if !unfinished && bytes.len() - end <= LINE_BYTES_MAX {
-            self.pending = bytes.split_off(end);
+        let end_of_lines = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        if unfinished == Unfinished::Keep && bytes.len() - end_of_lines <= LINE_BYTES_MAX {
+            self.pending = bytes.split_off(end_of_lines);
         }
-        let Some(last) = bytes.last() else { return Vec::new() };
-        let began_within = std::mem::replace(&mut self.is_within_line, *last != b'\n');
+        if bytes.is_empty() {
+            return Vec::new();
+        }
+
+        let begins_within_line = self.is_within_line;
+        let ends_within_line = !bytes.ends_with(b"\n");
+        self.is_within_line = ends_within_line;
+
         // What was written at once is masked together, since a secret may have several lines.
-        let mut writes: Vec<(Option<u64>, Vec<u8>)> = Vec::new();
-        for (time, line) in bytes.split_inclusive(|byte| *byte == b'\n').map(stamps::take_off) {
+        let chunks = self.group_by_time(&bytes);
+        let mut lines = Vec::new();
+        for (index, chunk) in chunks.iter().enumerate() {
+            let lacks_start = index == 0 && begins_within_line;
+            let lacks_end = index + 1 == chunks.len() && ends_within_line;
+            lines.extend(masked_lines(&chunk.bytes, &self.source, chunk.unix_ms, lacks_start || lacks_end));
+        }
+        lines
+    }
+
+    /// Takes the time stamps off the lines, and joins neighbours that have the same time.
+    fn group_by_time(&mut self, bytes: &[u8]) -> Vec<Chunk> {
+        let mut chunks: Vec<Chunk> = Vec::new();
+        for stamped in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let (time, line) = stamps::take_off(stamped);
             self.unix_ms = time.or(self.unix_ms);
-            match writes.last_mut().filter(|(time, _)| *time == self.unix_ms) {
-                Some((_, text)) => text.extend(line),
-                None => writes.push((self.unix_ms, line.to_vec())),
+            match chunks.last_mut() {
+                Some(chunk) if chunk.unix_ms == self.unix_ms => chunk.bytes.extend(line),
+                _ => chunks.push(Chunk { unix_ms: self.unix_ms, bytes: line.to_vec() }),
             }
         }
-        let is_cut = |index| index == 0 && began_within || index + 1 == writes.len() && self.is_within_line;
-        let each = writes.iter().enumerate();
-        each.flat_map(|(index, (time, text))| split(text, &self.source, *time, is_cut(index))).collect()
+        chunks
     }
 }
 
 fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|metadata| metadata.modified()).ok()
+}
+
+fn modified_unix_ms(path: &Path) -> Option<u64> {
+    let since_epoch = modified(path)?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+    since_epoch.as_millis().try_into().ok()
 }
 
 fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
@@ -236,6 +319,8 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+
+    const FOLLOW: Query = Query { lines: 0, follow: true, since_unix_ms: 0, pattern: None };
 
     fn reader() -> (tempfile::TempDir, Reader) {
         let folder = tempfile::tempdir().unwrap();
@@ -252,8 +337,8 @@ mod tests {
         lines.unwrap().iter().map(|line| format!("{} {}", line.source, line.text)).collect()
     }
 
-    fn last(lines: usize, follow: bool) -> Wanted {
-        Wanted { lines, follow, since_unix_ms: 0, pattern: None }
+    fn last(lines: usize, follow: bool) -> Query {
+        Query { lines, follow, since_unix_ms: 0, pattern: None }
     }
 
     #[test]
@@ -273,7 +358,7 @@ mod tests {
         );
         let pattern = groundswell_api::logs::pattern("^[abd]$|kq9").ok();
         assert_eq!(
-            shown(reader.tail(&Wanted { since_unix_ms: 2_000, pattern, ..last(9, false) })),
+            shown(reader.tail(&Query { since_unix_ms: 2_000, pattern, ..last(9, false) })),
             ["2 b", "2 d"]
         );
     }
@@ -297,11 +382,11 @@ mod tests {
         fs::copy(&first, first.with_extension("log.earlier")).unwrap();
         fs::write(&first, "longer than before\n").unwrap();
         append(&reader, "000002.log", "b\nprompt");
-        assert_eq!(shown(reader.poll()), ["1 half", "1 longer than before", "2 b"]);
+        assert_eq!(shown(reader.poll(&FOLLOW)), ["1 half", "1 longer than before", "2 b"]);
         append(&reader, "000001.log", "last");
         fs::remove_file(first).unwrap();
-        assert_eq!(shown(reader.poll()), ["1 last"]);
-        let later: Vec<_> = (0..2 * IDLE_POLLS_MAX).flat_map(|_| shown(reader.poll())).collect();
+        assert_eq!(shown(reader.poll(&FOLLOW)), ["1 last"]);
+        let later: Vec<_> = (0..2 * IDLE_POLLS_MAX).flat_map(|_| shown(reader.poll(&FOLLOW))).collect();
         assert_eq!((later, reader.files.len()), (vec!["2 prompt".to_owned()], 1));
     }
 
@@ -310,7 +395,7 @@ mod tests {
         let (_folder, mut reader) = reader();
         let text = "東".repeat(LINE_BYTES_MAX);
         append(&reader, "000001.log", &text);
-        let lines = crate::logs::in_pieces(reader.poll().unwrap());
+        let lines = crate::logs::split_long_lines(reader.poll(&FOLLOW).unwrap());
         assert!(lines.iter().all(|line| line.text.len() <= LINE_BYTES_MAX));
         assert_eq!(lines.into_iter().map(|line| line.text).collect::<String>(), text);
     }
@@ -320,10 +405,21 @@ mod tests {
         let (folder, mut reader) = reader();
         append(&reader, "000001.log", &format!("error {} abc\n", "x".repeat(LINE_BYTES_MAX)));
         let pattern = groundswell_api::logs::pattern("error.*abc").ok();
-        assert_eq!(shown(reader.tail(&Wanted { pattern, ..last(9, true) })).len(), 1);
+        assert_eq!(shown(reader.tail(&Query { pattern, ..last(9, true) })).len(), 1);
         append(&reader, "000001.log.earlier", "cut\nmuch later\n");
         fs::write(folder.path().join("000001.log"), "").unwrap();
-        assert_eq!(shown(reader.poll()), [format!("1 {SKIPPED}"), "1 much later".to_owned()]);
+        assert_eq!(shown(reader.poll(&FOLLOW)), [format!("1 {SKIPPED}"), "1 much later".to_owned()]);
+    }
+
+    #[test]
+    fn a_search_that_follows_hides_other_lines_but_no_gap() {
+        let (folder, mut reader) = reader();
+        let query = Query { pattern: groundswell_api::logs::pattern("error").ok(), ..FOLLOW };
+        append(&reader, "000001.log", "fine\nan error\n");
+        assert_eq!(shown(reader.poll(&query)), ["1 an error"]);
+        append(&reader, "000001.log.earlier", "cut\nmuch later\n");
+        fs::write(folder.path().join("000001.log"), "").unwrap();
+        assert_eq!(shown(reader.poll(&query)), [format!("1 {SKIPPED}")]);
     }
 
     #[test]
@@ -331,8 +427,8 @@ mod tests {
         let (folder, mut reader) = reader();
         append(&reader, "000001.log", "no end");
         File::open(folder.path().join("000001.log")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
-        assert_eq!(shown(reader.tail(&Wanted { since_unix_ms: 1, ..last(9, true) })), [""; 0]);
-        assert!((0..2 * IDLE_POLLS_MAX).all(|_| shown(reader.poll()).is_empty()));
+        assert_eq!(shown(reader.tail(&Query { since_unix_ms: 1, ..last(9, true) })), [""; 0]);
+        assert!((0..2 * IDLE_POLLS_MAX).all(|_| shown(reader.poll(&FOLLOW)).is_empty()));
     }
 
     #[test]
@@ -340,8 +436,11 @@ mod tests {
         groundswell_secrets::mask::learn(b"Zq7-in-halves");
         let (_folder, mut reader) = reader();
         append(&reader, "000001.log", "with Zq7-in");
-        let first: Vec<_> = (0..=IDLE_POLLS_MAX).flat_map(|_| shown(reader.poll())).collect();
+        let first: Vec<_> = (0..=IDLE_POLLS_MAX).flat_map(|_| shown(reader.poll(&FOLLOW))).collect();
         append(&reader, "000001.log", "-halves it failed\n");
-        assert_eq!([first, shown(reader.poll())].concat(), ["1 with [secret]", "1 [secret] it failed"]);
+        assert_eq!(
+            [first, shown(reader.poll(&FOLLOW))].concat(),
+            ["1 with [secret]", "1 [secret] it failed"]
+        );
     }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 
-use super::{LogStream, Wanted, split};
+use super::{LogStream, Query, masked_lines};
 
 /// Larger entries are skipped.
 const ENTRY_MAX: u64 = 1 << 20;
@@ -22,16 +22,28 @@ const SPLIT_AT: usize = 48 << 10;
 /// A search that has not found enough by then says so.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// The first batch has the past lines.
-pub(super) fn read(matches: Vec<String>, wanted: Wanted) -> LogStream {
-    let begin = async move {
-        let (past, newest) = search(journalctl(&matches).arg("--reverse"), &wanted).await?;
-        let from = newest.map_or_else(|| "--no-tail".to_owned(), |cursor| format!("--after-cursor={cursor}"));
-        let later =
-            wanted.follow.then(|| lines_of(journalctl(&matches).args(["--follow", "--no-tail", &from])));
-        io::Result::Ok(stream::iter([Ok(past)]).chain(stream::iter(later).flatten()))
-    };
-    stream::once(begin).try_flatten().boxed()
+/// Streams the lines of the entries that `matches` select. The first batch has the past lines.
+pub(super) fn read(matches: Vec<String>, query: Query) -> LogStream {
+    stream::once(search_and_follow(matches, query)).try_flatten().boxed()
+}
+
+async fn search_and_follow(matches: Vec<String>, query: Query) -> io::Result<LogStream> {
+    let (past, newest) = search(journalctl(&matches).arg("--reverse"), &query).await?;
+    let past = stream::iter([Ok(past)]);
+    if !query.follow {
+        return Ok(past.boxed());
+    }
+
+    let mut command = journalctl(&matches);
+    command.args(["--follow", "--no-tail"]);
+    if let Some(cursor) = newest {
+        command.arg(format!("--after-cursor={cursor}"));
+    }
+    let later = lines_of(&mut command).map_ok(move |mut lines| {
+        lines.retain(|line| query.matches(line));
+        lines
+    });
+    Ok(past.chain(later).boxed())
 }
 
 fn journalctl(matches: &[String]) -> Command {
@@ -42,21 +54,23 @@ fn journalctl(matches: &[String]) -> Command {
 }
 
 /// Reads from the newest entry back, since `journalctl --grep` would see secrets. Also returns that entry's cursor.
-async fn search(command: &mut Command, wanted: &Wanted) -> io::Result<(Vec<LogLine>, Option<String>)> {
+async fn search(command: &mut Command, query: &Query) -> io::Result<(Vec<LogLine>, Option<String>)> {
     let mut reader = Reader::start(command)?;
     let began = Instant::now();
     let mut found = Vec::new();
     let mut newest = None;
     while let Some(entry) = reader.next_entry().await? {
-        newest = newest
-            .or_else(|| Some(serde_json::from_slice::<Value>(&entry).ok()?["__CURSOR"].as_str()?.to_owned()));
+        if newest.is_none() {
+            newest = cursor_of(&entry);
+        }
         let lines = parse(&entry).unwrap_or_default();
         let time = lines.first().and_then(|line| line.unix_ms);
-        if time.is_some_and(|time| time < wanted.since_unix_ms) {
+        if time.is_some_and(|time| time < query.since_unix_ms) {
             break;
         }
-        found.extend(lines.into_iter().rev().filter(|line| wanted.matches(line)));
-        if found.len() >= wanted.lines && newest.is_some() {
+
+        found.extend(lines.into_iter().rev().filter(|line| query.matches(line)));
+        if found.len() >= query.lines && newest.is_some() {
             break;
         }
         if began.elapsed() > SEARCH_TIME_MAX {
@@ -66,26 +80,31 @@ async fn search(command: &mut Command, wanted: &Wanted) -> io::Result<(Vec<LogLi
             break;
         }
     }
-    found.truncate(wanted.lines);
+
+    found.truncate(query.lines);
     found.reverse();
     Ok((found, newest))
 }
 
+/// Starts `command`, and streams a batch of lines for each entry that it prints.
 fn lines_of(command: &mut Command) -> LogStream {
-    let next = |mut reader: Reader| async move {
-        Ok(reader.next_entry().await?.map(|entry| (parse(&entry).unwrap_or_default(), reader)))
+    let reader = match Reader::start(command) {
+        Ok(reader) => reader,
+        Err(error) => return stream::iter([Err(error)]).boxed(),
     };
-    stream::iter([Reader::start(command)])
-        .map_ok(move |reader| stream::try_unfold(reader, next))
-        .try_flatten()
-        .boxed()
+    let batches = stream::try_unfold(reader, |mut reader| async move {
+        let Some(entry) = reader.next_entry().await? else { return Ok(None) };
+        let lines = parse(&entry).unwrap_or_default();
+        Ok(Some((lines, reader)))
+    });
+    batches.boxed()
 }
 
-/// Dropping it kills `journalctl`. If the agent is killed, `journalctl` ends on the closed pipe.
+/// A running `journalctl`, which is killed when this is dropped. If the agent is killed, it ends on the closed pipe.
 struct Reader {
     child: Child,
     output: BufReader<ChildStdout>,
-    /// A pipe that is only read at the end could fill up.
+    /// Its standard error is a file in memory, since a pipe that is only read at the end could fill up.
     errors: std::fs::File,
 }
 
@@ -105,10 +124,12 @@ impl Reader {
         if (&mut self.output).take(ENTRY_MAX).read_until(b'\n', &mut entry).await? > 0 {
             return Ok(Some(entry));
         }
+
         let status = self.child.wait().await?;
         if status.success() {
             return Ok(None);
         }
+
         let mut why = [0; 1024];
         let length = self.errors.read_at(&mut why, 0)?;
         let why = String::from_utf8_lossy(&why[..length]);
@@ -116,6 +137,12 @@ impl Reader {
     }
 }
 
+fn cursor_of(entry: &[u8]) -> Option<String> {
+    let entry: Value = serde_json::from_slice(entry).ok()?;
+    entry["__CURSOR"].as_str().map(str::to_owned)
+}
+
+/// Returns the lines of an entry in JSON, or `None` if it is unreadable or not to be shown.
 fn parse(entry: &[u8]) -> Option<Vec<LogLine>> {
     let entry: Value = serde_json::from_slice(entry).ok()?;
     let field = |name: &str| entry[name].as_str().unwrap_or_default();
@@ -123,6 +150,7 @@ fn parse(entry: &[u8]) -> Option<Vec<LogLine>> {
     if !field("PODMAN_EVENT").is_empty() {
         return None;
     }
+
     let message = match &entry["MESSAGE"] {
         Value::String(text) => text.as_bytes().to_vec(),
         // What is not printable comes as a list of bytes.
@@ -130,7 +158,9 @@ fn parse(entry: &[u8]) -> Option<Vec<LogLine>> {
     };
     let source = format!("{:.80}[{}]", field("SYSLOG_IDENTIFIER"), field("_PID"));
     let micros = field("__REALTIME_TIMESTAMP").parse::<u64>().ok();
-    Some(split(&message, &source, micros.map(|micros| micros / 1000), message.len() >= SPLIT_AT))
+    let unix_ms = micros.map(|micros| micros / 1000);
+    let is_cut = message.len() >= SPLIT_AT;
+    Some(masked_lines(&message, &source, unix_ms, is_cut))
 }
 
 #[cfg(test)]
@@ -145,8 +175,8 @@ mod tests {
             echo "{\"MESSAGE\":\"Line $n\",\"__CURSOR\":\"c$n\",\"__REALTIME_TIMESTAMP\":\"${n}000\"}"; done"#;
         let found = async |lines, since_unix_ms| {
             let pattern = groundswell_api::logs::pattern("line [468]").ok();
-            let wanted = Wanted { lines, follow: false, since_unix_ms, pattern };
-            let (lines, newest) = search(Command::new("sh").args(["-c", script]), &wanted).await.unwrap();
+            let query = Query { lines, follow: false, since_unix_ms, pattern };
+            let (lines, newest) = search(Command::new("sh").args(["-c", script]), &query).await.unwrap();
             lines.into_iter().map(|line| line.text).chain(newest).collect::<Vec<_>>()
         };
         assert_eq!(found(2, 0).await, ["Line 6", "Line 8", "c9"]);
