@@ -5,6 +5,7 @@
 
 mod agent;
 mod boot;
+mod condition;
 mod container;
 mod exclusive;
 mod exports;
@@ -54,29 +55,29 @@ pub(crate) struct Supplies<'a> {
     pub(crate) flags: &'a Arc<Flags>,
 }
 
-/// A component has all of them for as long as the agent runs, since its next version may be of another kind.
+/// The drivers of one component. It has all kinds while the agent runs, since its next version may be of another kind.
 pub(crate) struct Drivers(Vec<Box<dyn Driver>>);
 
 impl Drivers {
-    pub(crate) fn new(from: &Supplies<'_>) -> Self {
-        let exports = || Exports::new(Arc::clone(from.flags));
+    pub(crate) fn new(supplies: &Supplies<'_>) -> Self {
+        let exports = || Exports::new(Arc::clone(supplies.flags));
         Self(vec![
             // What is installed.
             Box::new(files::Files::new(exports())),
-            Box::new(packages::Packages::new(from.demand.clone())),
-            Box::new(settings::Settings::new(exports(), from.demand.clone(), from.shutdown.clone())),
-            Box::new(boot::Boot::new(Arc::clone(from.machine), from.shutdown.clone())),
-            Box::new(agent::Agent::new(from.launched.cloned(), from.shutdown.clone())),
+            Box::new(packages::Packages::new(supplies.demand.clone())),
+            Box::new(settings::Settings::new(exports(), supplies.demand.clone(), supplies.shutdown.clone())),
+            Box::new(boot::Boot::new(Arc::clone(supplies.machine), supplies.shutdown.clone())),
+            Box::new(agent::Agent::new(supplies.launched.cloned(), supplies.shutdown.clone())),
             Box::new(removal::Removal),
             // What is run.
             Box::new(program::PlainProgram),
-            Box::new(folder::FolderServer { data: from.data.to_owned() }),
+            Box::new(folder::FolderServer { data: supplies.data.to_owned() }),
             Box::new(unit::Unit),
-            Box::new(container::Container::new(from.name.clone(), from.data.to_owned())),
-            Box::new(model::ModelServer::new(from.shutdown.clone())),
-            // What stands before that.
-            Box::new(proxy::Proxy::new(from.data.to_owned(), from.demand.clone())),
-            Box::new(exclusive::Exclusive { name: from.name.clone(), data: from.data.to_owned() }),
+            Box::new(container::Container::new(supplies.name.clone(), supplies.data.to_owned())),
+            Box::new(model::ModelServer::new(supplies.shutdown.clone())),
+            // What wraps the command that is run.
+            Box::new(proxy::Proxy::new(supplies.data.to_owned(), supplies.demand.clone())),
+            Box::new(exclusive::Exclusive { name: supplies.name.clone(), data: supplies.data.to_owned() }),
         ])
     }
 
@@ -85,7 +86,7 @@ impl Drivers {
         Self(vec![driver])
     }
 
-    /// The drivers of a version.
+    /// Returns the drivers that handle a version.
     pub(crate) fn of(&mut self, definition: &Definition) -> Vec<&mut Box<dyn Driver>> {
         self.0.iter_mut().filter(|driver| driver.handles(definition)).collect()
     }
@@ -98,11 +99,12 @@ impl Drivers {
         self.0.iter()
     }
 
-    /// What the supervisor is to run. `None` for a version without a process.
+    /// Builds what the supervisor is to run. Returns `None` for a version without a process.
     pub(crate) async fn service(&self, version: &Version) -> Result<Option<Service>, WorkError> {
         if !version.definition.has_process() {
             return Ok(None);
         }
+
         let mut program = version.service_program()?;
         for driver in &self.0 {
             if driver.handles(&version.definition) {
@@ -112,6 +114,7 @@ impl Drivers {
         Ok(Some(version.service(program)))
     }
 
+    /// Lets each driver amend a health report, until one finds it outdated.
     pub(crate) async fn judge(&mut self, site: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
         for driver in &mut self.0 {
             if driver.judge(site, report).await == Judgement::Outdated {
@@ -132,12 +135,14 @@ impl Drivers {
 
     pub(crate) fn remarks(&self, site: &Site<'_>) -> Remarks {
         let mut remarks = Remarks::default();
-        self.iter().for_each(|driver| driver.remark(site, &mut remarks));
+        for driver in &self.0 {
+            driver.remark(site, &mut remarks);
+        }
         remarks
     }
 }
 
-/// What a kind refuses before the release's files are fetched.
+/// Makes the checks by which a kind can refuse a release before its files are fetched.
 pub(crate) fn admit(
     definition: &Definition,
     manifest: &Manifest,

@@ -11,11 +11,13 @@ use groundswell_release::definition::Hook;
 use groundswell_running::service::Supervisor;
 use groundswell_running::service::runner::Program;
 
+use super::condition::Condition;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::record::DriverRecords;
 use crate::version::Version;
 
+/// One component on this machine, as it is lent to a driver for one call.
 pub(crate) struct Site<'a> {
     installed: &'a mut Installation,
     supervisor: &'a Supervisor,
@@ -31,6 +33,7 @@ impl<'a> Site<'a> {
         Self { installed, supervisor, running }
     }
 
+    /// Returns the component's configuration, versions and record.
     pub(crate) fn installed(&self) -> &Installation {
         self.installed
     }
@@ -39,21 +42,22 @@ impl<'a> Site<'a> {
         self.supervisor
     }
 
-    /// The version that was last started, or found running.
+    /// Returns the version that was last started, or found running.
     pub(crate) fn running(&self) -> Option<&'a Version> {
         self.running
     }
 
-    /// [`Self::running`], unless a switch away from it has begun.
+    /// Returns [`Self::running`], unless a switch away from it has begun.
     pub(crate) fn running_current(&self) -> Option<&'a Version> {
         self.running.filter(|version| self.installed.current() == Some(version.tree))
     }
 
+    /// Returns what the drivers keep across restarts.
     pub(crate) fn records(&self) -> &DriverRecords {
         &self.installed.record().drivers
     }
 
-    /// They are written after the current job or event, or by [`Self::save`].
+    /// Changes to these records are written after the current job or event, or by [`Self::save`].
     pub(crate) fn records_mut(&mut self) -> &mut DriverRecords {
         self.installed.driver_records()
     }
@@ -70,24 +74,28 @@ impl<'a> Site<'a> {
         self.installed.save_or_warn().await;
     }
 
+    /// Adds a line to the component's history.
     pub(crate) async fn note(&mut self, step: ServiceStep, what: String) {
         self.installed.note(step, what).await;
     }
 
+    /// Adds a failure to the history, and shows it as the component's warning.
     pub(crate) async fn warn(&mut self, what: String) {
         self.installed.warn(what).await;
     }
 
-    pub(crate) fn is_warning_of(&self, beginning: &str) -> bool {
-        self.installed.record().warning.as_ref().is_some_and(|warning| warning.starts_with(beginning))
+    /// Whether the component's present warning is about `condition`.
+    pub(super) fn is_warning_of(&self, condition: Condition) -> bool {
+        let stored = self.installed.record().warning.as_deref();
+        stored.and_then(Condition::decode) == Some(condition)
     }
 
-    /// Adds nothing to the history.
+    /// Replaces or clears the warning, and adds nothing to the history.
     pub(crate) fn set_warning(&mut self, warning: Option<String>) {
         self.installed.set_warning(warning);
     }
 
-    /// See [`Installation::tolerate`].
+    /// Turns a failure into a warning if it happens in a revert: see [`Installation::tolerate`].
     pub(crate) async fn tolerate(
         &mut self,
         is_revert: bool,
@@ -96,7 +104,7 @@ impl<'a> Site<'a> {
         self.installed.tolerate(is_revert, outcome).await
     }
 
-    /// A hook that is not there succeeds.
+    /// Runs a hook of `version` for the switch between `from` and `to`. A hook that is not defined succeeds.
     pub(crate) async fn run_hook(
         &mut self,
         version: &Version,
@@ -107,13 +115,14 @@ impl<'a> Site<'a> {
         let record = self.installed.record();
         let from = from.map(|tree| record.version_name(tree)).unwrap_or_default();
         let Some(program) = version.hook(hook, &from, &record.version_name(to)) else { return Ok(()) };
+
         if hook != Hook::AfterRollback {
             version.prepare_folders().await?;
         }
         self.run_command(version, hook.name(), program, version.definition.hooks.timeout).await
     }
 
-    /// The record is written first. The command shows in the status, and afterwards in the history.
+    /// Saves the record, and runs a command to its end. It shows in the status, and afterwards in the history.
     pub(crate) async fn run_command(
         &mut self,
         version: &Version,
@@ -122,12 +131,14 @@ impl<'a> Site<'a> {
         limit: Duration,
     ) -> Result<(), WorkError> {
         self.save_or_warn().await;
+
         let name = format!("`{step}` of {}", version.name);
         let began = Instant::now();
         self.installed.outbox().show_activity(format!("{name} runs, for at most {limit:?}"));
         if let Err(failure) = self.supervisor.runner(version.runner).run_once(step, program, limit).await {
             return Err(failure.of_command(name).into());
         }
+
         self.note(ServiceStep::Hook, format!("{name} took {:.1} s", began.elapsed().as_secs_f64())).await;
         Ok(())
     }

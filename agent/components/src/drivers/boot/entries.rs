@@ -12,16 +12,18 @@ use groundswell_protocol::digest::Digest;
 use groundswell_release::definition::BootEntry;
 use groundswell_release::disk::sync_file_system;
 
+use super::disk::{MIB, file_bytes, free_bytes, names_in};
 use super::host::Host;
 use super::modules;
 
 const USUAL_PLACES: [&str; 3] = ["boot", "efi", "boot/efi"];
 const ENTRIES: &str = "loader/entries";
-/// For the entry, folders, and the ends of clusters.
-const SPARE_BYTES: u64 = 1 << 20;
+/// The room that is needed beyond an image's files: for the entry, folders, and the ends of clusters.
+const SPARE_BYTES: u64 = MIB;
+/// Begins the line by which an entry names its folder in `/lib/modules`.
 const MODULES_COMMENT: &str = "# modules ";
 
-/// One version's files.
+/// The kernel, initrds and options of one version.
 #[derive(Clone, Debug)]
 pub(super) struct Image {
     pub(super) tree: Digest,
@@ -31,11 +33,11 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// The same files with other options are another image.
+    /// Returns the hash that names the image in its entry. The same files with other options are another image.
     fn id(&self) -> String {
         let files: Vec<_> = self.entry.files().map(Path::to_string_lossy).collect();
-        let all = format!("{}\n{}\n{}", self.tree, files.join("\n"), self.entry.options);
-        blake3::hash(all.as_bytes()).to_hex()[..12].to_owned()
+        let identity = format!("{}\n{}\n{}", self.tree, files.join("\n"), self.entry.options);
+        blake3::hash(identity.as_bytes()).to_hex()[..12].to_owned()
     }
 
     pub(super) fn kernel(&self) -> PathBuf {
@@ -47,28 +49,37 @@ impl Image {
     }
 
     pub(super) fn is_booted(&self, host: &Host) -> bool {
-        host.booted_entry().and_then(|name| Entry::named(&name)).is_some_and(|entry| entry.image == self.id())
+        let Some(name) = host.booted_entry() else { return false };
+        Entry::parse(&name).is_some_and(|entry| entry.image == self.id())
     }
 }
 
+/// The parts of an entry's file name: `swell-COMPONENT-NUMBER-IMAGE[COUNTER].conf`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
-    /// The highest boots.
+    /// The entry with the highest number boots.
     number: u64,
     component: String,
     image: String,
-    /// Such as `+0-1`.
+    /// The loader's count of tries, such as `+0-1`. It is empty once the entry is confirmed.
     counter: String,
 }
 
 impl Entry {
-    fn named(name: &str) -> Option<Self> {
+    fn parse(name: &str) -> Option<Self> {
         let name = name.strip_suffix(".conf").unwrap_or(name);
         let (name, counter) = name.split_at(name.find('+').unwrap_or(name.len()));
+
+        // From the right, since a component's name may have hyphens.
         let mut parts = name.strip_prefix("swell-")?.rsplitn(3, '-');
         let image = parts.next()?.to_owned();
         let number = parts.next()?.parse().ok()?;
-        Some(Self { number, image, component: parts.next()?.to_owned(), counter: counter.to_owned() })
+        let component = parts.next()?.to_owned();
+        Some(Self { number, component, image, counter: counter.to_owned() })
+    }
+
+    fn is_confirmed(&self) -> bool {
+        self.counter.is_empty()
     }
 
     fn name(&self) -> String {
@@ -76,21 +87,26 @@ impl Entry {
     }
 }
 
-pub(super) fn names_in(folder: &Path) -> Vec<String> {
-    folder
-        .read_dir()
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .collect()
+/// Whether `folder` has an entry that the loader could fall back to: not one without tries left, or a trial of ours.
+fn has_fallback_in(folder: &Path, extension: &str) -> bool {
+    names_in(folder).iter().any(|name| {
+        let is_exhausted = name.contains("+0");
+        let is_our_trial = name.starts_with("swell-") && name.contains('+');
+        name.to_lowercase().ends_with(extension) && !is_exhausted && !is_our_trial
+    })
 }
 
-pub(super) fn free_bytes(folder: &Path) -> io::Result<u64> {
-    let space = rustix::fs::statvfs(folder)?;
-    Ok(space.f_bavail.saturating_mul(space.f_frsize))
+/// Whether a `loader.conf` has a line `default`.
+fn sets_default(file: &Path) -> bool {
+    const BYTE_ORDER_MARK: char = '\u{feff}';
+    let bytes = fs::read(file).unwrap_or_default();
+    String::from_utf8_lossy(&bytes).lines().any(|line| {
+        let key = line.trim_start_matches(BYTE_ORDER_MARK).split_whitespace().next();
+        key == Some("default")
+    })
 }
 
+/// The boot partition, as one component uses it.
 #[derive(Clone, Debug)]
 pub(super) struct Partition {
     host: Host,
@@ -99,35 +115,41 @@ pub(super) struct Partition {
 }
 
 impl Partition {
+    /// Looks for the partition at the configured path, or without one at the usual places.
     pub(super) fn find(host: &Host, configured: Option<&Path>, component: &str) -> Result<Self, String> {
-        let usual = USUAL_PLACES.map(|place| host.path(place));
-        let places = configured.map_or(usual.to_vec(), |path| vec![path.to_owned()]);
-        let having = |inside| places.iter().find(|place| place.join(inside).is_dir());
-        let path = having(ENTRIES).or_else(|| having("loader")).ok_or_else(|| {
-            let names: Vec<_> = places.iter().map(|place| place.display().to_string()).collect();
-            format!(
-                "no boot partition is mounted at {}: mount it, or name it in `boot.partition` in agent.toml",
-                names.join(", ")
-            )
-        })?;
-        Ok(Self { host: host.clone(), path: path.clone(), component: component.to_owned() })
+        let places = match configured {
+            Some(path) => vec![path.to_owned()],
+            None => USUAL_PLACES.iter().map(|place| host.path(place)).collect(),
+        };
+        for folder in [ENTRIES, "loader"] {
+            if let Some(path) = places.iter().find(|place| place.join(folder).is_dir()) {
+                return Ok(Self { host: host.clone(), path: path.clone(), component: component.to_owned() });
+            }
+        }
+
+        let names: Vec<_> = places.iter().map(|place| place.display().to_string()).collect();
+        Err(format!(
+            "no boot partition is mounted at {}: mount it, or name it in `boot.partition` in agent.toml",
+            names.join(", ")
+        ))
     }
 
-    /// This partition first. The loader's settings and other systems may be on another.
+    /// Returns this partition and then the usual places, since the loader's settings and other systems may be on
+    /// another.
     fn all_partitions(&self) -> impl Iterator<Item = PathBuf> {
         [self.path.clone()].into_iter().chain(USUAL_PLACES.map(|place| self.host.path(place)))
     }
 
-    /// The newest last.
+    /// Returns the entries of all components, the newest last.
     fn entries(&self) -> Vec<Entry> {
         let names = names_in(&self.path.join(ENTRIES));
-        let mut all: Vec<_> = names
+        let mut entries: Vec<_> = names
             .iter()
             .filter(|name| name.ends_with(".conf"))
-            .filter_map(|name| Entry::named(name))
+            .filter_map(|name| Entry::parse(name))
             .collect();
-        all.sort();
-        all
+        entries.sort();
+        entries
     }
 
     fn own_entries(&self) -> impl DoubleEndedIterator<Item = Entry> {
@@ -138,93 +160,115 @@ impl Partition {
         self.path.join(ENTRIES).join(format!("{}{}.conf", entry.name(), entry.counter))
     }
 
-    /// Whether a new entry would be tried, and the loader could fall back from it.
+    /// Checks that a new entry would be tried, and that the loader could fall back from it.
     pub(super) fn check_loader(&self) -> Result<(), String> {
         if !self.host.loader_variable("LoaderInfo").is_some_and(|name| name.starts_with("systemd-boot")) {
             return Err("this machine was not started by systemd-boot, as far as /sys/firmware/efi/efivars says: use hooks for another loader".to_owned());
         }
+
         if let Some(name) = self.host.loader_variable("LoaderEntryDefault") {
             return Err(format!("the loader always starts {name}: run `bootctl set-default ''`"));
         }
-        for file in self.all_partitions().map(|partition| partition.join("loader/loader.conf")) {
-            let text = String::from_utf8_lossy(&fs::read(&file).unwrap_or_default()).into_owned();
-            if text
-                .lines()
-                .any(|line| line.trim_start_matches('\u{feff}').split_whitespace().next() == Some("default"))
-            {
+        for partition in self.all_partitions() {
+            let file = partition.join("loader/loader.conf");
+            if sets_default(&file) {
                 return Err(format!(
                     "`default` in {} would override the trial and its fallback: take it out",
                     file.display()
                 ));
             }
         }
+
         if let Some(other) = self.entries().iter().find(|entry| entry.component != self.component) {
             return Err(format!(
                 "the component {} has this machine's boot entries, and only one can",
                 other.component
             ));
         }
-        let folders = self
-            .all_partitions()
-            .flat_map(|one| [(one.join(ENTRIES), ".conf"), (one.join("EFI/Linux"), ".efi")]);
-        let is_good = |name: &str, ending| {
-            name.to_lowercase().ends_with(ending)
-                && !name.contains("+0")
-                && (!name.starts_with("swell-") || !name.contains('+'))
-        };
-        match folders
-            .into_iter()
-            .any(|(folder, ending)| names_in(&folder).iter().any(|name| is_good(name, ending)))
-        {
-            true => Ok(()),
-            false => Err(format!("{} has no entry to fall back to", self.path.display())),
+
+        let has_fallback = self.all_partitions().any(|partition| {
+            has_fallback_in(&partition.join(ENTRIES), ".conf")
+                || has_fallback_in(&partition.join("EFI/Linux"), ".efi")
+        });
+        if !has_fallback {
+            return Err(format!("{} has no entry to fall back to", self.path.display()));
         }
+        Ok(())
     }
 
-    /// Changes nothing.
+    /// Checks that the image could be installed and tried, and changes nothing.
     pub(super) fn check(&self, image: &Image) -> Result<(), String> {
         self.check_loader()?;
+        self.check_room(image)?;
+        if let Some(folder) = image.modules() {
+            modules::check(&self.host, &folder)?;
+        }
+        Ok(())
+    }
+
+    fn check_room(&self, image: &Image) -> Result<(), String> {
         let shown = self.path.display();
         let failed = |error: io::Error| format!("the boot partition {shown} cannot be written: {error}");
         rustix::fs::access(&self.path, rustix::fs::Access::WRITE_OK).map_err(|error| failed(error.into()))?;
-        let size = |file: PathBuf| file.metadata().map_or(0, |found| found.len());
-        let wanted = image.entry.files().map(|file| size(image.slot.join(file))).sum::<u64>() + SPARE_BYTES;
-        let confirmed: Vec<_> = self.own_entries().filter(|entry| entry.counter.is_empty()).collect();
-        let files = |folder: PathBuf| names_in(&folder).into_iter().map(move |name| folder.join(name));
-        let left_over: u64 = self.folders_except(&confirmed).flat_map(files).map(size).sum();
-        let free = free_bytes(&self.path).map_err(failed)?.saturating_add(left_over);
+
+        let image_bytes: u64 = image.entry.files().map(|file| file_bytes(&image.slot.join(file))).sum();
+        let wanted = image_bytes + SPARE_BYTES;
+        let free = free_bytes(&self.path).map_err(failed)?.saturating_add(self.reclaimable_bytes());
         if wanted > free {
-            let wanted = wanted.div_ceil(1 << 20);
-            let free = free >> 20;
+            let wanted = wanted.div_ceil(MIB);
+            let free = free / MIB;
             return Err(format!(
                 "it needs {wanted} MiB on the boot partition {shown}, and {free} MiB are free: remove old kernels"
             ));
         }
-        image.modules().map_or(Ok(()), |folder| modules::check(&self.host, &folder))
+        Ok(())
     }
 
+    /// Returns the size of what earlier trials have left, which an installation removes first.
+    fn reclaimable_bytes(&self) -> u64 {
+        let confirmed: Vec<_> = self.own_entries().filter(Entry::is_confirmed).collect();
+        let mut bytes = 0;
+        for folder in self.folders_except(&confirmed) {
+            for name in names_in(&folder) {
+                bytes += file_bytes(&folder.join(name));
+            }
+        }
+        bytes
+    }
+
+    /// Returns the folders of images that belong to none of the `kept` entries.
     fn folders_except(&self, kept: &[Entry]) -> impl Iterator<Item = PathBuf> {
         let is_unused =
-            |name: &String| Entry::named(name).is_some() && kept.iter().all(|entry| entry.name() != *name);
+            |name: &String| Entry::parse(name).is_some() && kept.iter().all(|entry| entry.name() != *name);
         names_in(&self.path.join("swell"))
             .into_iter()
             .filter(is_unused)
             .map(|name| self.path.join("swell").join(name))
     }
 
-    /// The next boot tries it, once.
+    /// Replaces any earlier trial by an entry for `image`, which the next boot tries once.
     pub(super) fn install(&self, image: &Image) -> io::Result<()> {
         let number = self.own_entries().last().map_or(1, |last| last.number.saturating_add(1));
-        self.remove(|entry| !entry.counter.is_empty())?;
+        self.remove(|entry| !entry.is_confirmed())?;
         let entry =
             Entry { number, component: self.component.clone(), image: image.id(), counter: "+1".to_owned() };
+        let text = self.copy_image(image, &entry)?;
+        self.write_entry(&entry, &text)
+    }
+
+    /// Copies the image's modules and files into place. Returns the text of an entry that boots them.
+    fn copy_image(&self, image: &Image, entry: &Entry) -> io::Result<String> {
         let name = entry.name();
+        let number = entry.number;
         let title = format!("{} {}", self.component, image.version.replace(char::is_control, " "));
         // Entries with a sort key come first, and among equal ones the highest version.
         let mut text = format!("title {title}\nsort-key 0-swell\nversion {number}\n");
+
         if let Some(folder) = image.modules() {
-            let _ = writeln!(text, "{MODULES_COMMENT}{}", modules::install(&self.host, &folder)?);
+            let modules_name = modules::install(&self.host, &folder)?;
+            let _ = writeln!(text, "{MODULES_COMMENT}{modules_name}");
         }
+
         let folder = self.path.join("swell").join(&name);
         fs::create_dir_all(&folder)?;
         for (index, file) in image.entry.files().enumerate() {
@@ -237,20 +281,30 @@ impl Partition {
             io::copy(&mut File::open(image.slot.join(file))?, &mut File::create(folder.join(&copy))?)?;
             let _ = writeln!(text, "{key} /swell/{name}/{copy}");
         }
+
         let _ = writeln!(text, "options {}", self.host.options_for(&name, &image.entry.options));
+        Ok(text)
+    }
+
+    /// Writes the entry atomically, and only once the files that it names are on the disk.
+    fn write_entry(&self, entry: &Entry, text: &str) -> io::Result<()> {
         fs::create_dir_all(self.path.join(ENTRIES))?;
         self.sync()?;
+
         let unfinished = self.path.join(ENTRIES).join("swell.tmp");
         File::create(&unfinished)?.write_all(text.as_bytes())?;
         self.sync()?;
-        fs::rename(unfinished, self.file_of(&entry))?;
+
+        fs::rename(unfinished, self.file_of(entry))?;
         self.sync()
     }
 
+    /// Takes the counter off the image's entry, so that it boots from now on.
     pub(super) fn confirm(&self, image: &Image) -> io::Result<()> {
         let entry = self.own_entries().rfind(|entry| entry.image == image.id());
         let entry = entry.ok_or_else(|| io::Error::other("its entry is gone"))?;
-        fs::rename(self.file_of(&entry), self.file_of(&Entry { counter: String::new(), ..entry.clone() }))?;
+        let confirmed = Entry { counter: String::new(), ..entry.clone() };
+        fs::rename(self.file_of(&entry), self.file_of(&confirmed))?;
         self.sync()
     }
 
@@ -258,37 +312,41 @@ impl Partition {
     /// confirmed, the newest other one boots.
     pub(super) fn go_back(&self, from: &Image, to: Option<&Image>) -> io::Result<()> {
         let Some(to) = to.map(Image::id) else { return self.remove(|_| true) };
-        match self.own_entries().rfind(|entry| entry.image == to && entry.counter.is_empty()) {
+        match self.own_entries().rfind(|entry| entry.image == to && entry.is_confirmed()) {
             Some(kept) => self.remove(|entry| entry.number > kept.number),
             None => self.remove(|entry| entry.image == from.id()),
         }
     }
 
-    /// Keeps the two newest that are confirmed, and any trial.
+    /// Removes old entries. It keeps the two newest that are confirmed, and any trial.
     pub(super) fn prune(&self) -> io::Result<()> {
-        let oldest_kept = self.own_entries().filter(|entry| entry.counter.is_empty()).nth_back(1);
+        let oldest_kept = self.own_entries().filter(Entry::is_confirmed).nth_back(1);
         self.remove(|entry| oldest_kept.as_ref().is_some_and(|kept| entry.number < kept.number))
     }
 
-    /// Also removes what an interrupted installation has left.
+    /// Removes the unwanted entries, and then all files that no entry uses, also those of an interrupted installation.
     fn remove(&self, is_unwanted: impl Fn(&Entry) -> bool) -> io::Result<()> {
         for entry in self.own_entries().filter(is_unwanted) {
             fs::remove_file(self.file_of(&entry))?;
         }
         self.sync()?;
+
         let kept = self.entries();
-        self.folders_except(&kept).try_for_each(fs::remove_dir_all)?;
-        let texts = kept
-            .iter()
-            .map(|entry| fs::read_to_string(self.file_of(entry)))
-            .collect::<io::Result<Vec<_>>>()?;
-        let used: Vec<_> = texts
-            .iter()
-            .flat_map(|text| text.lines())
-            .filter_map(|line| line.strip_prefix(MODULES_COMMENT))
-            .collect();
-        modules::remove_except(&self.host, &used)?;
+        for folder in self.folders_except(&kept) {
+            fs::remove_dir_all(folder)?;
+        }
+        modules::remove_except(&self.host, &self.modules_used_by(&kept)?)?;
         self.sync()
+    }
+
+    fn modules_used_by(&self, entries: &[Entry]) -> io::Result<Vec<String>> {
+        let mut used = Vec::new();
+        for entry in entries {
+            let text = fs::read_to_string(self.file_of(entry))?;
+            let names = text.lines().filter_map(|line| line.strip_prefix(MODULES_COMMENT));
+            used.extend(names.map(str::to_owned));
+        }
+        Ok(used)
     }
 
     fn sync(&self) -> io::Result<()> {

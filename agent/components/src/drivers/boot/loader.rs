@@ -1,4 +1,5 @@
-//! Each step of a boot, done through systemd-boot's entries or by the release's hook.
+//! Installs, confirms and reverts a bootable version. Each step is done through systemd-boot's entries if the release
+//! defines an entry, and by the release's hook otherwise.
 
 use std::io;
 use std::time::Duration;
@@ -20,7 +21,8 @@ use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::version::Version;
 
-/// A command that reboots may be ended by the shutdown before the agent is.
+/// How long to wait for a shutdown although the reboot command has failed: the shutdown may have ended the command
+/// before it ends the agent.
 const SHUTDOWN_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) fn host_of(config: &ComponentConfig) -> Host {
@@ -35,13 +37,13 @@ fn boot_of(definition: &Definition) -> Option<&Boot> {
     if let Installs::Boot(boot) = &definition.installs { Some(boot) } else { None }
 }
 
-/// `None` if hooks do the work.
+/// Returns the version's image for systemd-boot, or `None` if hooks do the work.
 fn image_of(version: &Version) -> Option<Image> {
     let entry = boot_of(&version.definition)?.entry.clone()?;
     Some(Image { tree: version.tree, version: version.name.clone(), slot: version.base.slot.clone(), entry })
 }
 
-/// What can be said without the release's files.
+/// Makes the checks that do not need the release's files.
 pub(in crate::drivers) fn admit(
     boot: &Boot,
     manifest: &Manifest,
@@ -50,9 +52,13 @@ pub(in crate::drivers) fn admit(
     if manifest.kind != ComponentKind::Kernel {
         return Err("it has [boot], so its kind must be kernel or system".to_owned());
     }
-    boot.entry.as_ref().map_or(Ok(()), |_| partition_of(config)?.check_loader())
+    if boot.entry.is_some() {
+        partition_of(config)?.check_loader()?;
+    }
+    Ok(())
 }
 
+/// Finds the boot partition, and runs `work` on a thread that may block.
 async fn on_partition(
     installed: &Installation,
     work: impl FnOnce(&Partition) -> io::Result<()> + Send + 'static,
@@ -89,22 +95,26 @@ impl<'a> Loader<'a> {
         boot_of(&self.version.definition)?.hooks.get(&hook)
     }
 
-    /// A hook that is not there succeeds.
+    /// Runs one of the version's boot hooks. A hook that is not defined succeeds.
     pub(super) async fn run_hook(&self, hook: BootHook) -> Result<(), WorkError> {
-        let (version, Some(words)) = (self.version, self.hook(hook)) else { return Ok(()) };
+        let Some(words) = self.hook(hook) else { return Ok(()) };
+        let version = self.version;
         version.prepare_folders().await?;
+
         let runner = self.supervisor.runner(version.runner);
         let ran = runner.run_once(hook.name(), version.program(words), self.hook_timeout()).await;
         ran.map_err(|failure| failure.of_command(format!("`{}` of {}", hook.name(), version.name)).into())
     }
 
+    /// Whether the machine runs this version. The `verify` hook says no by exiting with 1.
     pub(super) async fn is_booted(&self) -> Result<bool, WorkError> {
         if let Some(image) = image_of(self.version) {
             return Ok(image.is_booted(&host_of(self.installed.config())));
         }
         match self.run_hook(BootHook::Verify).await {
+            Ok(()) => Ok(true),
             Err(WorkError::Service(ServiceError::Command { code: Some(1), .. })) => Ok(false),
-            verified => verified.map(|()| true),
+            Err(error) => Err(error),
         }
     }
 
@@ -142,17 +152,19 @@ impl<'a> Loader<'a> {
         on_partition(self.installed, move |partition| partition.go_back(&from, image.as_ref())).await
     }
 
-    /// Succeeds when the agent is told to end.
+    /// Asks for a reboot, and succeeds when the agent is told to end.
     pub(super) async fn reboot(&self, shutdown: &CancellationToken) -> Result<(), WorkError> {
         let asked = match self.hook(BootHook::Reboot) {
             Some(_) => self.run_hook(BootHook::Reboot).await,
             None => ask_for_reboot().await,
         };
+
         let patience = if asked.is_ok() { self.hook_timeout() } else { SHUTDOWN_DELAY };
         if timeout(patience, shutdown.cancelled()).await.is_ok() {
             return Ok(());
         }
-        asked.and(Err(WorkError::Failed(format!("the machine has not rebooted within {patience:?}"))))
+        asked?;
+        Err(WorkError::Failed(format!("the machine has not rebooted within {patience:?}")))
     }
 }
 
@@ -160,6 +172,8 @@ async fn ask_for_reboot() -> Result<(), WorkError> {
     let words: &[&str] = if systemd::is_available().is_ok() { &["systemctl", "reboot"] } else { &["reboot"] };
     let mut command = Command::new(words[0]);
     command.args(&words[1..]).env("PATH", tool::SYSTEM_PATH);
-    let failed = |why| WorkError::Failed(format!("the machine cannot be rebooted: {why}"));
-    tool::output(&mut command, tool::QUICK).await.map(drop).map_err(failed)
+    match tool::output(&mut command, tool::QUICK).await {
+        Ok(_) => Ok(()),
+        Err(why) => Err(WorkError::Failed(format!("the machine cannot be rebooted: {why}"))),
+    }
 }

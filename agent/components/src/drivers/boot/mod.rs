@@ -1,4 +1,5 @@
-//! A kernel or a system. Once the machine runs the wanted version, it is switched like any other set of files.
+//! The driver for a kernel or a whole system, which takes a reboot. Once the machine runs the wanted version,
+//! that is switched like any other set of files.
 //!
 //! Each step is recorded before it begins, with the id of the boot. From that the next agent tells a machine that has
 //! fallen back from one that has not rebooted yet.
@@ -6,12 +7,14 @@
 //! | module | job |
 //! |---|---|
 //! | `loader` | each step, by systemd-boot or by the release's hook |
-//! | `draining` | stops the machine's services before a reboot |
+//! | `drain` | stops the machine's services before a reboot |
 //! | `host` | what the running system and its firmware say |
 //! | `entries`, `modules` | systemd-boot's counted entries and their files; a kernel's modules |
 //! | `signature` | whether Secure Boot would start a kernel |
+//! | `disk` | listings, sizes and free space |
 
-mod draining;
+mod disk;
+mod drain;
 mod entries;
 mod host;
 mod loader;
@@ -32,9 +35,10 @@ use groundswell_release::definition::{Definition, Installs};
 use groundswell_running::service::ServiceError;
 use tokio_util::sync::CancellationToken;
 
-use self::draining::{STILL_DRAINED, Undraining};
+use self::drain::Undrain;
 pub(super) use self::loader::admit;
 use self::loader::{Loader, host_of};
+use super::condition::Condition;
 use super::{Driver, Flow, Judgement, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::jobs::Release;
@@ -42,8 +46,9 @@ use crate::permission::Permitted;
 use crate::record::{BootRecord, BootStep};
 use crate::version::Version;
 
-/// Lets a vote or a stop reach the other machines.
-const LAST_WORDS_TIME: Duration = Duration::from_secs(2);
+/// How long a reboot waits, so that a vote or a stop can reach the other machines.
+const REBOOT_DELAY: Duration = Duration::from_secs(2);
+/// The pause after the first failure to go back. It doubles with each further one.
 const RETRY_FIRST: Duration = Duration::from_secs(15);
 const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
@@ -52,42 +57,60 @@ pub(super) struct Boot {
     shutdown: CancellationToken,
     /// The version that the core has installed, if the machine runs another.
     not_booted: Option<Digest>,
-    /// The end of the trial.
+    /// When the trial ends, and the version may be confirmed.
     confirm_at: Option<Instant>,
-    /// When going back last failed, the pause until the next try, and why.
-    leaving_failed: Option<(Instant, Duration, String)>,
-    undraining: Undraining,
+    failed_revert: Option<FailedRevert>,
+    undrain: Undrain,
+}
+
+/// The latest attempt to go back, which has failed.
+struct FailedRevert {
+    at: Instant,
+    retry_after: Duration,
+    why: String,
 }
 
 impl Boot {
     pub(super) fn new(machine: Arc<Machine>, shutdown: CancellationToken) -> Self {
-        let (not_booted, confirm_at, leaving_failed, undraining) = Default::default();
-        Self { machine, shutdown, not_booted, confirm_at, leaving_failed, undraining }
+        Self {
+            machine,
+            shutdown,
+            not_booted: None,
+            confirm_at: None,
+            failed_revert: None,
+            undrain: Undrain::default(),
+        }
     }
 
-    /// Returns once the machine no longer runs the version that is left.
+    /// Takes the newer version out of the boot loader, in favour of `to`. If the machine runs that version it reboots,
+    /// and only the next agent succeeds here.
     async fn leave(
         &mut self,
         site: &mut Site<'_>,
         to: Option<Digest>,
         why: Option<&str>,
     ) -> Result<(), WorkError> {
-        let begun = site.records().boot.clone();
-        let leaving = begun.as_ref().map(|boot| boot.tree).or(site.installed().current());
-        let is_left =
-            |tree: &Digest| Some(*tree) != to && self.handles(&site.installed().definition_of(*tree));
-        let Some(tree) = leaving.filter(is_left) else { return Ok(()) };
+        let pending = site.records().boot.clone();
+        let leaving = pending.as_ref().map(|boot| boot.tree).or(site.installed().current());
+        let Some(tree) = leaving else { return Ok(()) };
+        if Some(tree) == to || !self.handles(&site.installed().definition_of(tree)) {
+            return Ok(());
+        }
+
         let version = site.installed().load(tree).await?;
         let name = &version.name;
         let is_booted = Loader::of(site, &version).is_booted().await?;
+
+        // An earlier attempt, perhaps before a reboot, may have recorded the reason.
         let mut why = why.map(str::to_owned);
-        if let Some(BootRecord { step: BootStep::Leaving { why: earlier }, boot_id, .. }) = begun {
+        if let Some(BootRecord { step: BootStep::Leaving { why: earlier }, boot_id, .. }) = pending {
             if is_booted && has_rebooted_since(site, &boot_id) {
                 let what = format!("the machine still boots {name}: boot the version before by hand");
                 return Err(WorkError::Failed(what));
             }
             why = earlier;
         }
+
         if is_booted {
             record_step(site, tree, BootStep::Leaving { why: why.clone() }).await?;
         }
@@ -96,7 +119,8 @@ impl Boot {
             let what = format!("rebooting to leave {name}");
             return Err(self.reboot(site, &version, BootStep::Leaving { why }, what).await);
         }
-        if self.leaving_failed.is_some() || site.installed().record().warning.is_none() {
+
+        if self.failed_revert.is_some() || site.installed().record().warning.is_none() {
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
             site.set_warning(Some(format!("version {name} was taken back{why}")));
         }
@@ -105,7 +129,7 @@ impl Boot {
         Ok(())
     }
 
-    /// Ends with the agent's shutdown, or with the reason why the machine is still up.
+    /// Reboots the machine. Returns the error of the agent's shutdown, or the reason why the machine is still up.
     async fn reboot(
         &self,
         site: &mut Site<'_>,
@@ -113,32 +137,47 @@ impl Boot {
         step: BootStep,
         what: String,
     ) -> WorkError {
-        let rebooted = async {
-            let drained = draining::drain(site, version).await;
-            site.tolerate(step != BootStep::Trying, drained).await?;
-            site.note(ServiceStep::Switch, what).await;
-            tokio::time::sleep(LAST_WORDS_TIME).await;
-            record_step(site, version.tree, step).await?;
-            Loader::of(site, version).reboot(&self.shutdown).await
-        };
-        let Err(error) = rebooted.await else { return ServiceError::Closed.into() };
-        draining::start_services(site.installed().statuses()).await;
-        error
+        match self.drain_and_reboot(site, version, step, what).await {
+            Ok(()) => ServiceError::Closed.into(),
+            Err(error) => {
+                drain::start_services(site.installed().statuses()).await;
+                error
+            }
+        }
     }
 
-    /// Why a version that has booted is not confirmed yet.
-    fn awaited(&self, site: &Site<'_>, boot: &BootRecord) -> Option<String> {
-        match draining::first_down(site.installed().statuses(), &boot.services) {
-            _ if !self.machine.was_linked() => {
-                Some("the agent has not reached the fleet since the reboot".to_owned())
-            }
-            Some(service) => Some(format!("{service} is not healthy since the reboot")),
-            None if site.records().drained.is_some() => Some(STILL_DRAINED.to_owned()),
-            None if self.confirm_at.is_none_or(|at| Instant::now() < at) => {
-                Some("the machine is back, and on trial".to_owned())
-            }
-            None => None,
+    async fn drain_and_reboot(
+        &self,
+        site: &mut Site<'_>,
+        version: &Version,
+        step: BootStep,
+        what: String,
+    ) -> Result<(), WorkError> {
+        let is_revert = step != BootStep::Trying;
+        let drained = drain::drain(site, version).await;
+        site.tolerate(is_revert, drained).await?;
+
+        site.note(ServiceStep::Switch, what).await;
+        tokio::time::sleep(REBOOT_DELAY).await;
+        record_step(site, version.tree, step).await?;
+        Loader::of(site, version).reboot(&self.shutdown).await
+    }
+
+    /// Returns why a version that has booted cannot be confirmed yet, or `None` if it can.
+    fn why_unconfirmed(&self, site: &Site<'_>, boot: &BootRecord) -> Option<String> {
+        if !self.machine.was_linked() {
+            return Some("the agent has not reached the fleet since the reboot".to_owned());
         }
+        if let Some(service) = drain::first_down(site.installed().statuses(), &boot.services) {
+            return Some(format!("{service} is not healthy since the reboot"));
+        }
+        if site.records().drained.is_some() {
+            return Some(Condition::StillDrained.headline().to_owned());
+        }
+        if self.confirm_at.is_none_or(|at| Instant::now() < at) {
+            return Some("the machine is back, and on trial".to_owned());
+        }
+        None
     }
 }
 
@@ -156,7 +195,7 @@ impl Driver for Boot {
         _: Permitted<'_>,
     ) -> Result<(), WorkError> {
         let loader = Loader::of(site, version);
-        if begun(site, version).is_some() || loader.is_booted().await? {
+        if pending_boot(site, version).is_some() || loader.is_booted().await? {
             return Ok(());
         }
         host_of(site.installed().config()).boot_id().map_err(WorkError::Blocked)?;
@@ -170,25 +209,30 @@ impl Driver for Boot {
         version: &Version,
         release: Permitted<'_>,
     ) -> Result<Flow, WorkError> {
-        let begun = begun(site, version).cloned();
+        let pending = pending_boot(site, version).cloned();
         let name = &version.name;
-        if let Some(BootStep::Leaving { why }) = begun.as_ref().map(|boot| &boot.step) {
+        if let Some(BootStep::Leaving { why }) = pending.as_ref().map(|boot| &boot.step) {
             return Err(WorkError::Failed(
                 why.clone().unwrap_or_else(|| format!("version {name} was taken back")),
             ));
         }
+
         self.not_booted = None;
         if Loader::of(site, version).is_booted().await? {
             let trial_s = release.manifest.as_ref().map_or(0, |manifest| manifest.plan.trial_s);
             self.confirm_at = Some(Instant::now() + Duration::from_secs(trial_s.into()));
-            return record_step(site, version.tree, BootStep::Trying).await.map(|()| Flow::Continue);
+            record_step(site, version.tree, BootStep::Trying).await?;
+            return Ok(Flow::Continue);
         }
-        if begun.is_some_and(|boot| boot.step == BootStep::Trying && has_rebooted_since(site, &boot.boot_id))
-        {
+
+        let was_tried = pending
+            .is_some_and(|boot| boot.step == BootStep::Trying && has_rebooted_since(site, &boot.boot_id));
+        if was_tried {
             return Err(WorkError::Failed(
                 "it did not come up, and the boot loader has fallen back".to_owned(),
             ));
         }
+
         record_step(site, version.tree, BootStep::Installing).await?;
         site.installed().outbox().show_activity(format!("version {name} is being installed"));
         Loader::of(site, version).install().await?;
@@ -198,24 +242,32 @@ impl Driver for Boot {
         Err(self.reboot(site, version, BootStep::Trying, format!("rebooting to try {name}")).await)
     }
 
+    /// Notices if the machine has booted something else than the installed version. An error is no proof of that.
     async fn resume(&mut self, site: &mut Site<'_>, release: &Release) -> Flow {
-        let is_booted =
-            async { Loader::of(site, &site.installed().load(release.tree).await?).is_booted().await };
-        self.not_booted = matches!(is_booted.await, Ok(false)).then_some(release.tree);
+        self.not_booted = None;
+        if let Ok(version) = site.installed().load(release.tree).await
+            && let Ok(false) = Loader::of(site, &version).is_booted().await
+        {
+            self.not_booted = Some(release.tree);
+        }
         Flow::Continue
     }
 
     /// The core asks every second, and a try may stop all services, so tries are spaced out.
     async fn go_back(&mut self, site: &mut Site<'_>, to: Option<&Release>, why: Option<&str>) -> Flow {
-        if let Some((.., why)) = self.leaving_failed.as_ref().filter(|(at, pause, _)| at.elapsed() < *pause) {
-            return Flow::Done(Err(WorkError::Failed(why.clone())));
+        if let Some(failed) = &self.failed_revert
+            && failed.at.elapsed() < failed.retry_after
+        {
+            return Flow::Done(Err(WorkError::Failed(failed.why.clone())));
         }
+
         let outcome = self.leave(site, to.map(|release| release.tree), why).await;
-        let earlier = self.leaving_failed.take();
+        let earlier = self.failed_revert.take();
         let Err(error) = outcome else { return Flow::Continue };
         if !error.is_shutdown() {
-            let pause = earlier.map_or(RETRY_FIRST, |(_, pause, _)| RETRY_MAX.min(pause * 2));
-            self.leaving_failed = Some((Instant::now(), pause, error.to_driver_error().words().to_owned()));
+            let pause = earlier.map_or(RETRY_FIRST, |failed| RETRY_MAX.min(failed.retry_after * 2));
+            let why = error.to_driver_error().words().to_owned();
+            self.failed_revert = Some(FailedRevert { at: Instant::now(), retry_after: pause, why });
             site.warn(format!("going back failed, and is tried again in {pause:?}: {error}")).await;
         }
         Flow::Done(Err(error))
@@ -243,9 +295,10 @@ impl Observer for Boot {
         if report.health != Health::Healthy {
             return Judgement::Stands;
         }
+
         report.note = format!("the machine runs {name}");
-        let Some(boot) = begun(site, version) else { return Judgement::Stands };
-        if let Some(note) = self.awaited(site, boot) {
+        let Some(boot) = pending_boot(site, version) else { return Judgement::Stands };
+        if let Some(note) = self.why_unconfirmed(site, boot) {
             report.health = Health::Unknown;
             report.note = note;
         } else if let Err(error) = Loader::of(site, version).confirm().await {
@@ -262,12 +315,13 @@ impl Observer for Boot {
     }
 
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
-        self.undraining.run_if_due(site).await;
+        self.undrain.run_if_due(site).await;
         Vec::new()
     }
 }
 
-fn begun<'a>(site: &'a Site<'_>, version: &Version) -> Option<&'a BootRecord> {
+/// Returns the record of `version`, while it is on its way into the boot loader or out of it.
+fn pending_boot<'a>(site: &'a Site<'_>, version: &Version) -> Option<&'a BootRecord> {
     site.records().boot.as_ref().filter(|boot| boot.tree == version.tree)
 }
 
@@ -275,12 +329,19 @@ fn has_rebooted_since(site: &Site<'_>, boot_id: &str) -> bool {
     host_of(site.installed().config()).boot_id().is_ok_and(|now| now != boot_id)
 }
 
+/// Saves that `step` begins in this boot, with the services that were healthy before the version's first step.
 async fn record_step(site: &mut Site<'_>, tree: Digest, step: BootStep) -> Result<(), WorkError> {
     let is_leaving = matches!(step, BootStep::Leaving { .. });
-    let services = site.records_mut().boot.take().filter(|boot| boot.tree == tree).map(|boot| boot.services);
-    let services = services.unwrap_or_else(|| draining::services_up(site.installed().statuses()));
+    let services = match site.records_mut().boot.take() {
+        Some(earlier) if earlier.tree == tree => earlier.services,
+        _ => drain::healthy_services(site.installed().statuses()),
+    };
     let boot_id = host_of(site.installed().config()).boot_id().map_err(WorkError::Blocked)?;
     site.records_mut().boot = Some(BootRecord { tree, step, boot_id, services });
-    // A full disk must not keep a bad version running.
-    site.save().await.or_else(|error| if is_leaving { Ok(()) } else { Err(error) })
+
+    match site.save().await {
+        // A full disk must not keep a bad version running.
+        Err(_) if is_leaving => Ok(()),
+        saved => saved,
+    }
 }

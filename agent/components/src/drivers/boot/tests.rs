@@ -7,7 +7,8 @@ use groundswell_protocol::digest::Digest;
 use groundswell_release::definition::BootEntry;
 use tempfile::TempDir;
 
-use super::entries::{Image, Partition, names_in};
+use super::disk::names_in;
+use super::entries::{Image, Partition};
 use super::host::Host;
 use super::signature::{X509, certificates};
 

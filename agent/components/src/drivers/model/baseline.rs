@@ -1,4 +1,5 @@
-//! Chooses a version's baseline, and says what to do when its answers drift from it.
+//! Chooses a model version's *baseline*: the answers with which its own are compared. When they drift apart, it warns,
+//! or asks for an earlier version. `drift` does the arithmetic.
 
 use std::time::Instant;
 
@@ -9,26 +10,38 @@ use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::DriftRule;
 
 use super::drift::{BASELINE_ANSWERS_MIN, DriftWatch};
+use crate::drivers::condition::Condition;
 use crate::drivers::{Request, Site};
 use crate::record::{ComponentRecord, Direction, Replacement};
 use crate::version::Version;
-
-/// Begins the warning, by which it is found again.
-const DRIFTED: &str = "its answers have drifted";
 
 fn in_words(drift: Value) -> String {
     format!("{:.2}", drift as f64 / ONE as f64)
 }
 
-/// The version that was watched last.
+fn describe_excess(drift: Value, rule: DriftRule) -> String {
+    // A `Value` counts millionths.
+    let seconds = Value::try_from(rule.lasts.as_micros()).unwrap_or(Value::MAX);
+    let time = words::amount(seconds, Unit::Seconds);
+    let limit = in_words(rule.above);
+    format!("{} by {}, above {limit} for {time}", Condition::Drifted.headline(), in_words(drift))
+}
+
 #[derive(Default)]
-pub(super) struct Baseline(Option<(Digest, DriftWatch)>);
+pub(super) struct Baseline {
+    /// The version that was watched last, and its watch.
+    watched: Option<(Digest, DriftWatch)>,
+}
 
 impl Baseline {
     fn watch_of(&self, tree: Digest) -> Option<&DriftWatch> {
-        self.0.as_ref().filter(|(of, _)| *of == tree).map(|(_, watch)| watch)
+        match &self.watched {
+            Some((watched, watch)) if *watched == tree => Some(watch),
+            _ => None,
+        }
     }
 
+    /// Returns the current version's drift, once there are enough answers to tell.
     pub(super) fn drift(&self, site: &Site<'_>) -> Option<Value> {
         self.watch_of(site.installed().current()?)?.value()
     }
@@ -37,18 +50,29 @@ impl Baseline {
         self.drift(site).map(|drift| format!("drift is {}", in_words(drift)))
     }
 
+    /// Returns the baseline that `tree` begins with, or `None` if it must learn its own.
     fn choose(&self, record: &ComponentRecord, tree: Digest, rule: DriftRule) -> Option<Distribution> {
         let is_enough = |answers: &Distribution| answers.count() >= BASELINE_ANSWERS_MIN;
         let stored = |tree| record.version(tree)?.baseline.clone();
-        if let Some(own) = stored(tree) {
-            return Some(own).filter(is_enough);
+        if let Some(baseline) = stored(tree) {
+            return is_enough(&baseline).then_some(baseline);
         }
-        let switch =
-            record.switch.filter(|last| !last.is_revert && last.direction == Some(Direction::Forward))?;
-        let before = switch.from.filter(|_| !rule.has_own_baseline)?;
-        self.watch_of(before).map(DriftWatch::latest).into_iter().chain(stored(before)).find(is_enough)
+
+        let switch = record.switch?;
+        let is_update = !switch.is_revert && switch.direction == Some(Direction::Forward);
+        if !is_update || rule.has_own_baseline {
+            return None;
+        }
+
+        // An update is compared with the latest answers of the version before, or else with that version's baseline.
+        let previous = switch.from?;
+        match self.watch_of(previous).map(DriftWatch::latest) {
+            Some(latest) if is_enough(&latest) => Some(latest),
+            _ => stored(previous).filter(is_enough),
+        }
     }
 
+    /// Takes in a round of answers, and applies the rule. Without a rule, drift is only measured.
     pub(super) async fn follow(
         &mut self,
         site: &mut Site<'_>,
@@ -60,41 +84,49 @@ impl Baseline {
         let now = Instant::now();
         if self.watch_of(tree).is_none() {
             let rule = rule.unwrap_or_default();
-            self.0 =
-                Some((tree, DriftWatch::new(rule, self.choose(site.installed().record(), tree, rule), now)));
+            let baseline = self.choose(site.installed().record(), tree, rule);
+            self.watched = Some((tree, DriftWatch::new(rule, baseline, now)));
         }
-        let (_, watch) = self.0.as_mut()?;
-        let fired = watch.fires();
+
+        let (_, watch) = self.watched.as_mut()?;
+        let was_firing = watch.fires();
         watch.add(answers, now);
         site.set_baseline(tree, watch.baseline().cloned().unwrap_or_default());
-        let (rule, value) = rule.zip(watch.value())?;
-        if value <= rule.above && site.is_warning_of(DRIFTED) {
+
+        let rule = rule?;
+        let drift = watch.value()?;
+        if drift <= rule.above && site.is_warning_of(Condition::Drifted) {
             site.set_warning(None);
-            site.note(ServiceStep::Traffic, format!("drift is {} again", in_words(value))).await;
-        } else if watch.fires() && !fired {
-            let seconds = Value::try_from(rule.lasts.as_micros()).unwrap_or(Value::MAX);
-            let limit = in_words(rule.above);
-            let time = words::amount(seconds, Unit::Seconds);
-            let what = format!("{DRIFTED} by {}, above {limit} for {time}", in_words(value));
-            if let Some(instead) = site.installed().substitute_for(tree).filter(|_| rule.goes_back) {
-                let replacement = Replacement { failed: tree, instead, has_drifted: true };
-                return Some(Request::RunInstead {
-                    replacement,
-                    why: format!("version {}: {what}", version.name),
-                });
-            }
-            site.warn(what).await;
+            site.note(ServiceStep::Traffic, format!("drift is {} again", in_words(drift))).await;
+            return None;
         }
+        if was_firing || !watch.fires() {
+            return None;
+        }
+
+        let what = describe_excess(drift, rule);
+        if rule.goes_back
+            && let Some(instead) = site.installed().substitute_for(tree)
+        {
+            let replacement = Replacement { failed: tree, instead, has_drifted: true };
+            let why = format!("version {}: {what}", version.name);
+            return Some(Request::RunInstead { replacement, why });
+        }
+        site.warn(what).await;
         None
     }
 
     /// Takes the answers as they are now for the baseline, if they have drifted.
     pub(super) fn accept_drift(&mut self, site: &mut Site<'_>) {
-        let healed = site.installed().record().healed;
-        let sent_back = healed.filter(|healed| healed.has_drifted).map(|healed| healed.failed);
-        if let Some(tree) = sent_back.or(site.installed().current().filter(|_| site.is_warning_of(DRIFTED))) {
+        let drifted = match site.installed().record().healed {
+            Some(replacement) if replacement.has_drifted => Some(replacement.failed),
+            _ if site.is_warning_of(Condition::Drifted) => site.installed().current(),
+            _ => None,
+        };
+        if let Some(tree) = drifted {
+            // A version with an empty baseline learns a new one.
             site.set_baseline(tree, Distribution::default());
-            self.0 = None;
+            self.watched = None;
         }
     }
 }

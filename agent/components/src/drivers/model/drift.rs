@@ -1,18 +1,20 @@
-//! Follows how far one version's latest answers are from its baseline.
+//! Measures drift: how far the distribution of a model's latest answers is from its baseline, from 0 to 1.
+//!
+//! Answers are summed in slices. Whenever a slice is full, a sliding window of the newest is compared with the baseline.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::measure::{ONE, Value};
+use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::DriftRule;
 
-use groundswell_proxy::distribution::Distribution;
-
-/// Answers are summed in slices, each of at least this many and an eighth of the rule's time.
+/// A slice has at least this many answers, and lasts at least an eighth of the rule's time.
 const SLICE_ANSWERS: u64 = 50;
 const WINDOW_SLICES: usize = 4;
-/// These are the next version's baseline.
+/// How many slices are kept, to become the next version's baseline.
 const SLICES_KEPT: usize = 16;
+/// How many answers a version without a baseline collects to make its own.
 const OWN_BASELINE_ANSWERS: u64 = 500;
 pub(super) const BASELINE_ANSWERS_MIN: u64 = SLICE_ANSWERS * WINDOW_SLICES as u64;
 
@@ -20,31 +22,44 @@ pub(super) const BASELINE_ANSWERS_MIN: u64 = SLICE_ANSWERS * WINDOW_SLICES as u6
 pub(super) struct DriftWatch {
     rule: DriftRule,
     baseline: Option<Distribution>,
+    /// The full slices, the newest first.
     slices: VecDeque<Distribution>,
+    /// The slice that is being filled.
     open: Distribution,
     opened_at: Instant,
+    /// The drift of the latest window.
     value: Option<Value>,
-    /// For how long it has been beyond the limit.
-    beyond: Option<Duration>,
+    /// How long the drift has been above the rule's limit.
+    above_limit_for: Option<Duration>,
 }
 
 fn sum<'a>(parts: impl Iterator<Item = &'a Distribution>) -> Distribution {
-    let mut all = Distribution::default();
-    parts.for_each(|part| all.merge(part));
-    all
+    let mut total = Distribution::default();
+    for part in parts {
+        total.merge(part);
+    }
+    total
 }
 
 impl DriftWatch {
     /// Without a baseline, the first answers become it.
     pub(super) fn new(rule: DriftRule, baseline: Option<Distribution>, now: Instant) -> Self {
-        let (slices, open) = Default::default();
-        Self { rule, baseline, slices, open, opened_at: now, value: None, beyond: None }
+        Self {
+            rule,
+            baseline,
+            slices: VecDeque::new(),
+            open: Distribution::default(),
+            opened_at: now,
+            value: None,
+            above_limit_for: None,
+        }
     }
 
     pub(super) fn baseline(&self) -> Option<&Distribution> {
         self.baseline.as_ref()
     }
 
+    /// Returns the sum of all answers that are still kept.
     pub(super) fn latest(&self) -> Distribution {
         sum(self.slices.iter().chain([&self.open]))
     }
@@ -53,8 +68,9 @@ impl DriftWatch {
         self.value
     }
 
+    /// Whether the drift has been above the limit for the rule's whole time.
     pub(super) fn fires(&self) -> bool {
-        self.beyond.is_some_and(|time| time >= self.rule.lasts)
+        self.above_limit_for.is_some_and(|time| time >= self.rule.lasts)
     }
 
     pub(super) fn add(&mut self, answers: &Distribution, now: Instant) {
@@ -74,10 +90,13 @@ impl DriftWatch {
     fn close_slice(&mut self, age: Duration) {
         self.slices.push_front(std::mem::take(&mut self.open));
         self.slices.truncate(SLICES_KEPT);
-        let Some(baseline) = self.baseline.as_ref().filter(|_| self.slices.len() >= WINDOW_SLICES) else {
+        if self.slices.len() < WINDOW_SLICES {
             return;
-        };
-        let Some(distance) = sum(self.slices.iter().take(WINDOW_SLICES)).distance(baseline) else {
+        }
+
+        let Some(baseline) = &self.baseline else { return };
+        let window = sum(self.slices.iter().take(WINDOW_SLICES));
+        let Some(distance) = window.distance(baseline) else {
             // The version before was read in another way.
             self.baseline = None;
             return;
@@ -85,10 +104,17 @@ impl DriftWatch {
         #[expect(clippy::cast_possible_truncation, reason = "it is from 0 to 1")]
         let value = (distance * ONE as f64) as Value;
         self.value = Some(value);
+        if value <= self.rule.above {
+            self.above_limit_for = None;
+            return;
+        }
+
         // Where answers are rare, the rule needs new ones for a whole window too, and not only time.
         let step = age.min(self.rule.lasts.div_f64(WINDOW_SLICES as f64) + Duration::from_millis(1));
-        self.beyond =
-            (value > self.rule.above).then(|| self.beyond.map_or(Duration::ZERO, |time| time + step));
+        self.above_limit_for = match self.above_limit_for {
+            Some(time) => Some(time + step),
+            None => Some(Duration::ZERO),
+        };
     }
 }
 

@@ -1,16 +1,18 @@
-//! A model's server: its proxy, its validation, the steps of its trial, and its drift.
+//! The driver for a machine-learning model's server: its proxy, its validation, the steps of its trial, and its drift.
 //!
 //! | module | job |
 //! |---|---|
 //! | `validation` | scores the new and the old version before any client reaches the new one |
 //! | `steps` | shadow and A/B, which come before the trial's shares of traffic |
 //! | `baseline`, `drift` | what a version's answers are compared with, and how far they have moved |
+//! | `unjudged` | hints that the definition does not fit the server |
 //!
 //! The proxy is a process of its own: see [`groundswell_proxy`]. Its driver starts it, and this one talks to it.
 
 mod baseline;
 mod drift;
 mod steps;
+mod unjudged;
 mod validation;
 
 use std::time::Duration;
@@ -28,15 +30,15 @@ use tokio_util::sync::CancellationToken;
 
 use self::baseline::Baseline;
 use self::steps::{Progress, Steps};
+use self::unjudged::Unjudged;
 use super::{Driver, Flow, Observer, Request, Site, TrialSteps};
 use crate::error::WorkError;
 use crate::permission::Permitted;
 use crate::status::Remarks;
 use crate::version::Version;
 
-/// Between two requests to the proxies for what they have counted.
-const ROUND: Duration = Duration::from_secs(1);
-const UNREAD_TO_SHOW: u64 = 20;
+/// How often the proxies are asked for what they have counted.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct ModelServer {
     log: ProxyLog,
@@ -46,92 +48,99 @@ pub(super) struct ModelServer {
     steps: Option<Steps>,
     unjudged: Unjudged,
     baseline: Baseline,
-    /// Of the latest validation, in words.
+    /// The version that was validated last, and its scores in words.
     scores: Option<(Digest, String)>,
 }
 
-/// Counts what suggests that `[model]` does not fit the server.
+/// What the proxies have counted since they were last asked.
 #[derive(Default)]
-struct Unjudged {
-    /// Answers in a row without a label or score.
-    unread: u64,
-    /// Counted until the first request for the model.
-    other_posts: u64,
-    was_asked: bool,
-    /// Requests in a row that its server has refused.
-    refused: u64,
-}
-
-impl Unjudged {
-    fn add(&mut self, round: &Report) {
-        let answered = round.served.requests.saturating_sub(round.served.errors);
-        self.unread = if round.answers.count() > 0 { 0 } else { self.unread.saturating_add(answered) };
-        self.refused = if round.served.requests > 0 { 0 } else { self.refused.saturating_add(round.refused) };
-        self.was_asked |= round.served.requests > 0;
-        self.other_posts =
-            if self.was_asked { 0 } else { self.other_posts.saturating_add(round.other_posts) };
-    }
-
-    fn describe(&self, model: &Model) -> Option<&'static str> {
-        if self.refused >= UNREAD_TO_SHOW {
-            return Some(
-                "its server refuses every request with a status from 400 to 499, so no answer is judged",
-            );
-        }
-        if self.other_posts >= UNREAD_TO_SHOW {
-            return Some("clients post only to other paths than its `path`, so no answer is judged");
-        }
-        let has_pointer = model.answers.label.is_some() || model.answers.score.is_some();
-        (has_pointer && self.unread >= UNREAD_TO_SHOW)
-            .then_some("its answers have nothing where `label` and `score` point, so drift is not measured")
-    }
+struct Round {
+    /// What the new version has answered, to clients and to the copies of requests in the shadow.
+    new: Report,
+    old: Served,
 }
 
 fn model_of(version: &Version) -> Option<&Model> {
     if let Runs::Model { model, .. } = &version.definition.runs { Some(model) } else { None }
 }
 
+/// Returns the current version and its model, if that runs behind a proxy.
 fn behind_proxy<'a>(site: &Site<'a>) -> Option<(&'a Version, &'a Model)> {
     let version = site.running_current()?;
-    Some((version, model_of(version).filter(|model| model.proxy)?))
+    let model = model_of(version)?;
+    model.proxy.then_some((version, model))
 }
 
 fn has_old_proxy(supervisor: &Supervisor) -> bool {
     supervisor.previous().is_some_and(|previous| previous.program.is_proxy)
 }
 
-/// A step needs the old version's proxy to have all connections.
+/// Whether the old version's proxy has all connections, as shadow and A/B need.
 fn can_take_steps(supervisor: &Supervisor) -> bool {
     supervisor.share() == Some(0) && has_old_proxy(supervisor)
 }
 
-/// Gives the old version's proxies their route. Returns what the new ones have counted, and what the old ones served.
-async fn collect(supervisor: &Supervisor, mut route: Route) -> (Report, Served) {
+/// Collects the counts of all proxies. The old version's proxies also get `route`, with the addresses of the new ones.
+async fn collect(supervisor: &Supervisor, mut route: Route) -> Round {
     let [current, previous] = supervisor.pids();
-    let mut all = Report::default();
-    let mut of_old = Served::default();
+    let mut round = Round::default();
     for report in ask_all(current, &Route::default()).await {
-        all.served.merge(&report.served);
-        all.answers.merge(&report.answers);
-        all.other_posts = all.other_posts.saturating_add(report.other_posts);
-        all.refused = all.refused.saturating_add(report.refused);
+        round.new.served.merge(&report.served);
+        round.new.answers.merge(&report.answers);
+        round.new.other_posts = round.new.other_posts.saturating_add(report.other_posts);
+        round.new.refused = round.new.refused.saturating_add(report.refused);
         route.to.extend(report.address);
     }
     for report in ask_all(previous, &route).await {
-        all.copies.merge(report.copies);
-        of_old.merge(&report.served);
+        round.new.copies.merge(report.copies);
+        round.old.merge(&report.served);
     }
-    (all, of_old)
+    round
 }
 
 impl ModelServer {
     pub(super) fn new(shutdown: CancellationToken) -> Self {
-        let (asked_at, steps, unjudged, baseline, scores) = Default::default();
-        Self { log: ProxyLog::of_model(), shutdown, asked_at, steps, unjudged, baseline, scores }
+        Self {
+            log: ProxyLog::of_model(),
+            shutdown,
+            asked_at: None,
+            steps: None,
+            unjudged: Unjudged::default(),
+            baseline: Baseline::default(),
+            scores: None,
+        }
     }
 
     fn step_under_way(&self, supervisor: &Supervisor) -> Option<String> {
-        self.steps.as_ref().filter(|_| can_take_steps(supervisor))?.describe()
+        if !can_take_steps(supervisor) {
+            return None;
+        }
+        self.steps.as_ref()?.describe()
+    }
+
+    /// Returns the route for the old version's proxies. They pass nothing on to a version that is not healthy.
+    fn old_proxies_route(&self, supervisor: &Supervisor, is_healthy: bool) -> Route {
+        let route = match &self.steps {
+            Some(steps) if is_healthy => steps.route(can_take_steps(supervisor)),
+            _ => Route::default(),
+        };
+        Route { closes: supervisor.share() == Some(100), ..route }
+    }
+
+    /// Gives a round to the trial's steps, and returns their news.
+    fn advance_steps(
+        &mut self,
+        supervisor: &Supervisor,
+        round: &Round,
+        is_healthy: bool,
+    ) -> Option<Progress> {
+        let steps = self.steps.as_mut()?;
+        if !has_old_proxy(supervisor) {
+            return None;
+        }
+        let may_go_on = is_healthy && can_take_steps(supervisor);
+        let copies = may_go_on.then_some(round.new.copies);
+        steps.follow(&round.new.served, &round.old, copies, Instant::now())
     }
 }
 
@@ -147,9 +156,10 @@ impl Driver for ModelServer {
         version: &Version,
         release: Permitted<'_>,
     ) -> Result<Flow, WorkError> {
-        let manifest = release.manifest.as_ref().filter(|manifest| !manifest.rolls_back);
-        self.steps =
-            model_of(version).zip(manifest).map(|(model, manifest)| Steps::new(model, &manifest.plan));
+        self.steps = match (model_of(version), &release.manifest) {
+            (Some(model), Some(manifest)) if !manifest.rolls_back => Some(Steps::new(model, &manifest.plan)),
+            _ => None,
+        };
         self.unjudged = Unjudged::default();
         Ok(Flow::Continue)
     }
@@ -159,6 +169,7 @@ impl Driver for ModelServer {
         Ok(Program { command: version.command(server, &version.service_variables()), ..program })
     }
 
+    /// Validates the new version, if its definition asks for that.
     async fn ready(
         &mut self,
         site: &mut Site<'_>,
@@ -190,38 +201,41 @@ impl Observer for ModelServer {
 
     /// Collects what the proxies have counted, and acts on it.
     async fn look(&mut self, site: &mut Site<'_>, is_healthy: bool) -> Vec<Request> {
-        let mut requests = Vec::new();
-        let supervisor = site.supervisor();
-        let time = self.asked_at.map_or(ROUND, |at| at.elapsed());
-        let Some((version, model)) = behind_proxy(site).filter(|_| time >= ROUND) else { return requests };
+        let Some((version, model)) = behind_proxy(site) else { return Vec::new() };
+        let elapsed = self.asked_at.map_or(POLL_INTERVAL, |at| at.elapsed());
+        if elapsed < POLL_INTERVAL {
+            return Vec::new();
+        }
         self.asked_at = Some(Instant::now());
-        let route =
-            self.steps.as_ref().filter(|_| is_healthy).map(|steps| steps.route(can_take_steps(supervisor)));
-        let route = Route { closes: supervisor.share() == Some(100), ..route.unwrap_or_default() };
-        let (round, of_old) = collect(supervisor, route).await;
-        self.unjudged.add(&round);
-        if let Some(steps) = self.steps.as_mut().filter(|_| has_old_proxy(supervisor)) {
-            let name = &version.name;
-            let may_go_on = is_healthy && can_take_steps(supervisor);
-            match steps.follow([&round.served, &of_old], may_go_on.then_some(round.copies), Instant::now()) {
-                None => {}
-                Some(Progress::Failed(why)) => site.warn(format!("version {name}: {why}")).await,
-                Some(Progress::Overdue(how)) => {
-                    site.note(ServiceStep::Traffic, format!("version {name} {how}")).await;
-                }
-                Some(Progress::Passed(how)) => {
-                    site.note(ServiceStep::Traffic, format!("version {name} {how}")).await;
-                    requests.push(Request::BeginShares);
-                }
+
+        let supervisor = site.supervisor();
+        let round = collect(supervisor, self.old_proxies_route(supervisor, is_healthy)).await;
+        self.unjudged.add(&round.new);
+
+        let mut requests = Vec::new();
+        let name = &version.name;
+        match self.advance_steps(supervisor, &round, is_healthy) {
+            None => {}
+            Some(Progress::Failed(why)) => site.warn(format!("version {name}: {why}")).await,
+            Some(Progress::Overdue(how)) => {
+                site.note(ServiceStep::Traffic, format!("version {name} {how}")).await;
+            }
+            Some(Progress::Passed(how)) => {
+                site.note(ServiceStep::Traffic, format!("version {name} {how}")).await;
+                requests.push(Request::BeginShares);
             }
         }
-        requests.extend(self.baseline.follow(site, version, model.drift, &round.answers).await);
-        self.log.add(&round.served, time, self.baseline.drift(site));
+
+        if let Some(request) = self.baseline.follow(site, version, model.drift, &round.new.answers).await {
+            requests.push(request);
+        }
+        self.log.add(&round.new.served, elapsed, self.baseline.drift(site));
         requests
     }
 
     fn next_look_at(&self, site: &Site<'_>) -> Option<Instant> {
-        behind_proxy(site).map(|_| self.asked_at.map_or_else(Instant::now, |at| at + ROUND))
+        let due_at = self.asked_at.map_or_else(Instant::now, |at| at + POLL_INTERVAL);
+        behind_proxy(site).is_some().then_some(due_at)
     }
 
     fn steps(&self, site: &Site<'_>) -> Option<TrialSteps> {
@@ -242,10 +256,21 @@ impl Observer for ModelServer {
     }
 
     fn remark(&self, site: &Site<'_>, remarks: &mut Remarks) {
-        let scores = self.scores.iter().filter(|(tree, _)| Some(*tree) == site.installed().current());
-        let unjudged = behind_proxy(site).and_then(|(_, model)| self.unjudged.describe(model));
-        remarks.details.extend(scores.map(|(_, words)| words.clone()));
-        remarks.details.extend(self.step_under_way(site.supervisor()));
-        remarks.details.extend(unjudged.map(str::to_owned).or_else(|| self.baseline.describe(site)));
+        if let Some((tree, scores)) = &self.scores
+            && site.installed().current() == Some(*tree)
+        {
+            remarks.details.push(scores.clone());
+        }
+        if let Some(step) = self.step_under_way(site.supervisor()) {
+            remarks.details.push(step);
+        }
+
+        if let Some((_, model)) = behind_proxy(site)
+            && let Some(hint) = self.unjudged.describe(model)
+        {
+            remarks.details.push(hint.to_owned());
+        } else if let Some(drift) = self.baseline.describe(site) {
+            remarks.details.push(drift);
+        }
     }
 }

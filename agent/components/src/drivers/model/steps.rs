@@ -1,4 +1,7 @@
-//! The steps of a model's trial that come before its shares of connections: shadow, then A/B. No IO.
+//! The steps of a model's trial that come before its shares of connections, as a state machine without IO.
+//!
+//! In the *shadow*, the new version gets copies of requests, and no client sees its answers. In *A/B*, it answers a
+//! fixed share of the clients.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::shares::Shares;
 
+/// How many answers must be compared before their agreement is judged.
 const COPIES_TO_COMPARE: u64 = 20;
 /// With this many failures a step does not wait for its end.
 const FAILED_AT_ONCE: u64 = 3;
@@ -22,18 +26,19 @@ enum Step {
 
 #[derive(Default)]
 pub(super) struct Steps {
-    /// The current one first.
+    /// The steps that have not passed yet, the current one first.
     left: VecDeque<Step>,
-    each: Duration,
-    /// `None` until the current one has begun.
+    step_time: Duration,
+    /// When the current step's time is up. It is `None` until the step has begun.
     ends_at: Option<Instant>,
-    /// Its clients stay with the new version while the shares rise.
+    /// The A/B step once it has passed. Its clients stay with the new version while the shares rise.
     passed_ab: Option<Ab>,
     copies: Copies,
     /// The shadow's time is up, and too few answers could be compared.
     is_overdue: bool,
-    /// By the new version and the old one, since the switch.
-    served: [Served; 2],
+    /// What each version has served since the switch.
+    served_by_new: Served,
+    served_by_old: Served,
     failure: Option<String>,
 }
 
@@ -44,12 +49,24 @@ pub(super) enum Progress {
     Failed(String),
 }
 
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Pending,
+    Passed,
+    Failed(String),
+}
+
 impl Steps {
     /// The steps and the shares divide the trial among them.
     pub(super) fn new(model: &Model, plan: &Plan) -> Self {
-        let left: VecDeque<_> =
-            model.shadow.map(Step::Shadow).into_iter().chain(model.ab.clone().map(Step::Ab)).collect();
-        Self { each: Shares::after_steps(plan, left.len()).step(), left, ..Self::default() }
+        let mut left = VecDeque::new();
+        if let Some(shadow) = model.shadow {
+            left.push_back(Step::Shadow(shadow));
+        }
+        if let Some(ab) = &model.ab {
+            left.push_back(Step::Ab(ab.clone()));
+        }
+        Self { step_time: Shares::after_steps(plan, left.len()).step(), left, ..Self::default() }
     }
 
     pub(super) fn left(&self) -> usize {
@@ -60,7 +77,7 @@ impl Steps {
         self.failure.clone()
     }
 
-    /// The current step, if one is left.
+    /// Describes the current step, if one is left.
     pub(super) fn describe(&self) -> Option<String> {
         Some(match self.left.front()? {
             Step::Shadow(shadow) => {
@@ -70,31 +87,38 @@ impl Steps {
         })
     }
 
-    /// What the old version's proxies are to pass on to the new version.
+    /// Returns what the old version's proxies are to pass on to the new version.
     pub(super) fn route(&self, can_take_steps: bool) -> Route {
-        match self.left.front().filter(|_| can_take_steps) {
-            _ if self.failure.is_some() => Route::default(),
+        if self.failure.is_some() {
+            return Route::default();
+        }
+        let step = if can_take_steps { self.left.front() } else { None };
+        match step {
             Some(Step::Shadow(shadow)) => Route { shadow: shadow.share, ..Route::default() },
             Some(Step::Ab(ab)) => Route { ab: Some(ab.clone()), ..Route::default() },
             None => Route { ab: self.passed_ab.clone(), ..Route::default() },
         }
     }
 
-    /// Takes in a round. `served` is of the new version and the old one. Without `copies`, the step stands still.
+    /// Takes in what each version has served in a round. Without `copies`, the step stands still.
     pub(super) fn follow(
         &mut self,
-        served: [&Served; 2],
+        new: &Served,
+        old: &Served,
         copies: Option<Copies>,
         now: Instant,
     ) -> Option<Progress> {
         if self.failure.is_some() {
             return None;
         }
-        self.served.iter_mut().zip(served).for_each(|(all, more)| all.merge(more));
+        self.served_by_new.merge(new);
+        self.served_by_old.merge(old);
+
         let is_shadow = matches!(self.left.front(), Some(Step::Shadow(_)));
-        let progress = match judge_errors(&self.served).filter(|_| !is_shadow) {
-            Some(why) => Progress::Failed(why),
-            None => self.advance(copies?, now)?,
+        let progress = match judge_errors(&self.served_by_new, &self.served_by_old) {
+            // No client sees the answers in the shadow.
+            Some(why) if !is_shadow => Progress::Failed(why),
+            _ => self.advance(copies?, now)?,
         };
         if let Progress::Failed(why) = &progress {
             self.failure = Some(why.clone());
@@ -105,31 +129,39 @@ impl Steps {
     fn advance(&mut self, copies: Copies, now: Instant) -> Option<Progress> {
         let step = self.left.front()?;
         self.copies.merge(copies);
-        let is_time_up = now >= *self.ends_at.get_or_insert(now + self.each);
-        let outcome = match step {
+        let ends_at = *self.ends_at.get_or_insert(now + self.step_time);
+        let is_time_up = now >= ends_at;
+
+        let verdict = match step {
             Step::Shadow(shadow) => judge_shadow(*shadow, self.copies, is_time_up),
-            Step::Ab(_) => is_time_up.then_some(Ok(())),
+            Step::Ab(_) if is_time_up => Verdict::Passed,
+            Step::Ab(_) => Verdict::Pending,
         };
-        match outcome {
-            None if is_time_up && !self.is_overdue => {
+        match verdict {
+            Verdict::Pending if is_time_up && !self.is_overdue => {
                 self.is_overdue = true;
                 let copies = describe(self.copies);
                 Some(Progress::Overdue(format!(
                     "stays in the shadow until {COPIES_TO_COMPARE} answers could be compared: {copies}"
                 )))
             }
-            None => None,
-            Some(Err(why)) => Some(Progress::Failed(why)),
-            Some(Ok(())) => {
-                self.ends_at = None;
-                Some(Progress::Passed(match self.left.pop_front()? {
-                    Step::Ab(ab) => {
-                        format!("has answered {} of clients", per_cent(self.passed_ab.insert(ab).share))
-                    }
-                    Step::Shadow(_) => format!("has passed the shadow: {}", describe(self.copies)),
-                }))
-            }
+            Verdict::Pending => None,
+            Verdict::Failed(why) => Some(Progress::Failed(why)),
+            Verdict::Passed => self.finish_step(),
         }
+    }
+
+    fn finish_step(&mut self) -> Option<Progress> {
+        self.ends_at = None;
+        let how = match self.left.pop_front()? {
+            Step::Shadow(_) => format!("has passed the shadow: {}", describe(self.copies)),
+            Step::Ab(ab) => {
+                let share = per_cent(ab.share);
+                self.passed_ab = Some(ab);
+                format!("has answered {share} of clients")
+            }
+        };
+        Some(Progress::Passed(how))
     }
 }
 
@@ -138,7 +170,8 @@ fn per_cent(share: Value) -> String {
 }
 
 fn share_of(part: u64, whole: u64) -> Value {
-    Value::try_from(u128::from(part.min(whole)) * ONE as u128 / u128::from(whole.max(1))).unwrap_or(ONE)
+    let millionths = u128::from(part.min(whole)) * ONE as u128 / u128::from(whole.max(1));
+    Value::try_from(millionths).unwrap_or(ONE)
 }
 
 fn describe(copies: Copies) -> String {
@@ -151,32 +184,40 @@ fn describe(copies: Copies) -> String {
     format!("{sent} copied, {failed} with an error or NaN{agreeing}")
 }
 
-/// A plan's rules take minutes, and the next step would give the version more clients meanwhile.
-fn judge_errors([new, old]: &[Served; 2]) -> Option<String> {
-    let of_new = share_of(new.errors, new.requests);
-    let of_old = share_of(old.errors, old.requests);
-    (new.errors >= FAILED_AT_ONCE && of_new > 2 * of_old + ONE / 100).then(|| {
-        format!(
-            "{} of its answers are errors or NaN, and {} of the old version's",
-            per_cent(of_new),
-            per_cent(of_old)
-        )
-    })
+/// Returns a failure if the new version's error rate is above twice the old one's plus 1 %. A plan's rules take minutes,
+/// and the next step would give the version more clients meanwhile.
+fn judge_errors(new: &Served, old: &Served) -> Option<String> {
+    let new_rate = share_of(new.errors, new.requests);
+    let old_rate = share_of(old.errors, old.requests);
+    if new.errors < FAILED_AT_ONCE || new_rate <= 2 * old_rate + ONE / 100 {
+        return None;
+    }
+    Some(format!(
+        "{} of its answers are errors or NaN, and {} of the old version's",
+        per_cent(new_rate),
+        per_cent(old_rate)
+    ))
 }
 
-/// `None` while the step goes on.
-fn judge_shadow(shadow: Shadow, copies: Copies, is_time_up: bool) -> Option<Result<(), String>> {
-    if copies.failed.saturating_mul(100) > copies.sent && (is_time_up || copies.failed >= FAILED_AT_ONCE) {
-        return Some(Err(format!("it failed in the shadow: {}", describe(copies))));
+/// Fails the shadow if over 1 % of the copies have failed, or if at its end too few answers agree with the old version's.
+fn judge_shadow(shadow: Shadow, copies: Copies, is_time_up: bool) -> Verdict {
+    let fails_too_often = copies.failed.saturating_mul(100) > copies.sent;
+    if fails_too_often && (is_time_up || copies.failed >= FAILED_AT_ONCE) {
+        return Verdict::Failed(format!("it failed in the shadow: {}", describe(copies)));
     }
-    match shadow.agreement {
-        _ if !is_time_up => None,
-        Some(_) if copies.compared < COPIES_TO_COMPARE => None,
-        Some(least) if share_of(copies.agreed, copies.compared) < least => {
-            Some(Err(format!("it failed in the shadow: {}, and {} must", describe(copies), per_cent(least))))
-        }
-        _ => Some(Ok(())),
+    if !is_time_up {
+        return Verdict::Pending;
     }
+
+    let Some(required) = shadow.agreement else { return Verdict::Passed };
+    if copies.compared < COPIES_TO_COMPARE {
+        return Verdict::Pending;
+    }
+    if share_of(copies.agreed, copies.compared) < required {
+        let why = format!("it failed in the shadow: {}, and {} must", describe(copies), per_cent(required));
+        return Verdict::Failed(why);
+    }
+    Verdict::Passed
 }
 
 #[cfg(test)]
@@ -187,7 +228,10 @@ mod tests {
     fn the_shadow_fails_on_errors_at_once_and_on_disagreement_at_its_end() {
         let judge = |agreement, [sent, failed, compared, agreed]: [u64; 4], is_time_up| {
             let copies = Copies { sent, failed, compared, agreed };
-            judge_shadow(Shadow { share: ONE, agreement }, copies, is_time_up).map(|outcome| outcome.is_ok())
+            match judge_shadow(Shadow { share: ONE, agreement }, copies, is_time_up) {
+                Verdict::Pending => None,
+                verdict => Some(verdict == Verdict::Passed),
+            }
         };
         assert_eq!(judge(None, [0, 0, 0, 0], true), Some(true));
         assert_eq!(judge(None, [10, 1, 9, 9], false), None);
@@ -205,7 +249,7 @@ mod tests {
     fn shadow_then_ab() -> Steps {
         let shadow = Shadow { share: ONE / 10, agreement: None };
         let ab = Ab { share: ONE / 5, by: None };
-        Steps { left: [Step::Shadow(shadow), Step::Ab(ab)].into(), each: EACH, ..Steps::default() }
+        Steps { left: [Step::Shadow(shadow), Step::Ab(ab)].into(), step_time: EACH, ..Steps::default() }
     }
 
     #[test]
@@ -214,8 +258,7 @@ mod tests {
         let none = Served::default();
         let start = Instant::now();
         let mut after = |times: u32, may_go_on: bool| {
-            let progress =
-                steps.follow([&none, &none], may_go_on.then(Copies::default), start + EACH * times);
+            let progress = steps.follow(&none, &none, may_go_on.then(Copies::default), start + EACH * times);
             let route = steps.route(true);
             (matches!(progress, Some(Progress::Passed(_))), route.shadow > 0, route.ab.is_some())
         };
@@ -231,9 +274,9 @@ mod tests {
         let good = Served::default();
         bad.requests = 10;
         bad.errors = 5;
-        assert!(steps.follow([&bad, &good], None, Instant::now()).is_none(), "no client sees the shadow");
+        assert!(steps.follow(&bad, &good, None, Instant::now()).is_none(), "no client sees the shadow");
         steps.left.pop_front();
-        assert!(matches!(steps.follow([&bad, &good], None, Instant::now()), Some(Progress::Failed(_))));
+        assert!(matches!(steps.follow(&bad, &good, None, Instant::now()), Some(Progress::Failed(_))));
         assert!(steps.failure().is_some() && steps.route(true).ab.is_none());
     }
 }

@@ -1,4 +1,6 @@
-//! Scores the new and the old version before any client reaches the new one.
+//! Scores a model's new and old version before any client reaches the new one, by a file of test cases or by a command.
+
+use std::net::SocketAddr;
 
 use groundswell_measuring::read_number;
 use groundswell_protocol::measure::{Unit, Value, words};
@@ -14,10 +16,10 @@ use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::version::Version;
 
-/// Enough for the end of a stack trace, whose last line may be only a bracket.
+/// How much of a failed command's output is logged: the end of a stack trace, whose last line may be only a bracket.
 const LINES_TO_LOG: usize = 8;
 
-/// Returns the scores in words. Dropping the future ends its commands.
+/// Validates `version`, and returns the scores in words. Dropping the future ends its commands.
 pub(super) async fn validate(
     site: &Site<'_>,
     version: &Version,
@@ -29,11 +31,13 @@ pub(super) async fn validate(
         ValidationBy::File(file) => {
             let path = version.base.slot.join(file);
             let answers = answers.clone();
-            let unreadable =
-                |all: Vec<String>| WorkError::Failed(format!("{}: {}", file.display(), all.join("; ")));
+            let unreadable = |mistakes: Vec<String>| {
+                WorkError::Failed(format!("{}: {}", file.display(), mistakes.join("; ")))
+            };
             blocking(move || read_cases(&path, &answers)).await?.map_err(unreadable)?
         }
     };
+
     let installed = site.installed();
     let supervisor = site.supervisor();
     let stop = CancellationToken::new();
@@ -54,7 +58,7 @@ struct Scoring<'a> {
 }
 
 impl Scoring<'_> {
-    /// Returns the scores in words.
+    /// Fails if the new version scores too low, or too much worse than the old one. Returns the scores in words.
     async fn compare_versions(&self) -> Result<String, String> {
         let own_ports = self.supervisor.own_ports();
         let Score { value, fault } = self.score_at(&own_ports).await;
@@ -68,13 +72,17 @@ impl Scoring<'_> {
                 self.cases.len()
             ));
         };
+
         let Validation { by, worse_by, at_least, .. } = self.validation;
         let unit = if matches!(by, ValidationBy::File(_)) { Unit::Share } else { Unit::Plain };
         let amount = |value: Value| words::amount(value, unit);
         let scores = format!("version {name} scores {} in validation", amount(new));
-        if let Some(least) = at_least.filter(|least| new < *least) {
+        if let Some(least) = *at_least
+            && new < least
+        {
             return Err(format!("{scores}, and must reach {}", amount(least)));
         }
+
         let Some(previous) = self.supervisor.previous() else { return Ok(scores) };
         // The new version has no share yet, so the ports reach the old one.
         let ports =
@@ -92,17 +100,28 @@ impl Scoring<'_> {
         }
     }
 
+    /// Scores the server that listens on `ports`.
     async fn score_at(&self, ports: &[Port]) -> Score {
-        let failed = |why: String| Score { value: None, fault: Some(why) };
-        let Some(address) = ports.first().map(|port| connect_address(port.address)) else {
-            return failed("it has no port".to_owned());
-        };
-        let Validation { by, timeout, .. } = self.validation;
-        let ValidationBy::Command(command) = by else {
-            let scored = score(address, &self.cases, self.answers, self.supervisor.previous().is_some());
-            let late = |_| failed(format!("it did not answer all lines within its `timeout` of {timeout:?}"));
-            return tokio::time::timeout(*timeout, scored).await.unwrap_or_else(late);
-        };
+        let Some(port) = ports.first() else { return failed("it has no port".to_owned()) };
+        let address = connect_address(port.address);
+        match &self.validation.by {
+            ValidationBy::File(_) => self.score_by_cases(address).await,
+            ValidationBy::Command(command) => self.score_by_command(command, ports, address).await,
+        }
+    }
+
+    async fn score_by_cases(&self, address: SocketAddr) -> Score {
+        let timeout = self.validation.timeout;
+        let has_old_version = self.supervisor.previous().is_some();
+        let scoring = score(address, &self.cases, self.answers, has_old_version);
+        match tokio::time::timeout(timeout, scoring).await {
+            Ok(score) => score,
+            Err(_) => failed(format!("it did not answer all lines within its `timeout` of {timeout:?}")),
+        }
+    }
+
+    /// Runs the release's command, whose last line is the score.
+    async fn score_by_command(&self, command: &[String], ports: &[Port], address: SocketAddr) -> Score {
         let mut program = self.version.probe_program(&self.supervisor.own_ports());
         program.environment.extend(ports.iter().flat_map(|port| port_variables(&port.name, port.address)));
         program.environment.insert("SWELL_MODEL_URL".to_owned(), format!("http://{address}"));
@@ -115,18 +134,22 @@ impl Scoring<'_> {
             service: None,
             shim: OWN_BINARY.into(),
         };
-        // What a program prints stays on this machine.
-        let why = match read_output(&command, &target, *timeout, &self.stop)
-            .await
-            .map(|output| read_number(last_line(&output)))
-        {
-            Ok(Ok(value)) => return Score { value: Some(value), fault: None },
-            Ok(Err(failure)) => note(&failure.why),
+
+        let why = match read_output(&command, &target, self.validation.timeout, &self.stop).await {
+            Ok(output) => match read_number(last_line(&output)) {
+                Ok(value) => return Score { value: Some(value), fault: None },
+                Err(failure) => note(&failure.why),
+            },
             Err(failure) => failure.describe(LINES_TO_LOG).to_string(),
         };
+        // What a program prints stays on this machine.
         tracing::warn!(component = self.installed.name(), "The validation's command gave no score: {why}.");
         failed("its command gave no score: the agent's log says why".to_owned())
     }
+}
+
+fn failed(why: String) -> Score {
+    Score { value: None, fault: Some(why) }
 }
 
 fn last_line(output: &[u8]) -> &[u8] {
