@@ -1,18 +1,19 @@
-//! Settings: makes this machine's files of a version, puts them in place, and has the services that read them take them.
+//! The driver for settings. It renders a version's files for this machine, puts them in place, and hands them to their
+//! *readers*: the services that read them.
 //!
 //! | module | job |
 //! |---|---|
-//! | `rendering` | makes this machine's files and secrets of a version: an [`Offer`] |
+//! | `rendered` | makes this machine's files and secrets of a version: an [`Offer`] |
 //! | `readers` | finds the services that read the settings, and hands an offer to each |
-//! | `keeping` | leaves the old settings to a reader whose next version goes with the new ones |
-//! | `judging` | judges the settings by their readers' health |
+//! | `kept` | leaves the old settings to a reader whose next version goes with the new ones |
+//! | `reader_watch` | judges the settings by their readers' health |
 //!
 //! A reader's side is in `crate::links` and `crate::reload`.
 
-mod judging;
-mod keeping;
+mod kept;
+mod reader_watch;
 mod readers;
-mod rendering;
+mod rendered;
 
 use std::sync::Arc;
 
@@ -27,9 +28,9 @@ use groundswell_units::formatting::span;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::judging::ReaderWatch;
+use self::reader_watch::ReaderWatch;
 use self::readers::{Reader, hand_over};
-use self::rendering::{remove_rendered, render};
+use self::rendered::{remove_rendered, render};
 use super::exports::Exports;
 use super::{Driver, Judgement, Observer, Request, Site};
 use crate::error::WorkError;
@@ -57,10 +58,10 @@ impl Settings {
         Self { exports, watch: ReaderWatch::new(demand), shutdown }
     }
 
-    /// What an operator should see to.
+    /// Returns the most important thing that an operator should see to.
     fn hint(&self, installed: &Installation) -> Option<String> {
         let offer = delivered(installed)?;
-        if let Some(keepers) = keeping::describe(installed) {
+        if let Some(keepers) = kept::describe(installed) {
             return Some(keepers);
         }
         if offer.has_overlays && installed.keyring().labels().is_some_and(|now| now != offer.labels) {
@@ -71,11 +72,7 @@ impl Settings {
                 "its flags are not served, since {USUAL_ADDRESS} is in use: set `flags` in agent.toml"
             ));
         }
-        let secrets = offer.secrets.iter();
-        let (due, name) =
-            secrets.filter_map(|(name, secret)| Some((secret.about.due_unix_s()?, name))).min()?;
-        let late_ms = unix_ms().checked_sub(due.saturating_mul(1000))?;
-        Some(format!("the secret {name} has been due for {}: run `swell secret rotate`", span(late_ms)))
+        describe_overdue_secret(&offer)
     }
 }
 
@@ -85,21 +82,24 @@ impl Driver for Settings {
         definition.is_settings()
     }
 
-    /// The old files stay in place meanwhile.
+    /// Renders the new files, and has the readers that will get them check them. The old files stay in place meanwhile.
     async fn check(
         &mut self,
         site: &mut Site<'_>,
         version: &Version,
         release: Permitted<'_>,
     ) -> Result<(), WorkError> {
-        keeping::plan(site, version.tree, &release.keepers).await?;
+        kept::plan(site, version.tree, &release.keepers).await?;
         let installed = site.installed();
         let check = Handover { offer: render(installed, version).await?, step: HandoverStep::Check };
-        let handover =
-            |reader: &Reader| (!reader.is_kept_from(installed, Some(version.tree))).then(|| check.clone());
+        let handover = |reader: &Reader| {
+            let keeps_old = reader.is_kept_from(installed, Some(version.tree));
+            if keeps_old { None } else { Some(check.clone()) }
+        };
         hand_over(installed, &self.shutdown, &handover).await
     }
 
+    /// Puts the version's files in place, and has the readers take them if anything has changed.
     async fn start(
         &mut self,
         site: &mut Site<'_>,
@@ -108,26 +108,29 @@ impl Driver for Settings {
     ) -> Result<(), WorkError> {
         let installed = site.installed();
         let offer = render(installed, version).await?;
-        let kept = keeping::render_kept(installed, version.tree).await;
-        keeping::await_keepers(installed, &kept).await;
+        let kept = kept::render_kept(installed, version.tree).await;
+        kept::await_keepers(installed, &kept).await;
         Links::shared(installed.data())
-            .point_at(&keeping::shared_offer(installed, &offer, &kept))
+            .point_at(&kept::shared_offer(installed, &offer, &kept))
             .map_err(|error| WorkError::Blocked(format!("its link `current` cannot be made: {error}")))?;
+
         let mut before = delivered(installed);
         self.exports.set(installed, Some(Arc::clone(&offer)), kept.clone());
-        if switch.next == SwitchStep::Done && before.as_ref().is_none_or(|old| old.id == offer.id) {
+        let is_switching = switch.next != SwitchStep::Done;
+        let has_changed = before.as_ref().is_some_and(|old| old.id != offer.id);
+        if !is_switching && !has_changed {
             return Ok(());
         }
-        if let Some(from) = switch.from.filter(|_| before.is_none())
-            && let Some(old) = installed.load(from).await.ok().filter(|old| old.definition.is_settings())
-        {
+
+        if before.is_none() {
             // An earlier agent began this switch.
-            before = render(installed, &old).await.ok();
+            before = render_previous(installed, switch).await;
         }
-        let kept_before = match switch.from.filter(|_| switch.next != SwitchStep::Done) {
-            Some(from) => keeping::render_kept(installed, from).await,
-            None => kept.clone(),
+        let kept_before = match switch.from {
+            Some(from) if is_switching => kept::render_kept(installed, from).await,
+            _ => kept.clone(),
         };
+
         self.watch.mark_delivered();
         let handover = |reader: &Reader| {
             let before = reader.kept_offer(&kept_before).or_else(|| before.clone());
@@ -167,14 +170,13 @@ impl Observer for Settings {
         if site.installed().current().is_none() {
             return requests;
         }
+
         // Files in memory can vanish, as when logind clears `/dev/shm`.
-        let is_whole =
-            |offer: &Arc<Offer>| offer.secrets_folder.iter().chain([&offer.files]).all(|at| at.exists());
-        if !offers_in_use(site.installed()).iter().all(is_whole) {
+        if offers_in_use(site.installed()).iter().any(|offer| has_lost_files(offer)) {
             requests.push(Request::Start);
         }
         if let Some(offer) = delivered(site.installed()) {
-            keeping::follow(site, &offer);
+            kept::follow(site, &offer);
         }
         if self.watch.is_over(site) {
             remove_rendered(site.installed(), &offers_in_use(site.installed()));
@@ -188,12 +190,36 @@ impl Observer for Settings {
     }
 }
 
-/// What the readers were last told of.
+/// Returns the offer that the readers were last told of.
 fn delivered(installed: &Installation) -> Option<Arc<Offer>> {
     installed.outbox().status().offer.clone()
 }
 
 fn offers_in_use(installed: &Installation) -> Vec<Arc<Offer>> {
     let status = installed.outbox().status();
-    status.offer.iter().chain(status.kept.iter().map(|(_, offer)| offer)).cloned().collect()
+    let kept = status.kept.iter().map(|(_, offer)| offer);
+    status.offer.iter().chain(kept).cloned().collect()
+}
+
+fn has_lost_files(offer: &Offer) -> bool {
+    let has_lost_secrets = offer.secrets_folder.as_ref().is_some_and(|folder| !folder.exists());
+    has_lost_secrets || !offer.files.exists()
+}
+
+/// Renders the settings that `switch` leaves, if that is possible.
+async fn render_previous(installed: &Installation, switch: SwitchRecord) -> Option<Arc<Offer>> {
+    let previous = installed.load(switch.from?).await.ok()?;
+    if !previous.definition.is_settings() {
+        return None;
+    }
+    render(installed, &previous).await.ok()
+}
+
+/// Names the secret that has been due for rotation the longest, if any is.
+fn describe_overdue_secret(offer: &Offer) -> Option<String> {
+    let deadlines =
+        offer.secrets.iter().filter_map(|(name, secret)| Some((secret.about.due_unix_s()?, name)));
+    let (due_unix_s, name) = deadlines.min()?;
+    let late_ms = unix_ms().checked_sub(due_unix_s.saturating_mul(1000))?;
+    Some(format!("the secret {name} has been due for {}: run `swell secret rotate`", span(late_ms)))
 }

@@ -1,4 +1,4 @@
-//! The services on this machine that read the settings.
+//! Finds the readers of settings, which are the services on this machine that read them, and hands each a new version.
 
 use std::sync::Arc;
 
@@ -22,19 +22,40 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Whether `kept` is about its current version.
+    /// Returns the tree of the reader's current version.
+    pub(super) fn tree(&self) -> Option<Digest> {
+        self.status.version.as_ref().map(|(tree, _)| *tree)
+    }
+
+    pub(super) fn has_shared_links(&self) -> bool {
+        self.status.reading.has_shared_links
+    }
+
+    /// Whether `kept` is about the reader's current version.
     pub(super) fn has(&self, kept: &KeptSettings) -> bool {
-        let tree = self.status.version.as_ref().map(|(tree, _)| *tree);
-        (&kept.reader, Some(kept.version), kept.trials) == (&self.name, tree, self.status.reading.trials)
+        kept.reader == self.name
+            && Some(kept.version) == self.tree()
+            && kept.trials == self.status.reading.trials
     }
 
-    pub(super) fn kept_offer(&self, all: &KeptOffers) -> Option<Arc<Offer>> {
-        all.iter().find(|(kept, _)| self.has(kept)).map(|(_, offer)| Arc::clone(offer))
+    /// Returns the older settings that the reader keeps, if it does.
+    pub(super) fn kept_offer(&self, offers: &KeptOffers) -> Option<Arc<Offer>> {
+        offers.iter().find(|(kept, _)| self.has(kept)).map(|(_, offer)| Arc::clone(offer))
     }
 
-    /// Whether its current version is kept from this version of the settings.
+    /// Whether the reader keeps older settings while their version is `under`.
     pub(super) fn is_kept_from(&self, settings: &Installation, under: Option<Digest>) -> bool {
         settings.record().drivers.kept.iter().any(|kept| Some(kept.under) == under && self.has(kept))
+    }
+
+    /// Sends `handover` to the reader's task, and returns its answer. Returns `None` if the task has ended.
+    async fn ask(&self, handover: Handover) -> Option<Result<(), String>> {
+        let (answer, answered) = oneshot::channel();
+        let jobs = self.status.jobs.as_ref()?.upgrade()?;
+        jobs.send(Job::Settings(handover, answer)).await.ok()?;
+        // A sender would keep the task's queue open during the wait.
+        drop(jobs);
+        answered.await.ok()
     }
 
     fn is_stopped(&self) -> bool {
@@ -43,54 +64,56 @@ impl Reader {
 }
 
 pub(super) fn named(settings: &Installation, name: &ComponentName) -> Option<Reader> {
-    Some(Reader { name: name.clone(), status: settings.statuses().get(name)?.borrow().clone() })
+    let status = settings.statuses().get(name)?.borrow().clone();
+    Some(Reader { name: name.clone(), status })
 }
 
 pub(super) fn all(settings: &Installation) -> Vec<Reader> {
-    let reads =
-        |status: &ComponentStatus| status.reads.contains(&settings.config().name) && status.has_process;
-    let all = settings.statuses().all().into_iter().filter(|(_, status)| reads(&status.borrow()));
-    all.filter_map(|(name, _)| named(settings, &name)).collect()
+    let mut readers = Vec::new();
+    for (name, status) in settings.statuses().all() {
+        let status = status.borrow();
+        if status.has_process && status.reads.contains(&settings.config().name) {
+            readers.push(Reader { name, status: status.clone() });
+        }
+    }
+    readers
 }
 
-/// Those that are meant to run with the current version.
+/// Returns the readers that are meant to run with the current version.
 pub(super) fn of_current(settings: &Installation) -> Vec<Reader> {
-    let mut all = all(settings);
-    all.retain(|reader| !reader.is_stopped() && !reader.is_kept_from(settings, settings.current()));
-    all
+    let mut readers = all(settings);
+    readers.retain(|reader| !reader.is_stopped() && !reader.is_kept_from(settings, settings.current()));
+    readers
 }
 
-/// Those that have other settings than the current ones.
+/// Returns the readers that have other settings than the current ones.
 pub(super) fn keepers(settings: &Installation) -> Vec<Reader> {
-    let mut all = all(settings);
-    all.retain(|reader| reader.is_kept_from(settings, settings.current()));
-    all
+    let mut readers = all(settings);
+    readers.retain(|reader| reader.is_kept_from(settings, settings.current()));
+    readers
 }
 
-/// Forward it ends at the first reader that fails. Back it reaches them all.
+/// Gives each reader in turn what `handover_for` returns for it. Going forward, it ends at the first reader that fails.
+/// Going back, it reaches them all.
 pub(super) async fn hand_over(
     settings: &Installation,
     shutdown: &CancellationToken,
-    handover: &(dyn Fn(&Reader) -> Option<Handover> + Sync),
+    handover_for: &(dyn Fn(&Reader) -> Option<Handover> + Sync),
 ) -> Result<(), WorkError> {
     let mut outcome = Ok(());
     for reader in all(settings) {
-        let Some(handover) = handover(&reader).filter(|_| !reader.is_stopped()) else { continue };
-        let (answer, answered) = oneshot::channel();
-        let asked = async {
-            reader
-                .status
-                .jobs
-                .as_ref()?
-                .upgrade()?
-                .send(Job::Settings(handover.clone(), answer))
-                .await
-                .ok()?;
-            answered.await.ok()
+        if reader.is_stopped() {
+            continue;
+        }
+        let Some(handover) = handover_for(&reader) else { continue };
+        let is_revert = matches!(handover.step, HandoverStep::Take { is_revert: true, .. });
+
+        let Some(Some(answer)) = shutdown.run_until_cancelled(reader.ask(handover)).await else {
+            return Err(ServiceError::Closed.into());
         };
-        if let Err(why) = shutdown.run_until_cancelled(asked).await.flatten().ok_or(ServiceError::Closed)? {
+        if let Err(why) = answer {
             outcome = Err(WorkError::Failed(format!("{} did not take it: {why}", reader.name)));
-            if !matches!(handover.step, HandoverStep::Take { is_revert: true, .. }) {
+            if !is_revert {
                 break;
             }
         }
