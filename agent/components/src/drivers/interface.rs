@@ -1,4 +1,5 @@
-//! What a kind of component may add to a switch, and to the watching of a version. All but one method is optional.
+//! The two traits that each kind of component implements: [`Driver`] takes part in a switch between versions, and
+//! [`Observer`] in watching the version that runs. Only [`Driver::handles`] is required.
 
 #![allow(unused_variables, reason = "the defaults do nothing, and their parameters' names document them")]
 
@@ -23,12 +24,14 @@ use crate::record::{Replacement, SwitchRecord};
 use crate::status::Remarks;
 use crate::version::Version;
 
-/// The steps of a switch, in their order. A step goes to the drivers that handle the version, unless it says "all".
+/// The steps of a switch, in their order. A step goes only to the drivers that handle the version, unless it says
+/// otherwise.
 #[async_trait]
 pub(crate) trait Driver: Observer {
+    /// Whether this driver has a part in versions with this definition.
     fn handles(&self, definition: &Definition) -> bool;
 
-    /// Finds what would fail, while the old version serves. Repeated for a while on [`WorkError::Blocked`].
+    /// Finds what would fail, while the old version serves. It is retried for a while on [`WorkError::Blocked`].
     async fn check(
         &mut self,
         site: &mut Site<'_>,
@@ -38,7 +41,7 @@ pub(crate) trait Driver: Observer {
         Ok(())
     }
 
-    /// The last step before the switch is recorded. It may end this agent, and is then repeated by the next.
+    /// Takes the last step before the switch is recorded. It may end this agent, and is then repeated by the next.
     async fn prepare(
         &mut self,
         site: &mut Site<'_>,
@@ -48,7 +51,7 @@ pub(crate) trait Driver: Observer {
         Ok(Flow::Continue)
     }
 
-    /// Changes the machine, forward or back: after the snapshot, before `before_switch`. Repeated after a crash.
+    /// Changes the machine, forward or back: after the snapshot, before `before_switch`. It is repeated after a crash.
     async fn install(
         &mut self,
         site: &mut Site<'_>,
@@ -58,7 +61,7 @@ pub(crate) trait Driver: Observer {
         Ok(())
     }
 
-    /// The version's slot is active, and its processes start next. Called at every start, not only in a switch.
+    /// Runs when the version's slot is active and its processes start next: at every start, not only in a switch.
     async fn start(
         &mut self,
         site: &mut Site<'_>,
@@ -73,7 +76,8 @@ pub(crate) trait Driver: Observer {
         Ok(program)
     }
 
-    /// The processes of a version on trial are up, and get traffic if this succeeds. `stopped` is of its rollout.
+    /// Runs when the processes of a version on trial are up. They get traffic if this succeeds. `stopped` is cancelled
+    /// when the rollout is stopped.
     async fn ready(
         &mut self,
         site: &mut Site<'_>,
@@ -88,37 +92,39 @@ pub(crate) trait Driver: Observer {
         false
     }
 
-    /// In place of `check` and `prepare`, for a release that has passed its trial: the agent has just started.
+    /// Replaces `check` and `prepare` when the agent has just started, and the release has already passed its trial.
     async fn resume(&mut self, site: &mut Site<'_>, release: &Release) -> Flow {
         Flow::Continue
     }
 
-    /// All. The core takes a version back, before the switch to the older one. `why` is its last failure.
+    /// Runs on every driver when the core takes a version back, before the switch to the older one. `why` is the
+    /// version's last failure.
     async fn go_back(&mut self, site: &mut Site<'_>, to: Option<&Release>, why: Option<&str>) -> Flow {
         Flow::Continue
     }
 
-    /// All. The first release has failed, and its processes are gone: leave the machine as it was before.
+    /// Leaves the machine as it was before the first release, which has failed. It runs on every driver, once the
+    /// processes are gone.
     async fn stop(&mut self, site: &mut Site<'_>) -> Result<(), WorkError> {
         Ok(())
     }
 
-    /// The rollout is complete on the fleet. Older slots are removed next.
+    /// Runs when the rollout is complete on the fleet. Older slots are removed next.
     async fn confirm(&mut self, site: &mut Site<'_>, tree: Digest) -> Flow {
         Flow::Continue
     }
 
-    /// All. Removes what belonged to slots that are gone.
+    /// Removes what belonged to slots that are gone. It runs on every driver.
     async fn clean_up(&mut self, site: &Site<'_>) {}
 }
 
 /// What a kind knows about a version that runs. All drivers are asked, except by methods that name a version.
 #[async_trait]
 pub(crate) trait Observer: Send + Sync {
-    /// The probes start anew.
+    /// Runs whenever the probes start anew.
     fn begin_watching(&mut self, site: &Site<'_>) {}
 
-    /// Why this version has failed here, if that is known without probes.
+    /// Returns why this version has failed here, if that is known without probes.
     fn known_failure(&self, tree: Digest) -> Option<String> {
         None
     }
@@ -136,36 +142,39 @@ pub(crate) trait Observer: Send + Sync {
         Judgement::Stands
     }
 
-    /// Called every few seconds, and at [`Self::next_look_at`]. `is_healthy` is the latest judgement.
+    /// Does periodic work, every few seconds and at [`Self::next_look_at`]. `is_healthy` is the latest judgement.
     async fn look(&mut self, site: &mut Site<'_>, is_healthy: bool) -> Vec<Request> {
         Vec::new()
     }
 
+    /// Returns when the driver wants its next [`Self::look`], if the regular ones are not enough.
     fn next_look_at(&self, site: &Site<'_>) -> Option<Instant> {
         None
     }
 
-    /// The steps that [`Driver::prepare`] has put before the trial's shares of traffic.
+    /// Returns the steps that [`Driver::prepare`] has put before the trial's shares of traffic.
     fn steps(&self, site: &Site<'_>) -> Option<TrialSteps> {
         None
     }
 
-    /// That trial is given up, or another begins.
+    /// Forgets those steps, because their trial is given up or another begins.
     fn end_steps(&mut self) {}
 
-    /// An operator restarts the service, and so accepts what the driver has warned of.
+    /// Runs when an operator restarts the service, and so accepts what the driver has warned of.
     fn accept_findings(&mut self, site: &mut Site<'_>) {}
 
     /// Adds to the component's status.
     fn remark(&self, site: &Site<'_>, remarks: &mut Remarks) {}
 }
 
+/// Whether a job goes on after a driver's step.
 pub(crate) enum Flow {
     Continue,
     /// The driver has dealt with the job, and has noted any failure. This is the answer.
     Done(Result<(), WorkError>),
 }
 
+/// Whether a health report counts.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Judgement {
     Stands,
@@ -178,14 +187,16 @@ pub(crate) enum Request {
     /// Start the current version again, which calls [`Driver::start`].
     Start,
     RestartProbes,
-    /// A step of the trial has passed.
+    /// Begin to move traffic to the new version, since a step of its trial has passed.
     BeginShares,
+    /// Run an earlier version in place of the installed one.
     RunInstead {
         replacement: Replacement,
         why: String,
     },
 }
 
+/// The progress of the steps that come before a trial's shares of traffic, such as a model's shadow.
 #[derive(Default)]
 pub(crate) struct TrialSteps {
     pub(crate) left: usize,

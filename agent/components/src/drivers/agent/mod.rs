@@ -1,5 +1,7 @@
-//! The agent itself. It hands over to the wanted program through its launcher. Once that runs, it is switched like any
-//! other set of files.
+//! The driver by which the agent updates itself.
+//!
+//! It writes the wanted program into the [`AgentRecord`] and ends this agent. The launcher then starts that program,
+//! which repeats the job. Once the wanted program runs, its version is switched to like any other set of files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,22 +29,24 @@ use crate::jobs::{Release, Report};
 use crate::permission::Permitted;
 use crate::version::Version;
 
-/// Less than the silence after which jurors give a machine up, so that they learn the reason.
-const TIMEOUT_MS: u64 = 45_000;
+/// How long a new agent has to come up by default. It is less than the silence after which jurors give a machine up, so
+/// that they learn the reason.
+const TRIAL_TIMEOUT_MS: u64 = 45_000;
 const CONNECTION_POLL: Duration = Duration::from_millis(100);
 
 pub(super) struct Agent {
-    /// Set only if this component is the agent, and a launcher has started it.
+    /// The link to the launcher. It is set only if this component is the agent, and a launcher has started it.
     launched: Option<Arc<Launched>>,
     shutdown: CancellationToken,
 }
 
+/// What this agent must do about the wanted program.
 enum Step {
-    /// The wanted program runs.
+    /// Go on with the switch, since the wanted program runs.
     Continue,
-    /// The next agent answers the core.
+    /// End, so that the launcher starts the wanted program. That agent answers the core.
     HandOver,
-    /// That version has failed here, and its health says so.
+    /// Do nothing. The wanted version has failed here, and its health says so.
     Stay,
 }
 
@@ -67,8 +71,9 @@ impl Driver for Agent {
         let Some(launched) = &self.launched else { return Ok(Flow::Continue) };
         if launched.tree() != Some(release.tree) {
             let step = begin_trial(launched, site.installed(), version).await.map(|()| Step::HandOver);
-            return Ok(conclude(site, Some(&release), step).await);
+            return Ok(carry_out(site, Some(&release), step).await);
         }
+
         // The trial begins with the first contact, however short the plan makes it. The launcher limits the wait.
         while !(launched.was_connected() || release.stopped.is_cancelled() || self.shutdown.is_cancelled()) {
             tokio::time::sleep(CONNECTION_POLL).await;
@@ -79,23 +84,24 @@ impl Driver for Agent {
     async fn resume(&mut self, site: &mut Site<'_>, release: &Release) -> Flow {
         let Some(launched) = &self.launched else { return Flow::Continue };
         let step = run_proven(launched, site.installed(), Some(release.tree), None).await;
-        conclude(site, Some(release), step).await
+        carry_out(site, Some(release), step).await
     }
 
     async fn go_back(&mut self, site: &mut Site<'_>, to: Option<&Release>, why: Option<&str>) -> Flow {
         let Some(launched) = &self.launched else { return Flow::Continue };
         let why = Some(why.unwrap_or("the new agent was reverted"));
         let step = run_proven(launched, site.installed(), to.map(|release| release.tree), why).await;
-        conclude(site, to, step).await
+        carry_out(site, to, step).await
     }
 
-    /// If another program runs, its slot must stay.
+    /// Ends the launcher's trial. If another program runs, the job ends here, since that program's slot must stay.
     async fn confirm(&mut self, site: &mut Site<'_>, tree: Digest) -> Flow {
         let Some(launched) = &self.launched else { return Flow::Continue };
         let record = AgentRecord { trial: None, ..launched.state().record.clone() };
         if launched.tree() != Some(tree) || record.current != launched.program {
             return Flow::Done(Ok(()));
         }
+
         if let Err(error) = write_record(launched, site.installed(), record).await {
             site.warn(format!("the agent stays on trial until it starts again: {error}")).await;
         }
@@ -109,7 +115,7 @@ impl Observer for Agent {
         self.launched.as_ref()?.failure_of(tree)
     }
 
-    /// The launcher watches the agent's process.
+    /// Drops probes of the process, since the launcher watches that.
     fn aim(&self, _: &Site<'_>, _: &Version, probes: &mut Vec<Probe>, _: &mut ProbeTarget) {
         probes.retain(|probe| probe.action != ProbeAction::Process);
     }
@@ -120,8 +126,8 @@ impl Observer for Agent {
 
     /// Whatever its probes say, an agent is not healthy before it has talked to the fleet.
     async fn judge(&mut self, _: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
-        if report.health == Health::Healthy && self.launched.as_ref().is_some_and(|own| !own.was_connected())
-        {
+        let awaits_contact = self.launched.as_ref().is_some_and(|launched| !launched.was_connected());
+        if report.health == Health::Healthy && awaits_contact {
             report.health = Health::Unknown;
             report.note = "the agent has not reached the fleet yet".to_owned();
         }
@@ -129,8 +135,8 @@ impl Observer for Agent {
     }
 }
 
-/// `release` is `None` for the installed program.
-async fn conclude(site: &mut Site<'_>, release: Option<&Release>, step: Result<Step, WorkError>) -> Flow {
+/// Carries out `step`, or warns of its error. `release` is `None` for the program that was installed on the machine.
+async fn carry_out(site: &mut Site<'_>, release: Option<&Release>, step: Result<Step, WorkError>) -> Flow {
     let name = release.map(|release| release.version.as_str());
     match step {
         Ok(Step::Continue) => Flow::Continue,
@@ -150,7 +156,7 @@ async fn conclude(site: &mut Site<'_>, release: Option<&Release>, step: Result<S
     }
 }
 
-/// Names the version's program as the next one to start.
+/// Checks the version's program, and records it as the next one to start, on trial.
 async fn begin_trial(
     launched: &Launched,
     installed: &Installation,
@@ -159,14 +165,16 @@ async fn begin_trial(
     if let Some(why) = launched.failure_of(version.tree) {
         return Err(WorkError::Failed(why));
     }
+
     let program = program_of(installed, version)?;
     let fallback_version = launched.fallback_version().unwrap_or(AgentVersion::OWN).min(AgentVersion::OWN);
     preflight::check(&installed.data().join(&program.path), &launched.config, fallback_version)
         .await
         .map_err(WorkError::Failed)?;
+
     let timeout_ms = match installed.config().ready {
         Some(ReadyConfig::NotifyWithinMs(within)) => within,
-        _ => TIMEOUT_MS,
+        _ => TRIAL_TIMEOUT_MS,
     };
     let record = AgentRecord {
         current: Some(program),
@@ -194,19 +202,25 @@ async fn run_proven(
         }
         return Ok(Step::Continue);
     }
+
     let current = match tree {
         Some(tree) if launched.failure_of(tree).is_some() => return Ok(Step::Stay),
         Some(tree) => Some(program_of(installed, &installed.load(tree).await?)?),
         None => None,
     };
-    let failed = launched.tree().zip(reverted).map(|(tree, why)| Failure { tree, why: why.to_owned() });
+    let failed = match (launched.tree(), reverted) {
+        (Some(tree), Some(why)) => Some(Failure { tree, why: why.to_owned() }),
+        _ => None,
+    };
     write_record(launched, installed, AgentRecord { current, failed, ..AgentRecord::default() }).await?;
     Ok(Step::HandOver)
 }
 
+/// Finds the agent's executable in a version. Its path is relative to the data folder.
 fn program_of(installed: &Installation, version: &Version) -> Result<Program, WorkError> {
     let path = preflight::find_program(&version.base.slot).map_err(WorkError::Failed)?;
-    Ok(Program { tree: version.tree, path: path.strip_prefix(installed.data()).unwrap_or(&path).to_owned() })
+    let relative = path.strip_prefix(installed.data()).unwrap_or(&path);
+    Ok(Program { tree: version.tree, path: relative.to_owned() })
 }
 
 async fn write_record(
@@ -214,11 +228,14 @@ async fn write_record(
     installed: &Installation,
     record: AgentRecord,
 ) -> Result<(), WorkError> {
-    if launched.state().record != record {
-        let data = installed.data().to_owned();
-        let written = blocking(move || record.write(&data).map(|()| record)).await?;
-        launched.state().record =
-            written.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
+    if launched.state().record == record {
+        return Ok(());
     }
+
+    let data = installed.data().to_owned();
+    let copy = record.clone();
+    let written = blocking(move || copy.write(&data)).await?;
+    written.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
+    launched.state().record = record;
     Ok(())
 }

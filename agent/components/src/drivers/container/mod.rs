@@ -1,4 +1,5 @@
-//! A container, from an image in the release's tree. The engine is reached through [`image`].
+//! The driver for a container, whose image is in the release's tree. It loads the image into the engine, through
+//! [`image`], and keeps an outage of the engine from counting against the release.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -7,7 +8,7 @@ use async_trait::async_trait;
 use groundswell_measuring::Subject;
 use groundswell_protocol::facts::health::{Health, HealthReport};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{self, Definition, Runs};
+use groundswell_release::definition::{Definition, Runs};
 use groundswell_release::image::FOLDER;
 use groundswell_running::health::note;
 use groundswell_running::service::image::{self, Engine, LoadError, Role, Serving};
@@ -23,8 +24,10 @@ use crate::record::SwitchRecord;
 use crate::status::Remarks;
 use crate::version::Version;
 
-/// After a restart of the engine, a container has at least the first to come back, and at most the second.
-const RETURN_TIME: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(300)];
+/// How long after a restart of the engine a container's failures are excused, if it runs again.
+const GRACE_WHEN_RUNNING: Duration = Duration::from_secs(15);
+/// How long they are excused for a container that is not back yet.
+const GRACE_WHEN_DOWN: Duration = Duration::from_secs(300);
 
 pub(super) struct Container {
     component: ComponentName,
@@ -53,38 +56,69 @@ impl Container {
         Engine::of(self.component.as_str(), &self.data)
     }
 
+    /// Loads the version's image into the engine, and returns what the engine knows it by.
     async fn load(&self, version: &Version) -> Result<String, WorkError> {
         let path = version.definition.image().map(|image| version.base.slot.join(image.path()));
         Ok(image::load(&path.unwrap_or_default(), self.component.as_str(), &self.data).await?)
     }
 
-    /// Why the service is not to blame for failing now, if it is not.
+    /// Returns what is wrong with the engine, if that is to blame for the service failing now.
     async fn excuse(&self, site: &Site<'_>) -> Option<String> {
         let engine = self.engine();
         if let Err(why) = engine.check().await {
             return Some(why);
         }
-        let age = engine.started_at().filter(|at| *at > self.watched_since)?.elapsed().ok()?;
-        let is_back = site.supervisor().status().borrow().state == ServiceState::Running;
-        (age < RETURN_TIME[usize::from(!is_back)]).then(|| "the container engine has restarted".to_owned())
+
+        let started_at = engine.started_at()?;
+        if started_at <= self.watched_since {
+            return None;
+        }
+        let uptime = started_at.elapsed().ok()?;
+        let is_running = site.supervisor().status().borrow().state == ServiceState::Running;
+        let grace = if is_running { GRACE_WHEN_RUNNING } else { GRACE_WHEN_DOWN };
+        (uptime < grace).then(|| "the container engine has restarted".to_owned())
     }
 }
 
-/// A container that may write to an allowed folder can leave a link there, for the next one to mount.
+/// Checks that the mounted paths are still allowed once links are followed. A container that may write to an allowed
+/// folder can leave a link there, for the next one to mount.
 fn check_machine_paths(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
-    let real = |path: &Path| {
-        path.ancestors()
-            .find_map(|above| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?)))
-    };
-    let allowed: Vec<PathBuf> =
-        site.installed().config().allowed_paths().iter().filter_map(|path| real(path)).collect();
-    let mut paths = version.definition.container().into_iter().flat_map(definition::Container::machine_paths);
-    match paths.find(|path| real(path).is_none_or(|real| !allowed.iter().any(|one| real.starts_with(one)))) {
-        Some(path) if version.base.forbidden.is_none() => {
-            Err(WorkError::Blocked(format!("{} is a link that leads out of `allow.paths`", path.display())))
-        }
-        _ => Ok(()),
+    let Some(container) = version.definition.container() else { return Ok(()) };
+    if version.base.forbidden.is_some() {
+        return Ok(());
     }
+
+    let allowed: Vec<PathBuf> =
+        site.installed().config().allowed_paths().iter().filter_map(|path| resolve_links(path)).collect();
+    for path in container.machine_paths() {
+        let is_allowed =
+            resolve_links(path).is_some_and(|real| allowed.iter().any(|folder| real.starts_with(folder)));
+        if !is_allowed {
+            let why = format!("{} is a link that leads out of `allow.paths`", path.display());
+            return Err(WorkError::Blocked(why));
+        }
+    }
+    Ok(())
+}
+
+/// Canonicalizes as much of `path` as exists, and appends the rest.
+fn resolve_links(path: &Path) -> Option<PathBuf> {
+    path.ancestors().find_map(|ancestor| {
+        let real = ancestor.canonicalize().ok()?;
+        let rest = path.strip_prefix(ancestor).ok()?;
+        Some(real.join(rest))
+    })
+}
+
+/// Returns where the image of a slot lies.
+fn image_path(site: &Site<'_>, slot: &Slot) -> Option<PathBuf> {
+    let released = site.installed().record().released(slot.tree);
+    let inside = match released.as_ref().and_then(Definition::image) {
+        Some(image) => image.path(),
+        // A version that is only staged has no record yet.
+        None => Path::new(FOLDER),
+    };
+    Some(plain_files(slot)?.join(inside))
 }
 
 #[async_trait]
@@ -100,7 +134,8 @@ impl Driver for Container {
         _: Permitted<'_>,
     ) -> Result<(), WorkError> {
         check_machine_paths(site, version)?;
-        self.load(version).await.map(drop)
+        self.load(version).await?;
+        Ok(())
     }
 
     async fn start(
@@ -119,11 +154,17 @@ impl Driver for Container {
         let Runs::Container { arguments, own, .. } = &version.definition.runs else { return Ok(program) };
         let fill = |word: &String| expand(word, version.variables());
         program.command = arguments.iter().map(fill).collect();
-        let Some((setup, own)) = program.container.as_mut().zip(own.as_ref()) else {
-            return Ok(image::wrap(&self.engine(), &self.load(version).await?, program));
-        };
-        setup.role = Role::Service(Serving::of(&version.definition, own, fill));
-        Ok(image::on_machine(program))
+
+        if let Some(setup) = &mut program.container
+            && let Some(container) = own
+        {
+            setup.role = Role::Service(Serving::of(&version.definition, container, fill));
+            return Ok(image::on_machine(program));
+        }
+
+        let engine = self.engine();
+        let loaded = self.load(version).await?;
+        Ok(image::wrap(&engine, &loaded, program))
     }
 
     async fn has_had_outage(&self, since: SystemTime) -> bool {
@@ -132,15 +173,9 @@ impl Driver for Container {
     }
 
     async fn clean_up(&mut self, site: &Site<'_>) {
-        let image_in = |slot: &Slot| {
-            let released = site.installed().record().released(slot.tree);
-            // A version that is only staged has no record yet.
-            let path =
-                released.as_ref().and_then(Definition::image).map_or(Path::new(FOLDER), |image| image.path());
-            Some(plain_files(slot)?.join(path))
-        };
-        let images = site.installed().slots().slots().iter().filter_map(image_in).collect();
-        image::prune(self.component.as_str(), &self.data, images).await;
+        let slots = site.installed().slots().slots();
+        let in_use = slots.iter().filter_map(|slot| image_path(site, slot)).collect();
+        image::prune(self.component.as_str(), &self.data, in_use).await;
     }
 }
 
@@ -155,22 +190,22 @@ impl Observer for Container {
 
     /// While the engine is down a rollout gets no verdict, and afterwards a fresh one.
     async fn judge(&mut self, site: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
-        let running = site.running_current().filter(|version| version.definition.image().is_some());
-        let Some(version) = running.filter(|_| report.health == Health::Unhealthy || self.has_excused) else {
+        let Some(version) = site.running_current() else { return Judgement::Stands };
+        let suspects_engine = report.health == Health::Unhealthy || self.has_excused;
+        if !self.handles(&version.definition) || !suspects_engine {
             return Judgement::Stands;
-        };
+        }
+
         let Some(why) = self.excuse(site).await else {
             self.watched_since = SystemTime::now();
-            return if std::mem::take(&mut self.has_excused) {
-                Judgement::Outdated
-            } else {
-                Judgement::Stands
-            };
+            let outage_has_ended = std::mem::take(&mut self.has_excused);
+            return if outage_has_ended { Judgement::Outdated } else { Judgement::Stands };
         };
+
         self.has_excused = true;
         if report.health != Health::Healthy {
             let is_confirmed =
-                site.installed().record().version(version.tree).is_some_and(|one| one.confirmed);
+                site.installed().record().version(version.tree).is_some_and(|record| record.confirmed);
             report.health = if is_confirmed { Health::Unhealthy } else { Health::Unknown };
             report.note = note(&why);
         }
@@ -186,8 +221,11 @@ impl Observer for Container {
     }
 
     fn remark(&self, site: &Site<'_>, remarks: &mut Remarks) {
-        let own = site.running_current().and_then(|version| version.definition.container());
-        if let Some(link) = own.and_then(|own| own.links.first()).filter(|_| !image::can_steer()) {
+        let Some(version) = site.running_current() else { return };
+        let Some(container) = version.definition.container() else { return };
+        if let Some(link) = container.links.first()
+            && !image::can_steer()
+        {
             remarks.details.push(format!("{link} gets another address with each update: keeping it needs nftables, and an agent that is root"));
         }
     }

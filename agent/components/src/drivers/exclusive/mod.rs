@@ -1,4 +1,5 @@
-//! An exclusive replica: puts the guard of its lease in front of the command.
+//! The driver for an exclusive replica, which may run only while it holds a lease. It puts the lease's guard, a
+//! command of `swell`, in front of the replica's command.
 
 use std::path::{Path, PathBuf};
 
@@ -25,8 +26,9 @@ impl Driver for Exclusive {
 
     async fn program(&self, _: &Version, mut program: Program) -> Result<Program, WorkError> {
         let swell = own_copy(Path::new(OWN_BINARY), &self.data).await?;
-        let words = lease::words(&swell, &self.data, self.name.as_str());
-        program.command.splice(..0, words.map_err(|error| WorkError::Failed(error.to_string()))?);
+        let guard = lease::words(&swell, &self.data, self.name.as_str())
+            .map_err(|error| WorkError::Failed(error.to_string()))?;
+        program.command.splice(..0, guard);
         Ok(program)
     }
 }

@@ -1,4 +1,4 @@
-//! Files as they were released: the link `current` leads to the version's slot.
+//! The driver for files as they were released: it points the link `current` at the version's slot.
 //!
 //! All kinds have this, except settings, whose files each machine makes for itself.
 

@@ -1,4 +1,4 @@
-//! A static site: `swell` itself serves a folder of the tree.
+//! The driver for a static site: `swell` itself serves a folder of the tree.
 
 use std::path::{Path, PathBuf};
 
@@ -24,12 +24,11 @@ impl Driver for FolderServer {
 
     async fn program(&self, version: &Version, program: Program) -> Result<Program, WorkError> {
         let Runs::Folder(folder) = &version.definition.runs else { return Ok(program) };
-        let words = [
-            own_copy(Path::new(OWN_BINARY), &self.data).await?,
-            FOLDER_COMMAND.into(),
-            program.slot.join(folder),
-        ];
-        Ok(Program { command: words.iter().map(|word| word.display().to_string()).collect(), ..program })
+        let swell = own_copy(Path::new(OWN_BINARY), &self.data).await?;
+        let root = program.slot.join(folder);
+        let command =
+            vec![swell.display().to_string(), FOLDER_COMMAND.to_owned(), root.display().to_string()];
+        Ok(Program { command, ..program })
     }
 }
 

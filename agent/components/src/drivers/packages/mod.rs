@@ -1,4 +1,5 @@
-//! Debian packages: installs them through [`package`], and notices when something else, such as apt, replaces one.
+//! The driver for Debian packages. It installs them through [`package`], and notices when something else, such as apt,
+//! replaces one.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -25,8 +26,14 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) struct Packages {
     demand: watch::Receiver<Demand>,
-    /// The version, and the time of dpkg's database, that were compared last.
-    compared: Option<(Digest, Option<SystemTime>)>,
+    last_comparison: Option<Comparison>,
+}
+
+/// A comparison of a version's packages with those that dpkg has installed.
+struct Comparison {
+    tree: Digest,
+    database_changed_at: Option<SystemTime>,
+    /// What differs, in words.
     replaced: Option<String>,
 }
 
@@ -34,13 +41,13 @@ pub(super) fn admit() -> Result<(), String> {
     if package::is_busy() { Err("another package manager is at work".to_owned()) } else { Ok(()) }
 }
 
-/// Empty for a version of another kind.
+/// Returns the version's package files. A version of another kind has none.
 fn files_of(version: &Version) -> Vec<PathBuf> {
     let Installs::Packages(files) = &version.definition.installs else { return Vec::new() };
     files.iter().map(|file| version.base.slot.join(file)).collect()
 }
 
-/// Empty if the version cannot be loaded.
+/// Returns the package files of the version that is being left, or none if it cannot be loaded.
 async fn files_of_leaving(site: &Site<'_>, tree: Option<Digest>) -> Vec<PathBuf> {
     let Some(tree) = tree else { return Vec::new() };
     site.installed().load(tree).await.map(|version| files_of(&version)).unwrap_or_default()
@@ -48,12 +55,16 @@ async fn files_of_leaving(site: &Site<'_>, tree: Option<Digest>) -> Vec<PathBuf>
 
 impl Packages {
     pub(super) fn new(demand: watch::Receiver<Demand>) -> Self {
-        Self { demand, compared: None, replaced: None }
+        Self { demand, last_comparison: None }
     }
 
+    /// Returns how the installed packages differ from those of the current version.
     fn replaced(&self, site: &Site<'_>) -> Option<&String> {
-        let (tree, _) = self.compared?;
-        self.replaced.as_ref().filter(|_| site.installed().current() == Some(tree))
+        let comparison = self.last_comparison.as_ref()?;
+        if site.installed().current() != Some(comparison.tree) {
+            return None;
+        }
+        comparison.replaced.as_ref()
     }
 }
 
@@ -80,9 +91,10 @@ impl Driver for Packages {
         version: &Version,
         switch: SwitchRecord,
     ) -> Result<(), WorkError> {
-        let command =
-            package::install_command(&files_of(version), &files_of_leaving(site, switch.from).await);
-        // As root, and without the service's variables and limits.
+        let leaving = files_of_leaving(site, switch.from).await;
+        let command = package::install_command(&files_of(version), &leaving);
+
+        // It runs as root, and without the service's variables and limits.
         let Program { version: name, slot, grace, forbidden, .. } = version.base.clone();
         let program = Program { command, version: name, slot, grace, forbidden, ..Program::default() };
         site.run_command(version, "install", program, INSTALL_TIMEOUT).await
@@ -91,7 +103,8 @@ impl Driver for Packages {
 
 #[async_trait]
 impl Observer for Packages {
-    /// The probes no longer speak of the release. That is no evidence against one on trial.
+    /// Overrides the probes once a package is replaced, since they no longer speak of the release. That is no evidence
+    /// against a release on trial.
     async fn judge(&mut self, site: &mut Site<'_>, report: &mut HealthReport) -> Judgement {
         if let Some(what) = self.replaced(site) {
             let is_on_trial = self.demand.borrow().is_being_judged();
@@ -106,18 +119,24 @@ impl Observer for Packages {
         let Some(version) = site.running().filter(|version| self.handles(&version.definition)) else {
             return Vec::new();
         };
-        let now = Some((version.tree, package::database_changed_at()));
-        if self.compared == now || package::is_busy() {
+        let tree = version.tree;
+        let database_changed_at = package::database_changed_at();
+        let is_up_to_date = self
+            .last_comparison
+            .as_ref()
+            .is_some_and(|last| last.tree == tree && last.database_changed_at == database_changed_at);
+        if is_up_to_date || package::is_busy() {
             return Vec::new();
         }
+
         let replaced = package::find_replaced(&files_of(version)).await;
         let replaced = replaced.unwrap_or_else(|why| Some(format!("its packages cannot be compared: {why}")));
-        let is_news = self.replaced(site) != replaced.as_ref();
-        self.compared = now;
-        self.replaced = replaced.clone();
-        if !is_news {
+        let has_changed = self.replaced(site) != replaced.as_ref();
+        self.last_comparison = Some(Comparison { tree, database_changed_at, replaced: replaced.clone() });
+        if !has_changed {
             return Vec::new();
         }
+
         if let Some(what) = replaced {
             site.note(ServiceStep::Failure, what).await;
         }
@@ -125,7 +144,8 @@ impl Observer for Packages {
     }
 
     fn remark(&self, site: &Site<'_>, remarks: &mut Remarks) {
-        let Some((what, version)) = self.replaced(site).zip(site.running()) else { return };
+        let Some(what) = self.replaced(site) else { return };
+        let Some(version) = site.running() else { return };
         let files: Vec<String> = files_of(version).iter().map(|file| file.display().to_string()).collect();
         remarks.fault = Some(format!("{what}: `dpkg --install {}` brings it back", files.join(" ")));
     }

@@ -1,4 +1,4 @@
-//! A program in the release's tree, or on the machine.
+//! The driver for a plain program in the release's tree, or on the machine.
 
 use async_trait::async_trait;
 use groundswell_release::definition::{Definition, Runs};

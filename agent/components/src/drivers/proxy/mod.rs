@@ -1,10 +1,12 @@
-//! The proxy before a program: puts it in front of the command, and collects what it counts.
+//! The driver for the proxy before a program. It puts the proxy in front of the command, tells it how to route during
+//! a switch, and collects what it counts.
 //!
-//! It is a process of its own: see [`groundswell_proxy`]. A model's driver collects from its proxies itself.
+//! The proxy is a process of its own: see [`groundswell_proxy`]. A model's driver collects from its proxies itself.
 
-mod failing;
-mod repeating;
+mod failed_routes;
+mod retry;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use self::failing::FailingRoutes;
+use self::failed_routes::FailedRoutes;
 use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::jobs::Release;
@@ -29,9 +31,11 @@ use crate::permission::Permitted;
 use crate::record::{Direction, SwitchStep};
 use crate::version::Version;
 
-/// Between two requests to the proxies during a trial. Otherwise the component's regular look will do.
-const ROUND: Duration = Duration::from_millis(500);
-const READY_PERIOD: Duration = Duration::from_millis(25);
+/// How often the proxies are asked during a trial. Otherwise the component's regular look will do.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The proxies are also asked that often while the core wants samples at shorter intervals than this.
+const FAST_SAMPLING_MS: u64 = 5_000;
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 pub(super) struct Proxy {
     data: PathBuf,
@@ -39,31 +43,45 @@ pub(super) struct Proxy {
     log: ProxyLog,
     asked_at: Option<Instant>,
     /// The version on trial may give failed requests to the old one.
-    repeats: bool,
-    failing: FailingRoutes,
+    retries_on_old: bool,
+    failed_routes: FailedRoutes,
 }
 
-fn is_plain(definition: &Definition) -> bool {
+/// Whether a version has a proxy that is not a model's.
+fn has_plain_proxy(definition: &Definition) -> bool {
     definition.has_proxy() && !definition.runs.has_proxy()
 }
 
-fn serves_plainly(site: &Site<'_>) -> bool {
-    site.running_current().is_some_and(|version| is_plain(&version.definition))
+fn runs_plain_proxy(site: &Site<'_>) -> bool {
+    site.running_current().is_some_and(|version| has_plain_proxy(&version.definition))
 }
 
-/// For the current version's proxies, and the previous one's. A version closes its clients' connections while it has
-/// less than all traffic, or those that keep theirs open would never follow the shares.
-fn routes(site: &Site<'_>) -> [Route; 2] {
+/// What the proxies of each version are to do.
+struct Routes {
+    current: Route,
+    previous: Route,
+}
+
+/// Returns the routes for the present share of traffic. A version closes its clients' connections while it has less than
+/// all traffic, or those that keep theirs open would never follow the shares.
+fn routes(site: &Site<'_>) -> Routes {
     let supervisor = site.supervisor();
-    let share = supervisor.share().filter(|_| supervisor.previous().is_some());
-    let route = |closes, is_replaced| Route { closes, is_replaced, ..Route::default() };
-    [
-        Route {
+    let has_previous = supervisor.previous().is_some();
+    let share = if has_previous { supervisor.share() } else { None };
+    Routes {
+        current: Route {
+            closes: share.is_some_and(|share| share < 100),
+            is_replaced: has_previous,
             is_proven: is_proven(site),
-            ..route(share.is_some_and(|share| share < 100), supervisor.previous().is_some())
+            ..Route::default()
         },
-        Route { is_proven: true, ..route(share.is_some_and(|share| share > 0), true) },
-    ]
+        previous: Route {
+            closes: share.is_some_and(|share| share > 0),
+            is_replaced: true,
+            is_proven: true,
+            ..Route::default()
+        },
+    }
 }
 
 /// Whether the current version has passed a trial. Going back and rolling back lead to one that has.
@@ -79,17 +97,20 @@ fn addresses(reports: &[Report]) -> Vec<SocketAddr> {
 
 /// Returns once the program of each instance serves. Until then `why` says what it lacks.
 pub(crate) async fn until_serving(site: &Site<'_>, definition: &Definition, why: &mut String) {
-    if !is_plain(definition) {
+    if !has_plain_proxy(definition) {
         return;
     }
+
     let [_, previous] = site.supervisor().pids();
-    let [_, of_previous] = routes(site);
+    let previous_route = routes(site).previous;
     let old_version = addresses(&ask_all(previous.clone(), &Route::default()).await);
+
     // Processes that serve are given up only for ones that serve as well.
     let is_switching = site.installed().record().switch.is_some_and(|switch| switch.next != SwitchStep::Done);
     let is_restart_beside_old = !is_switching && !old_version.is_empty();
     let route =
         Route { old_version, is_proven: is_proven(site) && !is_restart_beside_old, ..Route::default() };
+
     // A program that has clients must not be ended for being late.
     let may_load_until = Instant::now() + definition.ready.within().mul_f64(0.8);
     loop {
@@ -97,15 +118,59 @@ pub(crate) async fn until_serving(site: &Site<'_>, definition: &Definition, why:
         let count = current.len();
         let reports = ask_all(current, &route).await;
         let is_loading = reports.iter().any(|report| report.is_loading) && Instant::now() < may_load_until;
-        if count > 0 && addresses(&reports).len() == count && !is_loading {
-            ask_all(previous, &of_previous).await;
+        let all_listen = count > 0 && addresses(&reports).len() == count;
+        if all_listen && !is_loading {
+            ask_all(previous, &previous_route).await;
             return;
         }
+
         if let Some(waits_for) = reports.into_iter().find_map(|report| report.waits_for) {
             *why = waits_for;
         }
-        sleep(READY_PERIOD).await;
+        sleep(READY_POLL_INTERVAL).await;
     }
+}
+
+/// Builds what the proxy's process is told when it starts.
+fn proxy_settings(version: &Version, program: &Program) -> Settings {
+    let definition = &version.definition;
+    let is_container = definition.container().is_some();
+    let ports = definition.ports.iter().filter(|port| port.opened_by == OpenedBy::Agent);
+    let ready_path = definition.ready_path();
+    let ready_probe = if ready_path.is_some() { definition.own_probe() } else { None };
+    let answers = match &definition.runs {
+        Runs::Model { model, .. } if definition.runs.has_proxy() => Some(model.answers.clone()),
+        _ => None,
+    };
+
+    Settings {
+        ports: ports.map(|port| port.name.clone()).collect(),
+        environment: if is_container { BTreeMap::new() } else { unresolved_variables(version, program) },
+        ready_path: ready_path.map(str::to_owned),
+        ready_headers: ready_probe.map(|probe| probe.headers.clone()).unwrap_or_default(),
+        answers,
+        // The program needs some of the grace too.
+        finish_within: if is_container { definition.grace() } else { program.grace.mul_f64(0.9) },
+        is_container,
+        passing: definition.proxied.clone(),
+        must_answer: matches!(definition.ready, Ready::Proxy { must_answer: true, .. }),
+    }
+}
+
+/// Returns the variables with placeholders that are left for the proxy to fill in, since it chooses the program's ports.
+fn unresolved_variables(version: &Version, program: &Program) -> BTreeMap<String, String> {
+    let known = version.service_variables();
+    let mut unresolved = BTreeMap::new();
+    for (name, template) in &version.definition.environment {
+        if !program.environment.contains_key(name) {
+            continue;
+        }
+        let value = expand(template, &known);
+        if value.contains("${SWELL_") || value.contains("${PORT}") {
+            unresolved.insert(name.clone(), value);
+        }
+    }
+    unresolved
 }
 
 impl Proxy {
@@ -115,19 +180,18 @@ impl Proxy {
             demand,
             log: ProxyLog::default(),
             asked_at: None,
-            repeats: false,
-            failing: FailingRoutes::default(),
+            retries_on_old: false,
+            failed_routes: FailedRoutes::default(),
         }
     }
 
     /// Gives all proxies their routes. Returns the reports of the current version's.
-    async fn exchange(&self, site: &Site<'_>, is_leaving: bool) -> Vec<Report> {
+    async fn exchange(&self, site: &Site<'_>, mut routes: Routes) -> Vec<Report> {
         let [current, previous] = site.supervisor().pids();
-        let [mut route, of_previous] = routes(site);
-        route.old_version = addresses(&ask_all(previous, &of_previous).await);
-        route.repeats = self.repeats;
-        route.closes |= is_leaving;
-        ask_all(current, &route).await
+        let previous_reports = ask_all(previous, &routes.previous).await;
+        routes.current.old_version = addresses(&previous_reports);
+        routes.current.repeats = self.retries_on_old;
+        ask_all(current, &routes.current).await
     }
 }
 
@@ -143,31 +207,33 @@ impl Driver for Proxy {
         version: &Version,
         release: Permitted<'_>,
     ) -> Result<Flow, WorkError> {
-        self.repeats =
-            release.manifest.as_ref().is_some_and(|manifest| repeating::is_allowed(site, version, manifest));
-        self.failing = FailingRoutes::default();
+        self.retries_on_old =
+            release.manifest.as_ref().is_some_and(|manifest| retry::is_allowed(site, version, manifest));
+        self.failed_routes = FailedRoutes::default();
         Ok(Flow::Continue)
     }
 
-    /// The first client must find the way to the old version open.
+    /// Sends the routes at once, since the first client must find the way to the old version open.
     async fn ready(
         &mut self,
         site: &mut Site<'_>,
         version: &Version,
         _: &CancellationToken,
     ) -> Result<(), WorkError> {
-        if is_plain(&version.definition) && self.repeats {
-            self.exchange(site, false).await;
+        if has_plain_proxy(&version.definition) && self.retries_on_old {
+            self.exchange(site, routes(site)).await;
         }
         Ok(())
     }
 
-    /// Clients that keep their connections open must leave with the rest.
+    /// Closes the new version's connections, since clients that keep theirs open must leave with the rest.
     async fn go_back(&mut self, site: &mut Site<'_>, _: Option<&Release>, _: Option<&str>) -> Flow {
-        if serves_plainly(site) && site.supervisor().previous().is_some() {
-            self.exchange(site, true).await;
+        if runs_plain_proxy(site) && site.supervisor().previous().is_some() {
+            let mut routes = routes(site);
+            routes.current.closes = true;
+            self.exchange(site, routes).await;
         }
-        if let Some(what) = std::mem::take(&mut self.failing).describe() {
+        if let Some(what) = std::mem::take(&mut self.failed_routes).describe() {
             site.note(ServiceStep::Traffic, what).await;
         }
         Flow::Continue
@@ -175,43 +241,17 @@ impl Driver for Proxy {
 
     /// The proxy starts the program, and gives it ports of its own.
     async fn program(&self, version: &Version, mut program: Program) -> Result<Program, WorkError> {
-        let definition = &version.definition;
-        let variables = version.service_variables();
-        let is_container = definition.container().is_some();
-        let plain = definition
-            .environment
-            .iter()
-            .filter(|(name, _)| program.environment.contains_key(*name) && !is_container);
-        let expanded = plain.map(|(name, value)| (name.clone(), expand(value, &variables)));
-        let ports = definition.ports.iter().filter(|port| port.opened_by == OpenedBy::Agent);
-        let answers =
-            if let Runs::Model { model, .. } = &definition.runs { Some(&model.answers) } else { None };
-        let settings = Settings {
-            ports: ports.map(|port| port.name.clone()).collect(),
-            environment: expanded
-                .filter(|(_, value)| value.contains("${SWELL_") || value.contains("${PORT}"))
-                .collect(),
-            ready_path: definition.ready_path().map(str::to_owned),
-            ready_headers: definition
-                .ready_path()
-                .and(definition.own_probe())
-                .map(|probe| probe.headers.clone())
-                .unwrap_or_default(),
-            answers: answers.filter(|_| definition.runs.has_proxy()).cloned(),
-            // The program needs some of the grace too.
-            finish_within: if is_container { definition.grace() } else { program.grace.mul_f64(0.9) },
-            is_container,
-            passing: definition.proxied.clone(),
-            must_answer: matches!(definition.ready, Ready::Proxy { must_answer: true, .. }),
-        };
+        let settings = proxy_settings(version, &program);
         let verb = if settings.answers.is_some() { MODEL_PROXY_COMMAND } else { PROXY_COMMAND };
         let settings =
             serde_json::to_string(&settings).map_err(|error| WorkError::Failed(error.to_string()))?;
         program.environment.insert(SETTINGS_VARIABLE.to_owned(), settings);
+
         let proxy = own_copy(Path::new(OWN_BINARY), &self.data).await?;
         program.command.splice(..0, [proxy.display().to_string(), verb.to_owned()]);
+
         // A runner sets this on the sockets themselves, and the proxy that serves would then hang in `accept`.
-        let nonblocking = program.nonblocking || !definition.proxied.is_empty();
+        let nonblocking = program.nonblocking || !version.definition.proxied.is_empty();
         Ok(Program { is_proxy: true, nonblocking, ..program })
     }
 }
@@ -219,34 +259,44 @@ impl Driver for Proxy {
 #[async_trait]
 impl Observer for Proxy {
     fn measure(&self, _: &Site<'_>, version: &Version, mut subject: Subject) -> Option<Subject> {
-        if is_plain(&version.definition) && version.definition.is_counted() {
+        if has_plain_proxy(&version.definition) && version.definition.is_counted() {
             subject.proxy = Some(self.log.clone());
         }
         Some(subject)
     }
 
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
-        if serves_plainly(site) {
-            let time = self.asked_at.replace(Instant::now()).map_or(ROUND, |at| at.elapsed());
-            let mut served = Served::default();
-            for report in self.exchange(site, false).await {
-                served.merge(&report.served);
-                if !is_proven(site) {
-                    self.failing.add(&report);
-                }
-            }
-            self.log.add(&served, time, None);
+        if !runs_plain_proxy(site) {
+            return Vec::new();
         }
+        let elapsed = self.asked_at.map_or(POLL_INTERVAL, |at| at.elapsed());
+        self.asked_at = Some(Instant::now());
+
+        let mut served = Served::default();
+        for report in self.exchange(site, routes(site)).await {
+            served.merge(&report.served);
+            if !is_proven(site) {
+                self.failed_routes.add(&report);
+            }
+        }
+        self.log.add(&served, elapsed, None);
         Vec::new()
     }
 
     fn end_steps(&mut self) {
-        self.repeats = false;
+        self.retries_on_old = false;
     }
 
     fn next_look_at(&self, site: &Site<'_>) -> Option<Instant> {
-        let is_eager = self.demand.borrow().wanted.as_ref().is_some_and(|wanted| wanted.every.0 < 5_000)
-            || site.supervisor().previous().is_some();
-        (is_eager && serves_plainly(site)).then(|| self.asked_at.map_or_else(Instant::now, |at| at + ROUND))
+        if !runs_plain_proxy(site) {
+            return None;
+        }
+        let samples_fast =
+            self.demand.borrow().wanted.as_ref().is_some_and(|wanted| wanted.every.0 < FAST_SAMPLING_MS);
+        let has_two_versions = site.supervisor().previous().is_some();
+        if !samples_fast && !has_two_versions {
+            return None;
+        }
+        Some(self.asked_at.map_or_else(Instant::now, |at| at + POLL_INTERVAL))
     }
 }

@@ -1,4 +1,4 @@
-//! A component that is taken off the machine. Its removal is a version that runs nothing, so it can be rolled back.
+//! The driver that takes a component off the machine. A removal is a version that runs nothing, so it can be rolled back.
 
 use std::io;
 
@@ -10,6 +10,7 @@ use groundswell_running::service::Folders;
 
 use super::{Driver, Flow, Observer, Site};
 use crate::error::blocking;
+use crate::installation::Installation;
 use crate::status::Remarks;
 
 pub(super) struct Removal;
@@ -20,33 +21,42 @@ impl Driver for Removal {
         definition.is_removal()
     }
 
-    /// Only now, since a rollout that is stopped must find the state as it was.
+    /// Purges the state if the removal asks for that: only now, since a stopped rollout must find the state as it was.
     async fn confirm(&mut self, site: &mut Site<'_>, tree: Digest) -> Flow {
         let installed = site.installed();
         let is_due = installed.definition_of(tree).installs == Installs::Removal(Removed::Purge)
             && installed.current() == Some(tree)
             && installed.record().version(tree).is_some_and(|version| !version.confirmed);
-        if is_due {
-            let folders = Folders::of(installed.data(), installed.name());
-            let snapshots = installed.snapshots();
-            let purge = move || {
-                for folder in
-                    [folders.state, folders.cache, folders.logs].iter().filter(|folder| folder.exists())
-                {
-                    std::fs::remove_dir_all(folder)?;
-                }
-                let all = snapshots.list().map_err(io::Error::other)?;
-                all.iter().try_for_each(|snapshot| snapshots.remove(snapshot.id)).map_err(io::Error::other)
-            };
-            match blocking(purge).await.map_err(io::Error::other).flatten() {
-                Ok(()) => {
-                    site.note(ServiceStep::Command, "its state and snapshots were deleted".to_owned()).await;
-                }
-                Err(error) => site.warn(format!("its state was not deleted: {error}")).await,
+        if !is_due {
+            return Flow::Continue;
+        }
+
+        match purge(installed).await {
+            Ok(()) => {
+                site.note(ServiceStep::Command, "its state and snapshots were deleted".to_owned()).await;
             }
+            Err(error) => site.warn(format!("its state was not deleted: {error}")).await,
         }
         Flow::Continue
     }
+}
+
+/// Deletes the component's state, cache, logs and snapshots.
+async fn purge(installed: &Installation) -> io::Result<()> {
+    let folders = Folders::of(installed.data(), installed.name());
+    let snapshots = installed.snapshots();
+    let delete = move || {
+        for folder in [folders.state, folders.cache, folders.logs] {
+            if folder.exists() {
+                std::fs::remove_dir_all(folder)?;
+            }
+        }
+        for snapshot in snapshots.list().map_err(io::Error::other)? {
+            snapshots.remove(snapshot.id).map_err(io::Error::other)?;
+        }
+        Ok(())
+    };
+    blocking(delete).await.map_err(io::Error::other)?
 }
 
 impl Observer for Removal {

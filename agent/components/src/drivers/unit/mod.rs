@@ -1,4 +1,4 @@
-//! An existing systemd unit, which the agent starts and stops in place of a program.
+//! The driver for an existing systemd unit, which the agent starts and stops in place of a program.
 
 use async_trait::async_trait;
 use groundswell_release::definition::{Definition, Runs};
@@ -24,7 +24,8 @@ impl Driver for Unit {
         version: &Version,
         _: Permitted<'_>,
     ) -> Result<Flow, WorkError> {
-        if let (None, Runs::Unit(unit)) = (site.installed().current(), &version.definition.runs) {
+        let is_first_release = site.installed().current().is_none();
+        if is_first_release && let Runs::Unit(unit) = &version.definition.runs {
             let is_up = site.supervisor().systemd().is_unit_up(unit).await;
             site.records_mut().unit_taken_over = is_up.then(|| unit.clone());
         }
@@ -35,6 +36,7 @@ impl Driver for Unit {
         Ok(Program { unit: version.definition.runs.existing_unit().map(str::to_owned), ..program })
     }
 
+    /// Lets the unit run again as it did before the first release.
     async fn stop(&mut self, site: &mut Site<'_>) -> Result<(), WorkError> {
         if let Some(unit) = site.records_mut().unit_taken_over.take() {
             site.supervisor().systemd().hand_back(&unit).await?;
