@@ -11,9 +11,9 @@ use groundswell_protocol::node::{Event, SignedBy};
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
 
-/// Events that are kept for late and slow readers.
+/// How many events are kept for late and slow readers.
 pub const RING_MAX: usize = 1_024;
-/// Lines that a reader gets at once.
+/// How many lines a reader gets at once.
 pub const BATCH_MAX: usize = 64;
 
 /// The ring. Clones share it.
@@ -34,7 +34,7 @@ impl Default for EventLog {
 }
 
 impl EventLog {
-    /// An empty ring; the first event will have the number 1.
+    /// Makes an empty ring; the first event will have the number 1.
     pub fn new() -> Self {
         let shared = SharedEvents {
             ring: Mutex::new(VecDeque::with_capacity(RING_MAX)),
@@ -74,28 +74,28 @@ impl EventLog {
         EventStream { log: self.clone(), newest, after }
     }
 
-    /// A panic elsewhere cannot leave the ring half-changed: each change is one push or pop.
+    /// Locks the ring. A panic elsewhere cannot leave it half-changed, since each change is one push or pop.
     fn ring(&self) -> MutexGuard<'_, VecDeque<EventLine>> {
         self.shared.ring.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns a batch of the events numbered above `after`, and the reader's new position.
     fn read_after(&self, after: u64) -> (Vec<StreamLine>, u64) {
         let ring = self.ring();
         let oldest = ring.front().map_or(after + 1, |line| line.number);
         let missed = oldest.saturating_sub(after + 1);
-        let from = after + missed;
-        let skip = usize::try_from((from + 1).saturating_sub(oldest)).unwrap_or(usize::MAX);
         let mut lines = Vec::new();
         if missed > 0 {
             lines.push(StreamLine::Missed { missed });
         }
-        let fresh = ring.iter().skip(skip).take(BATCH_MAX);
-        lines.extend(fresh.map(|line| StreamLine::Event(Box::new(line.clone()))));
-        let last = lines.iter().rev().find_map(|line| match line {
-            StreamLine::Event(line) => Some(line.number),
-            StreamLine::Missed { .. } => None,
-        });
-        (lines, last.unwrap_or(from))
+
+        let mut position = after + missed;
+        let already_read = usize::try_from((position + 1).saturating_sub(oldest)).unwrap_or(usize::MAX);
+        for line in ring.iter().skip(already_read).take(BATCH_MAX) {
+            position = line.number;
+            lines.push(StreamLine::Event(Box::new(line.clone())));
+        }
+        (lines, position)
     }
 }
 

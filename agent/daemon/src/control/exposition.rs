@@ -18,38 +18,44 @@ pub(super) fn negotiate(openmetrics: String, headers: &HeaderMap) -> (&'static s
     }
 }
 
-/// The highest `q` that the client gives a media type; 0 if it does not name it.
-fn weight(headers: &HeaderMap, wanted: &str) -> f32 {
+/// Returns the highest `q` that the client gives a media type, or 0 if it does not name it.
+fn weight(headers: &HeaderMap, media_type: &str) -> f32 {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let weights = values.flat_map(|value| value.split(',')).filter_map(|range| {
-        let mut parts = range.split(';').map(str::trim);
-        parts.next().filter(|kind| kind.eq_ignore_ascii_case(wanted))?;
-        Some(
-            parts
-                .find_map(|part| part.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse().ok())
-                .unwrap_or(1.0),
-        )
-    });
-    weights.fold(0.0, f32::max)
+    let mut highest: f32 = 0.0;
+    for range in values.flat_map(|value| value.split(',')) {
+        let (name, parameters) = range.split_once(';').unwrap_or((range, ""));
+        if name.trim().eq_ignore_ascii_case(media_type) {
+            let weight = parameters.split(';').find_map(parse_q).unwrap_or(1.0);
+            highest = highest.max(weight);
+        }
+    }
+    highest
 }
 
-/// In Prometheus' format the description of a counter has the name of its sample, which ends in `_total`.
+/// Parses a parameter such as `q=0.5`.
+fn parse_q(parameter: &str) -> Option<f32> {
+    match parameter.trim().split_once('=')? {
+        ("q" | "Q", value) => value.parse().ok(),
+        _ => None,
+    }
+}
+
+/// Converts to Prometheus' format, where a counter's description has the name of its sample, which ends in `_total`.
 fn to_prometheus_text(openmetrics: &str) -> String {
     let mut text = String::with_capacity(openmetrics.len());
     let mut help = None;
-    let mut put = |parts: &[&str]| parts.iter().for_each(|part| text.push_str(part));
     for line in openmetrics.lines() {
         if let Some(help_line) = line.strip_prefix("# HELP ") {
             help = help_line.split_once(' ');
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' '))
         {
-            let end = if kind == "counter" { "_total" } else { "" };
+            let suffix = if kind == "counter" { "_total" } else { "" };
             if let Some((_, description)) = help.take() {
-                put(&["# HELP ", name, end, " ", description, "\n"]);
+                text.extend(["# HELP ", name, suffix, " ", description, "\n"]);
             }
-            put(&["# TYPE ", name, end, " ", kind, "\n"]);
+            text.extend(["# TYPE ", name, suffix, " ", kind, "\n"]);
         } else if !line.starts_with('#') {
-            put(&[line, "\n"]);
+            text.extend([line, "\n"]);
         }
     }
     text

@@ -15,7 +15,7 @@ use super::socket::{self, SocketFile};
 
 pub use super::socket::BindError;
 
-/// Concurrent connections per listener; further ones wait in the backlog.
+/// How many connections a listener serves at once. Further ones wait in the backlog.
 pub const CONNECTIONS_MAX: usize = 64;
 const LIMITS: Limits = Limits {
     connections: CONNECTIONS_MAX,
@@ -36,7 +36,7 @@ impl Server {
     /// before it is reachable. Changes nothing on error.
     pub async fn bind(socket: impl Into<PathBuf>, metrics: Option<SocketAddr>) -> Result<Self, BindError> {
         let socket = socket.into();
-        // Before the socket, so that an error there leaves no file behind.
+        // This is bound before the socket, so that an error there leaves no file behind.
         let metrics = match metrics {
             Some(at) => Some(TcpListener::bind(at).await.map_err(|error| BindError::Metrics(at, error))?),
             None => None,
@@ -45,7 +45,7 @@ impl Server {
         Ok(Self { control, metrics, file })
     }
 
-    /// Where metrics are served, if they are.
+    /// Returns where metrics are served, if they are.
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.metrics.as_ref().and_then(|listener| listener.local_addr().ok())
     }
@@ -59,7 +59,8 @@ impl Server {
                 serve(listener, LIMITS, Handler::of_router(routes::metrics(backend)), stop.clone()).await;
             }
         };
-        // At once, so that a new agent need not wait for in-flight responses.
+
+        // The file is removed at once, so that a new agent need not wait for in-flight responses.
         let release_path = async {
             stop.cancelled().await;
             drop(self.file);

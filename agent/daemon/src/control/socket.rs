@@ -46,7 +46,7 @@ pub(super) struct SocketFile {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         // Another agent may have taken the path since; its file is not ours to remove.
-        if identity(&self.path).is_ok_and(|it| it == self.device_and_inode) {
+        if identity(&self.path).is_ok_and(|found| found == self.device_and_inode) {
             let _ = std::fs::remove_file(&self.path);
         }
     }
@@ -70,21 +70,31 @@ pub fn check_length(path: &Path) -> Result<(), BindError> {
 /// Listens on `path`. The file appears there with mode 0600 and ready to answer, or not at all.
 pub(super) fn bind(path: &Path) -> Result<(UnixListener, SocketFile), BindError> {
     let local = |error: io::Error| BindError::Local { path: path.to_owned(), error };
-    let fresh = temporary_path(path);
+    let temporary = temporary_path(path);
     check_length(path)?;
+
     // Two agents that start at once would both find a stale socket and take it from each other.
     let _lock = lock_directory(path).map_err(local)?;
     refuse_if_taken(path)?;
-    remove_if_exists(&fresh).map_err(local)?;
-    let bound = listen(&fresh).and_then(|socket| {
-        std::fs::rename(&fresh, path)?;
-        Ok(socket)
-    });
-    let socket = bound.inspect_err(|_| drop(remove_if_exists(&fresh))).map_err(local)?;
+    remove_if_exists(&temporary).map_err(local)?;
+
+    let socket = match listen_and_rename(&temporary, path) {
+        Ok(socket) => socket,
+        Err(error) => {
+            let _ = remove_if_exists(&temporary);
+            return Err(local(error));
+        }
+    };
     let file = SocketFile { path: path.to_owned(), device_and_inode: identity(path).map_err(local)? };
     let listener = std::os::unix::net::UnixListener::from(socket);
     let listener = UnixListener::from_std(listener).map_err(local)?;
     Ok((listener, file))
+}
+
+fn listen_and_rename(temporary: &Path, path: &Path) -> io::Result<OwnedFd> {
+    let socket = listen(temporary)?;
+    std::fs::rename(temporary, path)?;
+    Ok(socket)
 }
 
 /// Nobody can connect before the mode is set: a socket refuses connections until `listen`.
@@ -97,6 +107,7 @@ fn listen(path: &Path) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
+/// Succeeds if `path` is free, or is a stale socket on which nobody listens.
 fn refuse_if_taken(path: &Path) -> Result<(), BindError> {
     let local = |error: io::Error| BindError::Local { path: path.to_owned(), error };
     let kind = match std::fs::symlink_metadata(path) {
@@ -107,6 +118,7 @@ fn refuse_if_taken(path: &Path) -> Result<(), BindError> {
     if !kind.is_socket() {
         return Err(BindError::NotASocket(path.to_owned()));
     }
+
     match probe(path) {
         Ok(()) => Err(BindError::InUse(path.to_owned())),
         // The backlog is full: the socket's owner is alive but busy.

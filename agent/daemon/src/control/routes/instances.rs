@@ -1,109 +1,119 @@
-//! The routes that say where a component's ready instances are.
+//! The handlers for service discovery: they say where in the fleet a component's ready instances are.
 
 use std::collections::BTreeMap;
 
-use axum::body::{Body, Bytes};
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
 use futures::stream::{self, BoxStream, StreamExt as _};
 use groundswell_api::discovery::{Instance, Instances};
 use groundswell_protocol::trust::names::ComponentName;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::body::{json_lines, json_lines_response};
 use super::{ApiError, RouterState};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Options {
+pub(super) struct Options {
     ring: Option<String>,
-    /// For targets. The default is the first.
+    /// The name of the port that targets have. The default is an instance's first.
     port: Option<String>,
+    /// Whether to stream every change. Any value but `0` and `false` says yes.
     watch: Option<String>,
 }
 
-type Asked = Result<Query<Options>, axum::extract::rejection::QueryRejection>;
-
-pub(super) fn routes() -> Router<RouterState> {
-    for_prometheus().route("/v1/instances/{component}", get(instances))
+struct Lookup {
+    current: Instances,
+    changes: BoxStream<'static, Instances>,
 }
 
-pub(super) fn for_prometheus() -> Router<RouterState> {
-    Router::new().route("/v1/targets/{component}", get(targets))
-}
-
-async fn look_up(
-    shared: &RouterState,
-    component: &str,
-    asked: Asked,
-) -> Result<(Options, Instances, BoxStream<'static, Instances>), ApiError> {
-    let Query(options) = asked.map_err(|error| {
-        ApiError::bad_request(
-            "cannot tell which instances are meant",
-            error.body_text(),
-            "use ring=, port= or watch",
-        )
+fn parse_options(query: Result<Query<Options>, QueryRejection>) -> Result<Options, ApiError> {
+    let Query(options) = query.map_err(|error| {
+        let todo = "use ring=, port= or watch";
+        ApiError::bad_request("cannot tell which instances are meant", error.body_text(), todo)
     })?;
-    let not_found = |what, why: String, todo| ApiError::new(StatusCode::NOT_FOUND, what, why, todo);
-    let unknown = || match &options.ring {
-        Some(ring) => not_found(
+    Ok(options)
+}
+
+async fn look_up(shared: &RouterState, component: &str, options: &Options) -> Result<Lookup, ApiError> {
+    let Ok(name) = ComponentName::new(&component.to_ascii_lowercase()) else {
+        return Err(unknown_component(component, options));
+    };
+    let mut changes = shared.backend.instances(name, options.ring.clone());
+    let Some(current) = changes.next().await else {
+        return Err(unknown_component(component, options));
+    };
+
+    if let Some(port) = &options.port
+        && current.lack_port(port)
+    {
+        let why = format!("no instance of {component} has a port {port}");
+        let todo = "use a name from `ports` in its definition";
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "no such port", why, todo));
+    }
+    Ok(Lookup { current, changes })
+}
+
+fn unknown_component(component: &str, options: &Options) -> ApiError {
+    match &options.ring {
+        Some(ring) => ApiError::new(
+            StatusCode::NOT_FOUND,
             "no such component or ring",
             format!("the fleet has no release of {component}, or no machine in the ring {ring}"),
             "see `swell status` and `swell fleet show`",
         ),
-        None => not_found(
+        None => ApiError::new(
+            StatusCode::NOT_FOUND,
             "no such component",
             format!("the fleet has no release of {component}"),
             "see those that it has with `swell status`",
         ),
-    };
-    let name = ComponentName::new(&component.to_ascii_lowercase()).map_err(|_| unknown())?;
-    let mut changes = shared.backend.instances(name, options.ring.clone());
-    let first = changes.next().await.ok_or_else(unknown)?;
-    if let Some(port) = options.port.as_ref().filter(|port| first.lack_port(port)) {
-        let why = format!("no instance of {component} has a port {port}");
-        return Err(not_found("no such port", why, "use a name from `ports` in its definition"));
     }
-    Ok((options, first, changes))
 }
 
-async fn instances(
+pub(super) async fn instances(
     State(shared): State<RouterState>,
     Path(component): Path<String>,
-    asked: Asked,
+    query: Result<Query<Options>, QueryRejection>,
 ) -> Result<Response, ApiError> {
-    let (options, first, changes) = look_up(&shared, &component, asked).await?;
+    let options = parse_options(query)?;
+    let Lookup { current, changes } = look_up(&shared, &component, &options).await?;
     if matches!(options.watch.as_deref(), None | Some("0" | "false")) {
-        return Ok(Json(first).into_response());
+        return Ok(Json(current).into_response());
     }
-    let line = |instances: Instances| serde_json::to_string(&instances).map(|text| Bytes::from(text + "\n"));
-    let lines = stream::iter([first]).chain(changes).map(line).take_until(shared.stop.cancelled_owned());
-    Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+
+    let lines = stream::iter([current]).chain(changes).map(|instances| json_lines([instances]));
+    Ok(json_lines_response(lines, shared.stop))
 }
 
-/// In the format of Prometheus' HTTP service discovery.
-async fn targets(
+/// Returns the instances in the format of Prometheus' HTTP service discovery.
+pub(super) async fn targets(
     State(shared): State<RouterState>,
     Path(component): Path<String>,
-    asked: Asked,
+    query: Result<Query<Options>, QueryRejection>,
 ) -> Result<Json<Vec<Value>>, ApiError> {
-    let (options, found, _) = look_up(&shared, &component, asked).await?;
-    let target = |instance: &Instance| {
-        let is_wanted =
-            |name: &str| options.port.as_ref().is_none_or(|wanted| wanted.eq_ignore_ascii_case(name));
-        let port = instance.ports.iter().find(|port| is_wanted(&port.name))?;
-        let labels = BTreeMap::from([
-            ("component", &component),
-            ("machine", &instance.machine),
-            ("__meta_swell_zone", &instance.zone),
-            ("__meta_swell_ring", &instance.ring),
-            ("__meta_swell_version", &instance.version),
-        ]);
-        Some(json!({ "targets": [port.address], "labels": labels }))
+    let options = parse_options(query)?;
+    let instances = look_up(&shared, &component, &options).await?.current.instances;
+    let targets = instances.iter().filter_map(|instance| target_of(instance, &component, &options));
+    Ok(Json(targets.collect()))
+}
+
+/// Returns `None` if the instance lacks the wanted port.
+fn target_of(instance: &Instance, component: &str, options: &Options) -> Option<Value> {
+    let port = match &options.port {
+        Some(name) => instance.ports.iter().find(|port| name.eq_ignore_ascii_case(&port.name))?,
+        None => instance.ports.first()?,
     };
-    Ok(Json(found.instances.iter().filter_map(target).collect()))
+    let labels = BTreeMap::from([
+        ("component", component),
+        ("machine", instance.machine.as_str()),
+        ("__meta_swell_zone", instance.zone.as_str()),
+        ("__meta_swell_ring", instance.ring.as_str()),
+        ("__meta_swell_version", instance.version.as_str()),
+    ]);
+    Some(json!({ "targets": [port.address], "labels": labels }))
 }

@@ -1,9 +1,8 @@
-//! The routes for past releases and snapshots. Making and restoring a snapshot are actions of its component.
+//! The handlers for past releases and snapshots. Making and restoring a snapshot are actions of its component.
 
+use axum::Json;
 use axum::extract::{Path, RawQuery, State};
 use axum::http::StatusCode;
-use axum::routing::{delete, get, post};
-use axum::{Json, Router};
 use groundswell_api::snapshots::{SnapshotVerdict, SnapshotView};
 use groundswell_components::record::ComponentRecord;
 use groundswell_protocol::trust::names::ComponentName;
@@ -17,15 +16,7 @@ use crate::control::stored::Storage;
 
 const SEE_LIST: &str = "see those that exist with `swell snapshot list`";
 
-pub(super) fn routes() -> Router<RouterState> {
-    Router::new()
-        .route("/v1/releases/{component}", get(releases))
-        .route("/v1/snapshots/{component}", get(list))
-        .route("/v1/snapshots/{component}/{id}", delete(remove))
-        .route("/v1/snapshots/{component}/{id}/verify", post(verify))
-}
-
-async fn releases(
+pub(super) async fn releases(
     State(shared): State<RouterState>,
     Path(component): Path<String>,
 ) -> Result<Json<Vec<ArchivedRelease>>, ApiError> {
@@ -36,34 +27,38 @@ async fn releases(
     .await
 }
 
-async fn list(
+pub(super) async fn list_snapshots(
     State(shared): State<RouterState>,
     Path(component): Path<String>,
 ) -> Result<Json<Vec<SnapshotView>>, ApiError> {
     on_disk(&*shared.backend, &component, |storage, component| {
         // A damaged record must not hide the snapshots.
         let pinned = pinned(storage, component).unwrap_or_default();
-        let all = Snapshots::new(&storage.data, component.as_str()).list()?.into_iter();
-        Ok(all.map(|snapshot| SnapshotView { pinned: pinned.contains(&snapshot.id), snapshot }).collect())
+        let snapshots = Snapshots::new(&storage.data, component.as_str()).list()?;
+        let views = snapshots
+            .into_iter()
+            .map(|snapshot| SnapshotView { pinned: pinned.contains(&snapshot.id), snapshot });
+        Ok(views.collect())
     })
     .await
 }
 
-async fn verify(
+pub(super) async fn verify_snapshot(
     State(shared): State<RouterState>,
     Path((component, id)): Path<(String, String)>,
 ) -> Result<Json<SnapshotVerdict>, ApiError> {
     let id = parse_id(&id)?;
     on_disk(&*shared.backend, &component, move |storage, component| {
         match Snapshots::new(&storage.data, component.as_str()).verify(id) {
+            Ok(_) => Ok(SnapshotVerdict { id, damage: None }),
             Err(error @ SnapshotError::NotFound { .. }) => Err(error.into()),
-            outcome => Ok(SnapshotVerdict { id, damage: outcome.err().map(|error| error.to_string()) }),
+            Err(damage) => Ok(SnapshotVerdict { id, damage: Some(damage.to_string()) }),
         }
     })
     .await
 }
 
-async fn remove(
+pub(super) async fn remove_snapshot(
     State(shared): State<RouterState>,
     Path((component, id)): Path<(String, String)>,
     RawQuery(query): RawQuery,
@@ -84,6 +79,7 @@ async fn remove(
     .await
 }
 
+/// Checks the component's name, and runs `work` on a thread that may block.
 pub(super) async fn on_disk<T: Send + 'static>(
     backend: &dyn Backend,
     component: &str,
@@ -101,6 +97,7 @@ pub(super) async fn on_disk<T: Send + 'static>(
     done.map_err(|panic| disk_error(&panic))?.map(Json)
 }
 
+/// Returns the ids of the snapshots that a rollback may need.
 fn pinned(storage: &Storage, component: &ComponentName) -> Result<Vec<u64>, ApiError> {
     let record =
         ComponentRecord::read(&storage.data, component.as_str()).map_err(|error| disk_error(&error))?;
