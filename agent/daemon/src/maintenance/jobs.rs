@@ -1,4 +1,5 @@
-//! Keeps a task for each configured job, and gathers what they show.
+//! [`Maintenance`], the event loop's handle on all jobs. It keeps a scheduler's task for each configured job, passes
+//! requests on to them, and gathers what they show.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,14 +22,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::scheduler::{self, Channels};
+use super::scheduler::{self, Call, Channels};
 use super::warnings::{self, WarningLog};
 use super::{disks, record};
 
-/// Requests to run that wait for one job's task.
+/// How many requests to run may wait for one job's task.
 const CALLS_MAX: usize = 8;
 
-/// From a job to the event loop.
+/// What a job asks of the event loop.
 pub(crate) enum Request {
     BackUp(ComponentName, BackupRequest, oneshot::Sender<BackupOutcome>),
     Clean(CleanRequest, oneshot::Sender<CleanReport>),
@@ -48,8 +49,12 @@ pub(crate) struct Surroundings {
 }
 
 impl Surroundings {
+    /// Returns the components that a job names, or all if it names none.
     pub(super) fn components_of(&self, job: &JobConfig) -> Vec<ComponentName> {
-        job.components.as_ref().map_or_else(|| self.statuses.names(), |named| named.iter().cloned().collect())
+        match &job.components {
+            Some(named) => named.iter().cloned().collect(),
+            None => self.statuses.names(),
+        }
     }
 
     pub(super) fn is_on_trial(&self, component: &ComponentName) -> bool {
@@ -57,13 +62,15 @@ impl Surroundings {
         demand.is_some_and(|demand| demand.borrow().is_being_judged())
     }
 
+    /// Returns this machine's place in the fleet, by which timetables spread the machines' runs.
     pub(super) fn place(&self) -> Place {
         let bundle = self.documents.borrow().clone();
         let members = bundle.and_then(|bundle| Some(bundle.census()?.enrolments()));
         Place::of(self.node, &members.unwrap_or_default())
     }
 
-    /// `None` if the agent is shutting down, or the component is busy.
+    /// Sends a request to the event loop, and waits for its answer. Returns `None` if the agent is shutting down, or
+    /// the component is busy.
     pub(super) async fn ask<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
         let (answer, answered) = oneshot::channel();
         self.requests.send(question(answer)).await.ok()?;
@@ -73,7 +80,7 @@ impl Surroundings {
 
 struct JobHandle {
     config: watch::Sender<JobConfig>,
-    calls: mpsc::Sender<(RunRequest, oneshot::Sender<RunResult>)>,
+    calls: mpsc::Sender<Call>,
     view: watch::Receiver<JobView>,
     stop: CancellationToken,
     task: JoinHandle<()>,
@@ -84,6 +91,7 @@ pub(crate) struct Maintenance {
     jobs: BTreeMap<String, JobHandle>,
     /// Tasks that remove what is left of a job. A new one of that name waits for them.
     removals: BTreeMap<String, JoinHandle<()>>,
+    /// The paths of all `check-disks` jobs, which are measured too.
     paths: watch::Sender<Vec<PathBuf>>,
     disks: watch::Receiver<Vec<DiskView>>,
     /// When this machine's token expires, if it depends on one.
@@ -92,6 +100,7 @@ pub(crate) struct Maintenance {
 }
 
 impl Maintenance {
+    /// Starts the configured jobs, and removes what is left of others.
     pub(crate) fn start(surroundings: Surroundings, configured: &[JobConfig]) -> Self {
         let surroundings = Arc::new(surroundings);
         let paths = watch::Sender::default();
@@ -104,6 +113,7 @@ impl Maintenance {
             token_expires: None,
             log: WarningLog::default(),
         };
+
         for name in maintenance.earlier_jobs() {
             if configured.iter().all(|job| job.name != name) {
                 maintenance.remove(name, None);
@@ -113,26 +123,34 @@ impl Maintenance {
         maintenance
     }
 
-    /// Those of which an earlier agent left something.
+    /// Returns the jobs of which an earlier agent has left a folder or a timer.
     fn earlier_jobs(&self) -> BTreeSet<String> {
         let data = &self.surroundings.data;
-        let entries = std::fs::read_dir(record::root(data)).into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        names.chain(timers::jobs_with_timers(data)).filter(|name| ComponentName::new(name).is_ok()).collect()
+        let mut names = BTreeSet::from_iter(timers::jobs_with_timers(data));
+        if let Ok(entries) = std::fs::read_dir(record::root(data)) {
+            let folders = entries.filter_map(Result::ok);
+            names.extend(folders.filter_map(|folder| folder.file_name().into_string().ok()));
+        }
+        names.retain(|name| ComponentName::new(name).is_ok());
+        names
     }
 
+    /// Removes what is left of a job, in the background and once its `task` has ended.
     fn remove(&mut self, name: String, task: Option<JoinHandle<()>>) {
         let surroundings = Arc::clone(&self.surroundings);
         let job = name.clone();
         let removal = tokio::spawn(async move {
-            futures::future::join_all(task).await;
+            if let Some(task) = task {
+                let _ = task.await;
+            }
             scheduler::remove(&job, &surroundings).await;
         });
         self.removals.retain(|_, removal| !removal.is_finished());
         self.removals.insert(name, removal);
     }
 
-    /// Returns the names of the jobs that are new, changed or gone. A run of one that is gone is stopped.
+    /// Applies a new list of jobs. Returns the names of those that are new, changed or gone. A run of one that is gone
+    /// is stopped.
     pub(crate) fn configure(&mut self, configured: &[JobConfig]) -> Vec<String> {
         let is_gone = |name: &String, _: &mut JobHandle| configured.iter().all(|job| job.name != *name);
         let mut changed = Vec::new();
@@ -141,6 +159,7 @@ impl Maintenance {
             changed.push(format!("{name} (gone)"));
             self.remove(name, Some(handle.task));
         }
+
         for job in configured {
             match self.jobs.get(&job.name) {
                 Some(handle) if *handle.config.borrow() == *job => {}
@@ -154,65 +173,75 @@ impl Maintenance {
                 }
             }
         }
-        let paths = configured.iter().flat_map(|job| match &job.kind {
-            JobKind::CheckDisks { paths, .. } => paths.clone(),
-            _ => Vec::new(),
-        });
-        self.paths.send_replace(paths.collect());
+
+        let mut watched = Vec::new();
+        for job in configured {
+            if let JobKind::CheckDisks { paths, .. } = &job.kind {
+                watched.extend_from_slice(paths);
+            }
+        }
+        self.paths.send_replace(watched);
         changed
     }
 
     fn add(&mut self, job: &JobConfig) {
         let config = watch::Sender::new(job.clone());
         let stop = CancellationToken::new();
-        let (calls, called) = mpsc::channel(CALLS_MAX);
-        let (shown, view) = watch::channel(scheduler::describe(job, &self.surroundings));
-        let channels =
-            Channels { config: config.subscribe(), calls: called, view: shown, stop: stop.clone() };
+        let (calls, call_receiver) = mpsc::channel(CALLS_MAX);
+        let (view_sender, view) = watch::channel(scheduler::describe(job, &self.surroundings));
+        let channels = Channels {
+            config: config.subscribe(),
+            calls: call_receiver,
+            view: view_sender,
+            stop: stop.clone(),
+        };
+
         let removal = self.removals.remove(&job.name);
         let surroundings = Arc::clone(&self.surroundings);
         let disks = self.disks.clone();
         let task = tokio::spawn(async move {
-            futures::future::join_all(removal).await;
+            if let Some(removal) = removal {
+                let _ = removal.await;
+            }
             scheduler::run(surroundings, disks, channels).await;
         });
         self.jobs.insert(job.name.clone(), JobHandle { config, calls, view, stop, task });
     }
 
-    /// Answers when the run has ended.
+    /// Has a job run now. `answer` gets the result when the run has ended.
     pub(crate) fn run(&self, name: &str, request: RunRequest, answer: oneshot::Sender<RunResult>) {
         let name = name.trim().to_lowercase();
-        let (answer, error) = match self.jobs.get(&name).map(|handle| &handle.calls) {
-            Some(calls) => match calls.try_send((request, answer)) {
-                Ok(()) => return,
-                Err(full) => (full.into_inner().1, ActionError::Refused(format!("{name} is busy"))),
-            },
-            None => {
-                let names: Vec<&str> = self.jobs.keys().map(String::as_str).collect();
-                let near =
-                    nearest(&name, &names).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-                (answer, ActionError::NotFound(format!("this machine has no such job{near}")))
-            }
+        let call = Call { request, answer };
+        let Some(handle) = self.jobs.get(&name) else {
+            call.reply(Err(self.no_such_job(&name)));
+            return;
         };
-        // The client may have gone.
-        let _ = answer.send(Err(error));
+        if let Err(unsent) = handle.calls.try_send(call) {
+            unsent.into_inner().reply(Err(ActionError::Refused(format!("{name} is busy"))));
+        }
+    }
+
+    fn no_such_job(&self, name: &str) -> ActionError {
+        let names: Vec<&str> = self.jobs.keys().map(String::as_str).collect();
+        let hint = nearest(name, &names).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+        ActionError::NotFound(format!("this machine has no such job{hint}"))
     }
 
     pub(crate) fn view(&self) -> MaintenanceView {
         let disks = self.disks.borrow().clone();
-        let policy =
+        let policy_expires =
             self.surroundings.documents.borrow().as_ref().map(|bundle| bundle.newest_policy().expires);
         MaintenanceView {
             jobs: self.jobs.values().map(|handle| handle.view.borrow().clone()).collect(),
-            warnings: warnings::find(policy, self.token_expires, &disks, unix_seconds()),
+            warnings: warnings::find(policy_expires, self.token_expires, &disks, unix_seconds()),
             disks,
         }
     }
 
-    /// Also logs the warnings that are new, or were last logged a day ago.
+    /// Returns the view, and logs the warnings that are new or were last logged a day ago.
     pub(crate) fn review(&mut self) -> MaintenanceView {
         let view = self.view();
-        for warning in self.log.due(&view.warnings, std::time::Instant::now()) {
+        for warning in self.log.take_due(&view.warnings, std::time::Instant::now()) {
             tracing::warn!(of = warning.of.as_str(), "Running out: {}: {}.", warning.what, warning.todo);
         }
         view
@@ -220,7 +249,9 @@ impl Maintenance {
 
     /// Stops the runs and removes the timers. The next agent sets them again.
     pub(crate) async fn shut_down(self) {
-        self.jobs.values().for_each(|handle| handle.stop.cancel());
+        for handle in self.jobs.values() {
+            handle.stop.cancel();
+        }
         let tasks = self.jobs.into_values().map(|handle| handle.task).chain(self.removals.into_values());
         futures::future::join_all(tasks).await;
     }

@@ -6,7 +6,9 @@
 //! |---|---|
 //! | `jobs`, `scheduler`, `record` | a task for each job, and what it keeps across restarts |
 //! | `work`, `rotation` | what the jobs do |
-//! | `disks`, `warnings` | free space and its trend; the policy's and the token's end |
+//! | `disks`, `trend` | free space, and when it will run out |
+//! | `warnings` | warns before a disk is full, or the policy or the token expires |
+//! | `requirements` | whether this machine can run a job |
 
 mod disks;
 mod jobs;
@@ -14,6 +16,7 @@ mod record;
 mod requirements;
 mod rotation;
 mod scheduler;
+mod trend;
 mod warnings;
 mod work;
 

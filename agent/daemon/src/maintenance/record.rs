@@ -20,29 +20,35 @@ pub(super) struct JobRecord {
     /// The timetable that `progress` belongs to.
     schedule: String,
     pub(super) progress: Progress,
+    /// When the run that is under way began, in Unix seconds, and who started it.
     pub(super) running: Option<(u64, StartedBy)>,
-    /// Newest first.
+    /// The latest runs, newest first.
     pub(super) runs: Vec<Run>,
+    /// When the last successful run ended, in Unix seconds.
     pub(super) succeeded: Option<u64>,
 }
 
-/// Holds a folder for each job.
+/// Returns the folder that holds a folder for each job.
 pub(super) fn root(data: &Path) -> PathBuf {
     data.join("maintenance")
 }
 
-/// For the agent alone, since output may contain secrets.
+/// Creates a folder that only the agent can read, since output may contain secrets.
 pub(super) fn create_folder(folder: &Path) -> Result<(), String> {
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
     created.map_err(|error| format!("cannot create {}: {error}", folder.display()))
 }
 
 impl JobRecord {
-    /// A damaged one must not end the backups.
+    /// Reads a job's record. A damaged one counts as empty, since it must not end the backups.
     pub(super) fn read(folder: &Path) -> Self {
-        let read = read_json(&folder.join(FILE))
-            .inspect_err(|problem| tracing::warn!("{}: {}; the job begins anew.", problem.what, problem.why));
-        read.ok().flatten().unwrap_or_default()
+        match read_json(&folder.join(FILE)) {
+            Ok(record) => record.unwrap_or_default(),
+            Err(problem) => {
+                tracing::warn!("{}: {}; the job begins anew.", problem.what, problem.why);
+                Self::default()
+            }
+        }
     }
 
     pub(super) fn write(&self, folder: &Path) -> Result<(), String> {
@@ -52,15 +58,17 @@ impl JobRecord {
     }
 
     /// Begins anew if the timetable has changed, or if the clock was set far back.
-    pub(super) fn follow(&mut self, schedule: String, now: u64) {
+    pub(super) fn reset_if_outdated(&mut self, schedule: String, now: u64) {
         let Progress { since, tried_round, done_round } = self.progress;
         let latest = tried_round.max(done_round).unwrap_or(0).max(since);
-        if self.schedule != schedule || latest > now + CLOCK_STEP_MAX {
+        let clock_was_set_back = latest > now + CLOCK_STEP_MAX;
+        if self.schedule != schedule || clock_was_set_back {
             self.schedule = schedule;
             self.progress = Progress { since: now, ..Progress::default() };
         }
     }
 
+    /// Records a run that has ended.
     pub(super) fn add(&mut self, run: Run) {
         if run.outcome == Outcome::Ok {
             self.succeeded = Some(run.began + run.took_ms / 1_000);
@@ -71,7 +79,7 @@ impl JobRecord {
     }
 }
 
-/// What a run did or found, in one line.
+/// Joins what a run did or found into one line.
 pub(super) fn summary(parts: &[String]) -> String {
     const SHOWN: usize = 5;
     truncated_join(parts, "; ", SHOWN)

@@ -1,17 +1,16 @@
-//! What a job needs of this machine.
+//! Checks that this machine has what a maintenance job needs, so that a mistake shows before the first run.
 
 use groundswell_api::components::RunnerKind;
 use groundswell_config::{JobCommand, JobConfig, JobKind};
 use groundswell_running::service::{RunAs, systemd};
 
-/// `None` for the agent's own user.
+/// Returns the account that a job's command runs as, or `None` for the agent's own.
 pub(super) fn run_as(job: &JobConfig) -> Option<RunAs> {
     let JobKind::Command(JobCommand { user, group, .. }) = &job.kind else { return None };
-    (user.is_some() || group.is_some()).then(|| RunAs {
-        user: user.clone(),
-        group: group.clone(),
-        no_new_privileges: false,
-    })
+    if user.is_none() && group.is_none() {
+        return None;
+    }
+    Some(RunAs { user: user.clone(), group: group.clone(), no_new_privileges: false })
 }
 
 /// Says what this machine lacks for the job, and what to do. Blocks.
@@ -19,7 +18,10 @@ pub fn check_job(job: &JobConfig) -> Result<(), String> {
     if job.runner == Some(RunnerKind::Systemd) {
         systemd::is_available().map_err(|why| format!("{why}: leave `runner` out"))?;
     }
-    run_as(job).map(|wanted| wanted.look_up_blocking()).transpose()?;
+    if let Some(account) = run_as(job) {
+        account.look_up_blocking()?;
+    }
+
     if let JobKind::CheckDisks { paths, .. } = &job.kind {
         for path in paths {
             path.metadata().map_err(|error| {
@@ -27,12 +29,15 @@ pub fn check_job(job: &JobConfig) -> Result<(), String> {
             })?;
         }
     }
-    let JobKind::Command(command) = &job.kind else { return Ok(()) };
-    match command.run.first().filter(|program| program.contains('/')) {
-        Some(program) => rustix::fs::access(program, rustix::fs::Access::EXEC_OK)
-            .map_err(|error| format!("{program} cannot be run ({error}): install it, or change `run`")),
-        None => Ok(()),
+
+    if let JobKind::Command(command) = &job.kind
+        && let Some(program) = command.run.first()
+        && program.contains('/')
+    {
+        rustix::fs::access(program, rustix::fs::Access::EXEC_OK)
+            .map_err(|error| format!("{program} cannot be run ({error}): install it, or change `run`"))?;
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Compresses a component's logs into numbered archives, and empties them.
+//! The job `rotate-logs`: compresses a component's logs into numbered archives, and empties them.
 //!
 //! A log is copied and truncated, so its program needs no signal. Lines written in that instant may be lost. The logs
 //! folder belongs to the program's user, so nothing in it is reached through a link.
@@ -8,7 +8,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -16,12 +16,13 @@ use groundswell_running::service::{Folders, rotate_output};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 
-/// Levels of folders below the logs folder.
+/// How many levels of folders below the logs folder are searched.
 const DEPTH_MAX: u8 = 4;
 const ENTRIES_MAX: usize = 100_000;
 /// A log that grows faster than it is compressed is cut off after this many attempts to reach its end.
 const PASSES_MAX: usize = 4;
 
+/// The totals of one component's rotation.
 #[derive(Debug, Default)]
 pub(super) struct Rotated {
     pub(super) files: u64,
@@ -32,7 +33,11 @@ pub(super) struct Rotated {
 impl Rotated {
     fn add(&mut self, path: &Path, outcome: io::Result<u64>) {
         match outcome {
-            Ok(bytes) => (self.files, self.bytes) = (self.files + u64::from(bytes > 0), self.bytes + bytes),
+            Ok(0) => {}
+            Ok(bytes) => {
+                self.files += 1;
+                self.bytes += bytes;
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => self.errors.push(format!("cannot rotate {}: {error}", path.display())),
         }
@@ -45,17 +50,23 @@ pub(super) fn rotate(data: &Path, component: &str, keep: u16) -> Rotated {
     let logs = Folders::of(data, component).logs;
     let listed =
         File::open(&logs).and_then(|folder| rotate_folder(&folder, &logs, keep, DEPTH_MAX, &mut rotated));
-    rotated.add(&logs, listed.map(|()| 0));
+    if let Err(error) = listed {
+        rotated.add(&logs, Err(error));
+    }
+
     let output = data.join("services").join(component).join("output");
     rotated.add(&output, archive_output(&output, keep));
     rotated
 }
 
 fn names(folder: &File) -> io::Result<Vec<OsString>> {
-    let entries = Dir::read_from(folder)?.take(ENTRIES_MAX);
-    let names = entries.map(|entry| Ok(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned()));
-    let mut names = names.collect::<io::Result<Vec<_>>>()?;
-    names.retain(|name| name != "." && name != "..");
+    let mut names = Vec::new();
+    for entry in Dir::read_from(folder)?.take(ENTRIES_MAX) {
+        let name = OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned();
+        if name != "." && name != ".." {
+            names.push(name);
+        }
+    }
     names.sort();
     Ok(names)
 }
@@ -64,6 +75,7 @@ fn is_log(name: &OsStr) -> bool {
     Path::new(name).extension().is_some_and(|extension| extension.eq_ignore_ascii_case("log"))
 }
 
+/// Opens `name` in `folder`, unless it is a link.
 fn open(folder: &File, name: &OsStr, flags: OFlags) -> io::Result<File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(openat(folder, name, flags, Mode::RUSR | Mode::WUSR)?.into())
@@ -71,96 +83,168 @@ fn open(folder: &File, name: &OsStr, flags: OFlags) -> io::Result<File> {
 
 fn rotate_folder(folder: &File, path: &Path, keep: u16, depth: u8, rotated: &mut Rotated) -> io::Result<()> {
     for name in names(folder)? {
-        let found = statat(folder, &name, AtFlags::SYMLINK_NOFOLLOW);
-        let outcome = match found.map(|found| FileType::from_raw_mode(found.st_mode)) {
-            Ok(FileType::Directory) if depth > 0 => open(folder, &name, OFlags::DIRECTORY)
-                .and_then(|inner| rotate_folder(&inner, &path.join(&name), keep, depth - 1, rotated))
-                .map(|()| 0),
-            Ok(FileType::RegularFile) if is_log(&name) => rotate_log(folder, &name, keep),
-            _ => continue,
-        };
-        rotated.add(&path.join(&name), outcome);
+        let Ok(stat) = statat(folder, &name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
+        let path = path.join(&name);
+        match FileType::from_raw_mode(stat.st_mode) {
+            FileType::Directory if depth > 0 => {
+                let listed = open(folder, &name, OFlags::DIRECTORY)
+                    .and_then(|inner| rotate_folder(&inner, &path, keep, depth - 1, rotated));
+                if let Err(error) = listed {
+                    rotated.add(&path, Err(error));
+                }
+            }
+            FileType::RegularFile if is_log(&name) => rotated.add(&path, rotate_log(folder, &name, keep)),
+            _ => {}
+        }
     }
     Ok(())
 }
 
+/// Archives and empties one log. Returns how many bytes it had.
 fn rotate_log(folder: &File, name: &OsStr, keep: u16) -> io::Result<u64> {
     let log = open(folder, name, OFlags::RDWR)?;
-    let about = log.metadata()?;
+    let metadata = log.metadata()?;
     // A second name may be that of somebody else's file.
-    if !about.is_file() || about.nlink() != 1 || about.len() == 0 {
+    if !metadata.is_file() || metadata.nlink() != 1 || metadata.len() == 0 {
         return Ok(0);
     }
-    let copy = |archive: &mut GzEncoder<File>| {
-        let mut bytes = 0;
-        for pass in 0..PASSES_MAX {
-            bytes += io::copy(&mut (&log).take(log.metadata()?.len().saturating_sub(bytes)), archive)?;
-            if pass == 0 {
-                // This takes long, so the other passes copy what arrives meanwhile.
-                archive.flush()?;
-                archive.get_ref().sync_data()?;
-            }
-        }
-        Ok(bytes)
-    };
-    archive(folder, name, &about, keep, copy, || log.set_len(0))
+
+    let archives = Archives { folder, name: Path::new(name), keep };
+    archives.add(&metadata, |archive| copy_growing(&log, archive), || log.set_len(0))
 }
 
-/// All processes' output goes into one archive. `swell logs` still shows the end of each.
+/// Copies a log to which its program may still be writing. Returns how many bytes were copied.
+fn copy_growing(log: &File, archive: &mut GzEncoder<File>) -> io::Result<u64> {
+    let mut copied = 0;
+    for pass in 0..PASSES_MAX {
+        let remaining = log.metadata()?.len().saturating_sub(copied);
+        copied += io::copy(&mut log.take(remaining), archive)?;
+        if pass == 0 {
+            // This takes long, so the other passes copy what arrives meanwhile.
+            archive.flush()?;
+            archive.get_ref().sync_data()?;
+        }
+    }
+    Ok(copied)
+}
+
+/// The output that the agent keeps of one process.
+struct OutputFile {
+    path: PathBuf,
+    file: File,
+    metadata: Metadata,
+}
+
+/// Puts all processes' output into one archive. `swell logs` still shows the end of each.
 fn archive_output(path: &Path, keep: u16) -> io::Result<u64> {
     let folder = File::open(path)?;
-    let mut logs = Vec::new();
+    let mut outputs = Vec::new();
     for name in names(&folder)?.iter().filter(|name| is_log(name)) {
-        let log = open(&folder, name, OFlags::RDWR)?;
-        let about = log.metadata()?;
-        logs.extend((about.len() > 0).then(|| (path.join(name), log, about)));
-    }
-    let Some((.., about)) = logs.first() else { return Ok(0) };
-    let copy = |archive: &mut GzEncoder<File>| {
-        logs.iter().map(|(_, log, _)| io::copy(&mut log.take(log.metadata()?.len()), archive)).sum()
-    };
-    let empty = || logs.iter().try_for_each(|(path, log, _)| rotate_output(path, log));
-    archive(&folder, "output".as_ref(), about, keep, copy, empty)
-}
-
-/// Writes `NAME.1.gz`, with the owner and mode of `like`. `empty` is called only once it is complete.
-fn archive(
-    folder: &File,
-    name: &OsStr,
-    like: &Metadata,
-    keep: u16,
-    copy: impl FnOnce(&mut GzEncoder<File>) -> io::Result<u64>,
-    empty: impl FnOnce() -> io::Result<()>,
-) -> io::Result<u64> {
-    let numbered = |number: u32| Path::new(name).with_added_extension(format!("{number}.gz"));
-    let unfinished = Path::new(name).with_added_extension("gz.unfinished");
-    let remove = |name: &Path| unlinkat(folder, name, AtFlags::empty());
-    // Left by a crash.
-    let _ = remove(&unfinished);
-    let file = open(folder, unfinished.as_os_str(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
-    let write = || {
-        // Only root may give a file away.
-        let _ = fchown(&file, Some(like.uid()), Some(like.gid()));
-        rustix::fs::fchmod(&file, Mode::from_raw_mode(like.mode() & 0o666))?;
-        let mut encoder = GzEncoder::new(file, Compression::fast());
-        let bytes = copy(&mut encoder)?;
-        io::Result::Ok((encoder.finish()?, bytes))
-    };
-    let (file, bytes) = write().inspect_err(|_| _ = remove(&unfinished))?;
-    let emptied = empty();
-    for number in (1..u32::from(keep)).rev() {
-        match renameat(folder, numbered(number), folder, numbered(number + 1)) {
-            Ok(()) | Err(Errno::NOENT) => {}
-            Err(error) => return Err(error.into()),
+        let file = open(&folder, name, OFlags::RDWR)?;
+        let metadata = file.metadata()?;
+        if metadata.len() > 0 {
+            outputs.push(OutputFile { path: path.join(name), file, metadata });
         }
     }
-    renameat(folder, &unfinished, folder, numbered(1))?;
-    // `keep` may have been lowered.
-    (u32::from(keep) + 1..)
-        .take(ENTRIES_MAX)
-        .take_while(|number| remove(&numbered(*number)).is_ok())
-        .for_each(drop);
-    emptied.and(file.sync_all()).map(|()| bytes)
+    let Some(first) = outputs.first() else { return Ok(0) };
+
+    let archives = Archives { folder: &folder, name: Path::new("output"), keep };
+    let empty = || outputs.iter().try_for_each(|output| rotate_output(&output.path, &output.file));
+    archives.add(&first.metadata, |archive| copy_outputs(&outputs, archive), empty)
+}
+
+fn copy_outputs(outputs: &[OutputFile], archive: &mut GzEncoder<File>) -> io::Result<u64> {
+    let mut copied = 0;
+    for OutputFile { file, .. } in outputs {
+        let length = file.metadata()?.len();
+        copied += io::copy(&mut file.take(length), archive)?;
+    }
+    Ok(copied)
+}
+
+/// The archives of one log, from the newest, `NAME.1.gz`, to `NAME.KEEP.gz`.
+struct Archives<'a> {
+    folder: &'a File,
+    name: &'a Path,
+    keep: u16,
+}
+
+impl Archives<'_> {
+    /// Adds an archive of what `copy` writes, with the owner and mode of `like`. `empty` is called only once the archive is
+    /// complete. Returns how many bytes were copied.
+    fn add(
+        &self,
+        like: &Metadata,
+        copy: impl FnOnce(&mut GzEncoder<File>) -> io::Result<u64>,
+        empty: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<u64> {
+        let unfinished = self.name.with_added_extension("gz.unfinished");
+        // A crash may have left one.
+        let _ = self.remove(&unfinished);
+        let file = open(self.folder, unfinished.as_os_str(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        let (file, bytes) = match compress_into(file, like, copy) {
+            Ok(written) => written,
+            Err(error) => {
+                let _ = self.remove(&unfinished);
+                return Err(error);
+            }
+        };
+
+        // The archive is put in place even if emptying fails.
+        let emptied = empty();
+        self.shift()?;
+        renameat(self.folder, &unfinished, self.folder, self.numbered(1))?;
+        self.remove_surplus();
+        let synced = file.sync_all();
+
+        emptied?;
+        synced?;
+        Ok(bytes)
+    }
+
+    /// Raises each archive's number by one, which overwrites the oldest.
+    fn shift(&self) -> io::Result<()> {
+        for number in (1..u32::from(self.keep)).rev() {
+            match renameat(self.folder, self.numbered(number), self.folder, self.numbered(number + 1)) {
+                Ok(()) | Err(Errno::NOENT) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the archives beyond `keep`, which may have been lowered.
+    fn remove_surplus(&self) {
+        let first = u32::from(self.keep) + 1;
+        for number in (first..).take(ENTRIES_MAX) {
+            if self.remove(&self.numbered(number)).is_err() {
+                break;
+            }
+        }
+    }
+
+    fn numbered(&self, number: u32) -> PathBuf {
+        self.name.with_added_extension(format!("{number}.gz"))
+    }
+
+    fn remove(&self, name: &Path) -> Result<(), Errno> {
+        unlinkat(self.folder, name, AtFlags::empty())
+    }
+}
+
+/// Fills `file` with what `copy` writes, compressed. Returns the file, and how many bytes were copied.
+fn compress_into(
+    file: File,
+    like: &Metadata,
+    copy: impl FnOnce(&mut GzEncoder<File>) -> io::Result<u64>,
+) -> io::Result<(File, u64)> {
+    // Only root may give a file away.
+    let _ = fchown(&file, Some(like.uid()), Some(like.gid()));
+    rustix::fs::fchmod(&file, Mode::from_raw_mode(like.mode() & 0o666))?;
+
+    let mut encoder = GzEncoder::new(file, Compression::fast());
+    let bytes = copy(&mut encoder)?;
+    Ok((encoder.finish()?, bytes))
 }
 
 #[cfg(test)]

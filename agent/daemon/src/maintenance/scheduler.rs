@@ -1,4 +1,8 @@
-//! One job's task: waits for its slot, has it done, and reports each run.
+//! The task of one maintenance job. It waits for the job's next *slot*, the time in which this machine may begin a run,
+//! has `work` perform the run, and reports it.
+//!
+//! Under systemd it sets a timer, which asks for the run through the control API. Without a timer, or if that stays
+//! silent, the task starts the run itself. An operator can ask for a run at any time.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,15 +23,48 @@ use super::jobs::{Request, RunResult, Surroundings};
 use super::record::{self, JobRecord};
 use super::work::{self, Attempt, TRIAL_POLL};
 
-/// The wall clock may be set, and the machine may sleep.
+/// How long the task sleeps at most, since the wall clock may be set and the machine may be suspended.
 const SLEEP_MAX: Duration = Duration::from_secs(30);
 /// Seconds after which the agent starts a run that its timer has not.
 const TIMER_WAIT_MAX: u64 = 30;
 const TIMER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A request to run the job, from an operator or from the timer.
+pub(super) struct Call {
+    pub(super) request: RunRequest,
+    pub(super) answer: oneshot::Sender<RunResult>,
+}
+
+impl Call {
+    pub(super) fn reply(self, result: RunResult) {
+        // The client may have gone.
+        let _ = self.answer.send(result);
+    }
+
+    /// Answers a call that comes during a run. For the timer that is no error.
+    fn reply_busy(self, running_for: Duration) {
+        let what = format!("it has been running for {}", roughly(running_for.as_secs()));
+        if self.request.if_due {
+            self.reply(Ok(RunAnswer { run: None, what }));
+        } else {
+            self.reply(Err(ActionError::Refused(what)));
+        }
+    }
+}
+
+/// Who is to start the run of a slot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    Undecided,
+    /// The timer is set, and still expected to call.
+    Timer(Slot),
+    Agent(Slot),
+}
+
+/// The task's ends of its channels to `Maintenance`.
 pub(super) struct Channels {
     pub(super) config: watch::Receiver<JobConfig>,
-    pub(super) calls: mpsc::Receiver<(RunRequest, oneshot::Sender<RunResult>)>,
+    pub(super) calls: mpsc::Receiver<Call>,
     pub(super) view: watch::Sender<JobView>,
     pub(super) stop: CancellationToken,
 }
@@ -40,16 +77,15 @@ struct Scheduler {
     folder: PathBuf,
     place: Place,
     record: JobRecord,
-    /// As it is on the disk.
+    /// The record as it is on the disk.
     saved: JobRecord,
     timer: Timer,
-    /// The slot that the timer was last set for, and whether it is still expected to call.
-    timer_for: Option<(Slot, bool)>,
+    trigger: Trigger,
     /// Why the run that is due has not begun.
     waits: Option<String>,
 }
 
-/// What the configuration alone says of a job.
+/// Returns what the configuration alone says of a job.
 pub(super) fn describe(job: &JobConfig, surroundings: &Surroundings) -> JobView {
     JobView {
         name: job.name.clone(),
@@ -69,6 +105,7 @@ pub(super) async fn remove(name: &str, surroundings: &Surroundings) {
     let _ = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(folder)).await;
 }
 
+/// Runs the job's task until it is stopped.
 pub(super) async fn run(
     surroundings: Arc<Surroundings>,
     disks: watch::Receiver<Vec<DiskView>>,
@@ -88,9 +125,10 @@ pub(super) async fn run(
         job,
         folder,
         record,
-        timer_for: None,
+        trigger: Trigger::Undecided,
         waits: None,
     };
+
     scheduler.recover().await;
     while !scheduler.channels.stop.is_cancelled() {
         let pause = scheduler.step().await;
@@ -98,12 +136,12 @@ pub(super) async fn run(
             () = scheduler.channels.stop.cancelled() => {}
             Ok(()) = scheduler.channels.config.changed() => {
                 scheduler.job = scheduler.channels.config.borrow_and_update().clone();
-                scheduler.timer_for = None;
+                scheduler.trigger = Trigger::Undecided;
             }
             Ok(()) = documents.changed() => scheduler.place = scheduler.surroundings.place(),
-            Some((request, answer)) = scheduler.channels.calls.recv() => {
-                // The client may have gone.
-                let _ = answer.send(scheduler.answer(request).await);
+            Some(call) = scheduler.channels.calls.recv() => {
+                let result = scheduler.answer(&call.request).await;
+                call.reply(result);
             }
             () = sleep(pause.min(SLEEP_MAX)) => {}
         }
@@ -126,24 +164,31 @@ impl Scheduler {
         self.job.timetable.next(self.place, self.record.progress, now)
     }
 
-    /// Does what is due. Returns how long nothing is.
+    /// Does what is due. Returns how long to sleep before the next step.
     async fn step(&mut self) -> Duration {
-        self.record.follow(self.job.timetable.to_string(), unix_seconds());
+        self.record.reset_if_outdated(self.job.timetable.to_string(), unix_seconds());
         self.report_missed().await;
         self.save().await;
+
         let Some(slot) = self.next_slot(unix_seconds()) else { return SLEEP_MAX };
-        let begin = match self.set_timer(slot).await {
-            true => slot.at + TIMER_WAIT_MAX.min((slot.until - slot.at).div_ceil(2)),
-            false => slot.at,
-        };
-        let left = Duration::from_millis((begin * 1_000).saturating_sub(unix_ms()));
-        self.waits = work::obstacle(&self.job, &self.surroundings).filter(|_| left.is_zero());
+        self.choose_trigger(slot).await;
+        let expects_timer = self.trigger == Trigger::Timer(slot);
+        let mut begin_at = slot.at;
+        if expects_timer {
+            let half_the_slot = (slot.until - slot.at).div_ceil(2);
+            begin_at += TIMER_WAIT_MAX.min(half_the_slot);
+        }
+
+        let left = Duration::from_millis((begin_at * 1_000).saturating_sub(unix_ms()));
+        let is_due = left.is_zero();
+        self.waits = if is_due { work::obstacle(&self.job, &self.surroundings) } else { None };
         self.publish();
         if self.waits.is_some() {
             return TRIAL_POLL;
         }
-        if left.is_zero() && unix_seconds() < slot.until {
-            if self.timer_for == Some((slot, true)) {
+
+        if is_due && unix_seconds() < slot.until {
+            if expects_timer {
                 tracing::warn!(
                     "{} did not start its job, so the agent does: see `systemctl status`.",
                     self.timer.name()
@@ -154,13 +199,18 @@ impl Scheduler {
         left
     }
 
-    /// One report covers all slots that have passed.
+    /// Reports the slots that have passed without a run, all as one, and moves the timetable past them.
     async fn report_missed(&mut self) {
         let now = unix_seconds();
-        let Some(missed) = self.next_slot(0).filter(|slot| slot.until <= now) else { return };
-        self.record.progress.since =
-            self.next_slot(now).map_or(now, |slot| slot.round.min(now)).max(missed.at + 1);
+        let Some(missed) = self.next_slot(0) else { return };
+        if now < missed.until {
+            return;
+        }
+
+        let current_round = self.next_slot(now).map_or(now, |slot| slot.round.min(now));
+        self.record.progress.since = current_round.max(missed.at + 1);
         self.record.progress.tried_round = Some(missed.round);
+
         let why = self.waits.take().unwrap_or_else(|| "the agent was not running, or was held up".to_owned());
         let what =
             format!("it could not begin in the {} that it had: {why}", roughly(missed.until - missed.at));
@@ -174,42 +224,50 @@ impl Scheduler {
         .await;
     }
 
-    /// Returns whether a timer will ask for this run.
-    async fn set_timer(&mut self, slot: Slot) -> bool {
-        if self.timer_for.is_none_or(|(known, _)| known != slot) {
-            let mut is_set = false;
-            if !work::uses_systemd(&self.job) {
-                self.timer.remove().await;
-            } else if slot.at > unix_seconds() + 1 {
-                let set = self.timer.set(slot.at, &self.surroundings.socket).await;
-                is_set = set
-                    .inspect_err(|error| {
-                        tracing::warn!(job = self.job.name, "The agent starts a job itself: {error}.");
-                    })
-                    .is_ok();
-            }
-            self.timer_for = Some((slot, is_set));
+    /// Decides who starts the run of `slot`, unless that is decided, and sets the timer if it can.
+    async fn choose_trigger(&mut self, slot: Slot) {
+        if self.trigger == Trigger::Timer(slot) || self.trigger == Trigger::Agent(slot) {
+            return;
         }
-        self.timer_for == Some((slot, true))
+
+        self.trigger = Trigger::Agent(slot);
+        if !work::uses_systemd(&self.job) {
+            self.timer.remove().await;
+        } else if slot.at > unix_seconds() + 1 {
+            match self.timer.set(slot.at, &self.surroundings.socket).await {
+                Ok(()) => self.trigger = Trigger::Timer(slot),
+                Err(error) => tracing::warn!(job = self.job.name, "The agent starts a job itself: {error}."),
+            }
+        }
     }
 
-    async fn answer(&mut self, request: RunRequest) -> RunResult {
-        let now = unix_seconds();
-        let obstacle = work::obstacle(&self.job, &self.surroundings);
-        let run = match (request.if_due, self.next_slot(now).filter(|slot| slot.at <= now), obstacle) {
-            (false, _, Some(why)) => return Err(ActionError::Refused(why)),
-            (false, _, None) => self.perform(StartedBy::Operator, None).await,
-            (true, Some(slot), None) => self.perform(StartedBy::Timer, Some(slot)).await,
-            (true, Some(slot), Some(why)) => {
-                self.timer_for = Some((slot, false));
-                return Ok(RunAnswer { run: None, what: format!("it waits: {why}") });
-            }
-            (true, None, _) => return Ok(RunAnswer { run: None, what: "it is not due".to_owned() }),
-        };
+    async fn answer(&mut self, request: &RunRequest) -> RunResult {
+        if request.if_due { Ok(self.answer_timer().await) } else { self.answer_operator().await }
+    }
+
+    async fn answer_operator(&mut self) -> RunResult {
+        if let Some(why) = work::obstacle(&self.job, &self.surroundings) {
+            return Err(ActionError::Refused(why));
+        }
+        let run = self.perform(StartedBy::Operator, None).await;
         Ok(RunAnswer { what: run.what.clone(), run: Some(run) })
     }
 
-    /// An operator's run has no slot, and leaves the timetable alone.
+    async fn answer_timer(&mut self) -> RunAnswer {
+        let now = unix_seconds();
+        let Some(slot) = self.next_slot(now).filter(|slot| slot.at <= now) else {
+            return RunAnswer { run: None, what: "it is not due".to_owned() };
+        };
+        if let Some(why) = work::obstacle(&self.job, &self.surroundings) {
+            // The timer will not call again.
+            self.trigger = Trigger::Agent(slot);
+            return RunAnswer { run: None, what: format!("it waits: {why}") };
+        }
+        let run = self.perform(StartedBy::Timer, Some(slot)).await;
+        RunAnswer { what: run.what.clone(), run: Some(run) }
+    }
+
+    /// Performs, records and reports one run. An operator's run has no slot, and leaves the timetable alone.
     async fn perform(&mut self, started_by: StartedBy, slot: Option<Slot>) -> Run {
         let began = unix_seconds();
         let clock = Instant::now();
@@ -220,6 +278,29 @@ impl Scheduler {
         }
         self.save().await;
         self.publish();
+
+        let (outcome, what) = self.work(slot, clock).await;
+
+        let progress = &mut self.record.progress;
+        match slot {
+            // Slots that began during the run are left out.
+            Some(slot) => {
+                progress.since = progress.since.max(unix_seconds());
+                if outcome == Outcome::Ok {
+                    progress.done_round = Some(slot.round);
+                }
+            }
+            None => self.waits = Some("an operator's run went on".to_owned()),
+        }
+
+        let took_ms = u64::try_from(clock.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let run = Run { began, took_ms, started_by, outcome, what };
+        self.report(run.clone()).await;
+        run
+    }
+
+    /// Does the job's work, and meanwhile turns further calls away.
+    async fn work(&mut self, slot: Option<Slot>, began: Instant) -> (Outcome, String) {
         let attempt = Attempt {
             job: &self.job,
             surroundings: &self.surroundings,
@@ -227,34 +308,13 @@ impl Scheduler {
             until: slot.map_or(0, |slot| slot.until),
             stop: &self.channels.stop,
         };
-        let (outcome, what) = {
-            let mut working = std::pin::pin!(attempt.perform());
-            loop {
-                tokio::select! {
-                    ended = &mut working => break ended,
-                    Some((request, answer)) = self.channels.calls.recv() => {
-                        let what = format!("it has been running for {}", roughly(clock.elapsed().as_secs()));
-                        let _ = answer.send(match request.if_due {
-                            true => Ok(RunAnswer { run: None, what }),
-                            false => Err(ActionError::Refused(what)),
-                        });
-                    }
-                }
+        let mut working = std::pin::pin!(attempt.perform());
+        loop {
+            tokio::select! {
+                ended = &mut working => return ended,
+                Some(call) = self.channels.calls.recv() => call.reply_busy(began.elapsed()),
             }
-        };
-        let progress = &mut self.record.progress;
-        match slot {
-            // Slots that began during the run are left out.
-            Some(slot) => {
-                progress.since = progress.since.max(unix_seconds());
-                progress.done_round = (outcome == Outcome::Ok).then_some(slot.round).or(progress.done_round);
-            }
-            None => self.waits = Some("an operator's run went on".to_owned()),
         }
-        let took_ms = u64::try_from(clock.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let run = Run { began, took_ms, started_by, outcome, what };
-        self.report(run.clone()).await;
-        run
     }
 
     async fn report(&mut self, run: Run) {
@@ -265,7 +325,8 @@ impl Scheduler {
         let _ = self.surroundings.requests.send(Request::Report { job: self.job.name.clone(), run }).await;
     }
 
-    /// A full disk must not keep a job from running, which may be what makes room.
+    /// Writes the record if it has changed. A failure is only logged: a full disk must not keep a job from running,
+    /// which may be what makes room.
     async fn save(&mut self) {
         if self.saved == self.record {
             return;
@@ -278,12 +339,15 @@ impl Scheduler {
         }
     }
 
+    /// Updates what the status shows of the job.
     fn publish(&self) {
         let next = self.next_slot(unix_seconds());
+        let is_due = next.is_some_and(|slot| slot.at <= unix_seconds());
+        let has_timer = matches!(self.trigger, Trigger::Timer(_));
         self.channels.view.send_replace(JobView {
             next,
-            timer: self.timer_for.filter(|(_, is_set)| *is_set).map(|_| self.timer.name()),
-            waits: self.waits.clone().filter(|_| next.is_some_and(|slot| slot.at <= unix_seconds())),
+            timer: has_timer.then(|| self.timer.name()),
+            waits: if is_due { self.waits.clone() } else { None },
             running_since: self.record.running.map(|(began, _)| began),
             runs: self.record.runs.clone(),
             succeeded: self.record.succeeded,

@@ -1,6 +1,7 @@
 //! Warns in time before the policy, this machine's token or a disk runs out.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::{Duration, Instant};
 
 use groundswell_api::maintenance::{DiskView, Resource, Warning};
@@ -14,35 +15,51 @@ const POLICY_NOTICE: u64 = 30 * DAY;
 const TOKEN_NOTICE: u64 = 14 * DAY;
 const LOG_EVERY: Duration = Duration::from_secs(DAY);
 
-/// `policy` and `token` are their ends, in Unix seconds like `now`.
-pub(super) fn find(policy: Option<u64>, token: Option<u64>, disks: &[DiskView], now: u64) -> Vec<Warning> {
-    let ending = |of, end: Option<u64>, notice: u64, subject: &str, todo: &str| {
-        let what = match end? {
-            end if end <= now => format!("{subject} expired {} ago", roughly(now - end)),
-            end if end - now <= notice => format!("{subject} expires in {}", roughly(end - now)),
-            _ => return None,
-        };
-        Some(Warning { of, path: None, what, todo: todo.to_owned() })
-    };
-    let policy = ending(
-        Resource::Policy,
-        policy,
-        POLICY_NOTICE,
-        "the policy that names the fleet's keys",
-        "renew it, or replace keys, with `swell fleet rotate`",
-    );
-    let token = ending(
-        Resource::Token,
-        token,
-        TOKEN_NOTICE,
-        "the token that gives this guest its releases",
-        "run `swell join` here with a new one from `swell fleet token --guest`",
-    );
-    let disks = disks.iter().filter_map(|disk| {
-        let todo = "make room, as with `swell component clean` or `swell snapshot remove`".to_owned();
-        Some(Warning { of: Resource::Disk, path: Some(disk.path.clone()), what: shortage(disk, None)?, todo })
-    });
-    policy.into_iter().chain(token).chain(disks).collect()
+/// Returns a warning for each resource that is running out. All times are in Unix seconds.
+pub(super) fn find(
+    policy_expires: Option<u64>,
+    token_expires: Option<u64>,
+    disks: &[DiskView],
+    now: u64,
+) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    if let Some(expiry) = describe_expiry(policy_expires, POLICY_NOTICE, now) {
+        warnings.push(Warning {
+            of: Resource::Policy,
+            path: None,
+            what: format!("the policy that names the fleet's keys {expiry}"),
+            todo: "renew it, or replace keys, with `swell fleet rotate`".to_owned(),
+        });
+    }
+
+    if let Some(expiry) = describe_expiry(token_expires, TOKEN_NOTICE, now) {
+        warnings.push(Warning {
+            of: Resource::Token,
+            path: None,
+            what: format!("the token that gives this guest its releases {expiry}"),
+            todo: "run `swell join` here with a new one from `swell fleet token --guest`".to_owned(),
+        });
+    }
+
+    for disk in disks {
+        if let Some(what) = shortage(disk, None) {
+            let todo = "make room, as with `swell component clean` or `swell snapshot remove`".to_owned();
+            warnings.push(Warning { of: Resource::Disk, path: Some(disk.path.clone()), what, todo });
+        }
+    }
+    warnings
+}
+
+/// Says when something expires, unless that is more than `notice` ahead.
+fn describe_expiry(expires: Option<u64>, notice: u64, now: u64) -> Option<String> {
+    let expires = expires?;
+    if expires <= now {
+        Some(format!("expired {} ago", roughly(now - expires)))
+    } else if expires - now <= notice {
+        Some(format!("expires in {}", roughly(expires - now)))
+    } else {
+        None
+    }
 }
 
 /// When each warning was last logged. One that comes and goes is not logged more often.
@@ -50,14 +67,18 @@ pub(super) fn find(policy: Option<u64>, token: Option<u64>, disks: &[DiskView], 
 pub(super) struct WarningLog(BTreeMap<(Resource, Option<String>), Instant>);
 
 impl WarningLog {
-    pub(super) fn due<'a>(&mut self, warnings: &'a [Warning], now: Instant) -> Vec<&'a Warning> {
+    /// Returns the warnings that were not logged within the last day, and counts them as logged now.
+    pub(super) fn take_due<'a>(&mut self, warnings: &'a [Warning], now: Instant) -> Vec<&'a Warning> {
         self.0.retain(|_, logged| now.duration_since(*logged) < LOG_EVERY);
-        let is_new = |warning: &&Warning| {
-            let known = self.0.len();
-            self.0.entry((warning.of, warning.path.clone())).or_insert(now);
-            self.0.len() > known
-        };
-        warnings.iter().filter(is_new).collect()
+
+        let mut due = Vec::new();
+        for warning in warnings {
+            if let Entry::Vacant(entry) = self.0.entry((warning.of, warning.path.clone())) {
+                entry.insert(now);
+                due.push(warning);
+            }
+        }
+        due
     }
 }
 
@@ -77,7 +98,7 @@ mod tests {
         let mut log = WarningLog::default();
         let start = Instant::now();
         assert_eq!(
-            [0, 10, DAY].map(|after| log.due(&warnings, start + Duration::from_secs(after)).len()),
+            [0, 10, DAY].map(|after| log.take_due(&warnings, start + Duration::from_secs(after)).len()),
             [2, 0, 2]
         );
     }

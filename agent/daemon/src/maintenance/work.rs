@@ -1,4 +1,5 @@
-//! Performs one run of a job.
+//! Performs one run of a maintenance job for its scheduler: a command, a check of the disks, or for each component a
+//! backup, a cleaning or a rotation of logs. Components on trial are waited for.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,9 +23,9 @@ use super::{disks, record, rotation};
 
 /// How often a job that waits for a trial looks whether it has ended.
 pub(super) const TRIAL_POLL: Duration = Duration::from_millis(500);
-/// Between SIGTERM and SIGKILL.
+/// How long a command has between SIGTERM and SIGKILL.
 const COMMAND_GRACE: Duration = Duration::from_secs(5);
-/// A mount whose server is gone may never answer.
+/// How long a check of the disks may take, since a mount whose server is gone may never answer.
 const DISKS_TIMEOUT: Duration = Duration::from_secs(60);
 const STOPPED: &str = "it was stopped";
 const NOTHING_SAVED: &str =
@@ -34,16 +35,19 @@ pub(super) fn uses_systemd(job: &JobConfig) -> bool {
     job.runner != Some(RunnerKind::Agent) && systemd::is_available().is_ok()
 }
 
-/// Why a job cannot begin now. One that takes its components in turn can begin with any that is not on trial.
+/// Returns why a job cannot begin now. One that takes its components in turn can begin with any that is not on trial.
 pub(super) fn obstacle(job: &JobConfig, surroundings: &Surroundings) -> Option<String> {
-    let all = surroundings.components_of(job);
-    let on_trial: Vec<&ComponentName> = all.iter().filter(|one| surroundings.is_on_trial(one)).collect();
+    let components = surroundings.components_of(job);
+    let on_trial: Vec<_> =
+        components.iter().filter(|component| surroundings.is_on_trial(component)).collect();
+    let first = on_trial.first()?;
+
     let is_blocked = match job.kind {
         JobKind::CheckDisks { .. } => false,
         JobKind::Command(_) => true,
-        _ => on_trial.len() == all.len(),
+        _ => on_trial.len() == components.len(),
     };
-    on_trial.first().filter(|_| is_blocked).map(|component| format!("{component} is on trial"))
+    is_blocked.then(|| format!("{first} is on trial"))
 }
 
 fn own_runner(job: &str, data: &Path) -> Result<ProcessRunner, String> {
@@ -69,10 +73,11 @@ enum Step {
     Failed(String),
 }
 
+/// One run of a job.
 pub(super) struct Attempt<'a> {
     pub(super) job: &'a JobConfig,
     pub(super) surroundings: &'a Surroundings,
-    /// As last measured, for their trends.
+    /// The disks as they were last measured, for their trends.
     pub(super) disks: Vec<DiskView>,
     /// Until when it waits for components on trial, in Unix seconds.
     pub(super) until: u64,
@@ -80,9 +85,10 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
+    /// Does the work. Returns how it ended, and a line that says what was done.
     pub(super) async fn perform(&self) -> (Outcome, String) {
         let ended = match &self.job.kind {
-            // It must see to its processes when it is stopped.
+            // A command is not simply dropped, since it must see to its processes when it is stopped.
             JobKind::Command(command) => Some(outcome(self.run_command(command).await)),
             JobKind::CheckDisks { paths, free } => {
                 self.stop.run_until_cancelled(self.check_disks(paths, *free)).await.map(outcome)
@@ -92,6 +98,7 @@ impl Attempt<'_> {
         ended.unwrap_or_else(|| (Outcome::Failed, STOPPED.to_owned()))
     }
 
+    /// Takes the components in turn. Those on trial are tried again until the slot ends.
     async fn for_each_component(&self) -> (Outcome, String) {
         let mut pending = self.surroundings.components_of(self.job);
         let mut done = Vec::new();
@@ -105,25 +112,36 @@ impl Attempt<'_> {
                     Step::Idle => {}
                 }
             }
-            if pending.is_empty()
-                || unix_ms() + 2 * u64::from(TRIAL_POLL.subsec_millis()) >= self.until * 1_000
-            {
+            if pending.is_empty() || !self.has_time_to_retry() {
                 break;
             }
             tokio::time::sleep(TRIAL_POLL).await;
         }
-        let outcome = match (failed.is_empty(), pending.is_empty()) {
-            (false, _) => Outcome::Failed,
-            (true, false) => Outcome::Missed,
-            (true, true) => Outcome::Ok,
+
+        let outcome = if !failed.is_empty() {
+            Outcome::Failed
+        } else if !pending.is_empty() {
+            Outcome::Missed
+        } else if !done.is_empty() {
+            Outcome::Ok
+        } else {
+            return self.nothing_done();
         };
         let left_out = pending.iter().map(|component| format!("{component}: left out, since it is on trial"));
-        let all: Vec<String> = failed.into_iter().chain(left_out).chain(done).collect();
+        let parts: Vec<String> = failed.into_iter().chain(left_out).chain(done).collect();
+        (outcome, summary(&parts))
+    }
+
+    fn has_time_to_retry(&self) -> bool {
+        let margin_ms = 2 * u64::from(TRIAL_POLL.subsec_millis());
+        unix_ms() + margin_ms < self.until * 1_000
+    }
+
+    fn nothing_done(&self) -> (Outcome, String) {
         match self.job.kind {
-            _ if !all.is_empty() => (outcome, summary(&all)),
             // Whoever set it up believes that something is saved.
             JobKind::Backup { .. } => (Outcome::Failed, NOTHING_SAVED.to_owned()),
-            _ => (outcome, "there was nothing to do".to_owned()),
+            _ => (Outcome::Ok, "there was nothing to do".to_owned()),
         }
     }
 
@@ -137,6 +155,7 @@ impl Attempt<'_> {
         if self.surroundings.is_on_trial(component) {
             return Step::OnTrial;
         }
+
         let step = match self.job.kind {
             JobKind::Backup { keep } => self.back_up(component, keep).await,
             JobKind::Clean { keep, age } => self.clean(component, keep, age).await,
@@ -149,16 +168,16 @@ impl Attempt<'_> {
     async fn back_up(&self, component: &ComponentName, keep: u16) -> Option<Step> {
         let request =
             BackupRequest { job: self.job.name.clone(), keep, is_named: self.job.components.is_some() };
-        Some(
-            match self.surroundings.ask(|answer| Request::BackUp(component.clone(), request, answer)).await? {
-                BackupOutcome::Saved(snapshot) => {
-                    Step::Done(format!("snapshot {}, {}", snapshot.id, bytes(snapshot.bytes)))
-                }
-                BackupOutcome::NoState => Step::Idle,
-                BackupOutcome::OnTrial => Step::OnTrial,
-                BackupOutcome::Failed(why) => Step::Failed(why),
-            },
-        )
+        let outcome =
+            self.surroundings.ask(|answer| Request::BackUp(component.clone(), request, answer)).await?;
+        Some(match outcome {
+            BackupOutcome::Saved(snapshot) => {
+                Step::Done(format!("snapshot {}, {}", snapshot.id, bytes(snapshot.bytes)))
+            }
+            BackupOutcome::NoState => Step::Idle,
+            BackupOutcome::OnTrial => Step::OnTrial,
+            BackupOutcome::Failed(why) => Step::Failed(why),
+        })
     }
 
     async fn clean(
@@ -171,26 +190,30 @@ impl Attempt<'_> {
         let request =
             CleanRequest { component: Some(component.clone()), versions, age_ms, ..CleanRequest::default() };
         let report = self.surroundings.ask(|answer| Request::Clean(request, answer)).await?;
-        Some(match report.versions.iter().filter(|version| version.removed).count() as u64 {
-            _ if !report.errors.is_empty() => Step::Failed(summary(&report.errors)),
-            0 => Step::Idle,
-            removed => {
-                Step::Done(format!("removed {}, {}", count(removed, "version"), bytes(report.freed_bytes)))
-            }
-        })
+        if !report.errors.is_empty() {
+            return Some(Step::Failed(summary(&report.errors)));
+        }
+
+        let removed = report.versions.iter().filter(|version| version.removed).count() as u64;
+        if removed == 0 {
+            return Some(Step::Idle);
+        }
+        Some(Step::Done(format!("removed {}, {}", count(removed, "version"), bytes(report.freed_bytes))))
     }
 
     async fn rotate_logs(&self, component: &ComponentName, keep: u16) -> Option<Step> {
         let data = self.surroundings.data.clone();
         let component = component.clone();
-        let rotated = tokio::task::spawn_blocking(move || rotation::rotate(&data, component.as_str(), keep))
-            .await
-            .ok()?;
-        Some(match rotated.files {
-            _ if !rotated.errors.is_empty() => Step::Failed(summary(&rotated.errors)),
-            0 => Step::Idle,
-            files => Step::Done(format!("rotated {}, {}", count(files, "file"), bytes(rotated.bytes))),
-        })
+        let rotating = tokio::task::spawn_blocking(move || rotation::rotate(&data, component.as_str(), keep));
+        let rotated = rotating.await.ok()?;
+
+        if !rotated.errors.is_empty() {
+            return Some(Step::Failed(summary(&rotated.errors)));
+        }
+        if rotated.files == 0 {
+            return Some(Step::Idle);
+        }
+        Some(Step::Done(format!("rotated {}, {}", count(rotated.files, "file"), bytes(rotated.bytes))))
     }
 
     async fn check_disks(&self, paths: &[PathBuf], free: Option<FreeSpace>) -> Result<String, String> {
@@ -219,15 +242,22 @@ impl Attempt<'_> {
         if let Some(wanted) = super::requirements::run_as(self.job) {
             program.account = Some(wanted.look_up().await.map_err(|error| error.to_string())?);
         }
-        let runner: Box<dyn Runner> = match uses_systemd(self.job) {
-            true => Box::new(timers::runner(name, data)),
-            false => Box::new(own_runner(name, data)?),
+
+        let runner: Box<dyn Runner> = if uses_systemd(self.job) {
+            Box::new(timers::runner(name, data))
+        } else {
+            Box::new(own_runner(name, data)?)
         };
-        let ran = runner.run_until("run", program, command.timeout, self.stop.clone()).await;
-        ran.map(|()| "exit status: 0".to_owned()).map_err(|failure| failure.describe().to_string())
+        match runner.run_until("run", program, command.timeout, self.stop.clone()).await {
+            Ok(()) => Ok("exit status: 0".to_owned()),
+            Err(failure) => Err(failure.describe().to_string()),
+        }
     }
 }
 
 fn outcome(result: Result<String, String>) -> (Outcome, String) {
-    result.map_or_else(|why| (Outcome::Failed, why), |what| (Outcome::Ok, what))
+    match result {
+        Ok(what) => (Outcome::Ok, what),
+        Err(why) => (Outcome::Failed, why),
+    }
 }
